@@ -106,6 +106,38 @@ async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
     assert_eq!(results(&site, "ann").len(), 29);
 }
 
+/// Half of the tasks move to the new version and back before the old one stops.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn versions_with_different_grace_periods_overlap() {
+    let (site, t, second) = (Site::new(&["in", "out"], 4), ago(6 * HOUR), tempdir().unwrap());
+    let version = |grace| {
+        topology(|builder| {
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
+            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
+        })
+    };
+    let users = |name: &'static str, time| (0..20).map(move |n| (format!("{name} {n}"), 1, time));
+    let app = || site.app().group_protocol(GroupProtocol::Classic);
+    site.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));
+    let old = app().start_on(site.cluster.clone(), version(hours(1))).await.unwrap();
+    old.until_caught_up(site.left()).await.unwrap();
+    let new = app().state_dir(second.path());
+    let new = new
+        .start_on(site.cluster.clone(), version(Duration::ZERO))
+        .await
+        .unwrap();
+    site.until("the new version has emitted", || !site.read("out").is_empty())
+        .await;
+    site.close(new).await.unwrap();
+    site.write("in", users("ann", t));
+    old.until_caught_up(site.left()).await.unwrap();
+    site.close(old).await.unwrap();
+    site.write("in", users("bob", t + 3 * HOUR));
+    site.run_as(app(), version(Duration::ZERO)).await.unwrap();
+    assert_eq!(results(&site, "ann").len(), 200);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_longer_grace_period_closed_windows_stay_closed() {
     for mode in Mode::all() {

@@ -1,7 +1,9 @@
 //! Changes between two versions of an application for which a task migrates its state.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod backfill;
 mod call_ids;
+mod earlier_versions;
 mod grace;
 mod ranking;
 mod rolling;

@@ -141,6 +141,7 @@ pub(crate) struct Hooks {
     pub(crate) caches: Vec<super::TableCache>,
     pub(crate) close: Vec<Hook>,
     pub(crate) metadata: Vec<MetadataHook>,
+    pub(crate) table: super::backfill::TablePart,
     pub(crate) timed: Option<Rc<dyn super::time::TimedOperator>>,
 }
 /// A value that survives in the committed metadata.
@@ -165,6 +166,7 @@ pub struct NodeScope<'a> {
     pub(crate) stores: &'a [Arc<str>],
     /// No other node is connected to these stores.
     pub(crate) owns_stores: bool,
+    pub(crate) is_backfilling: bool,
     pub(crate) sink: Option<SinkIndex>,
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,

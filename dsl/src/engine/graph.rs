@@ -39,6 +39,7 @@ pub struct TaskGraph {
     pub(crate) entries: Vec<Entry>,
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
+    pub(crate) backfill: super::backfill::Backfill,
     pub(crate) holders: Vec<super::poll::HolderNode>,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
     pub(crate) timed: Vec<super::time::TimedNode>,

@@ -15,15 +15,18 @@ pub(crate) enum Mark {
     AddedAt,
     /// By source topic: `restarts(32) identity(32)`, once its offsets have started to repeat.
     Log,
+    /// By operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
+    Filled,
 }
 
 impl Mark {
-    const ALL: &[Self] = &[Self::AddedAt, Self::Log];
+    const ALL: &[Self] = &[Self::AddedAt, Self::Log, Self::Filled];
 
     fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
             Self::Log => "#L",
+            Self::Filled => "#F",
         }
     }
 
@@ -43,8 +46,12 @@ pub(crate) struct Marks {
 
 impl Marks {
     pub(crate) fn get(&self, mark: Mark, id: &str) -> Option<i64> {
-        let values = self.values.borrow();
-        (!values.is_empty()).then(|| values.get(&mark.name(id)).copied())?
+        self.has(mark)
+            .then(|| self.values.borrow().get(&mark.name(id)).copied())?
+    }
+
+    pub(crate) fn has(&self, mark: Mark) -> bool {
+        self.values.borrow().keys().any(|name| name.starts_with(mark.prefix()))
     }
 
     pub(crate) fn set(&self, mark: Mark, id: &str, value: i64) {

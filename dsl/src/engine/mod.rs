@@ -1,5 +1,6 @@
 //! Records, error handlers and processor wrappers, and the internal engine that runs the operator graph of a task.
 mod acknowledged;
+pub(crate) mod backfill;
 mod caches;
 mod call_timer;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ use millstream_state::Headers;
 use crate::{
     engine::{
         NodeScope, ProcessError, ProcessResult, TaskContext,
+        backfill::TableRole,
         grace::Grace,
         time::{Clock, Emitted, HasTime, Timing},
     },
@@ -73,6 +74,7 @@ impl ClosedWindows {
         let (emitted, grace) = (Rc::new(Emitted::default()), Rc::new(Grace::of(grace_ms)));
         let on_close = emission.strategy == EmitStrategy::OnWindowClose;
         if on_close {
+            scope.set_table_role(TableRole::Final);
             let (get, set, grace) = (emitted.clone(), emitted.clone(), grace.clone());
             scope.keep_metadata(
                 store,

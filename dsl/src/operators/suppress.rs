@@ -15,6 +15,7 @@ use millstream_state::{BufferTotals, Evicted, LoggedHeaders, StoreBackend, Store
 use crate::{
     engine::{
         Change, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver, TaskContext,
+        backfill::{Position, Switch, TableRole},
         table_port,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
@@ -89,11 +90,20 @@ struct Suppress<K, V> {
     released_at: Cell<i64>,
     /// The timestamp of a buffered update when the task was opened.
     stored_time: i64,
+    switch: Option<Rc<Switch>>,
     buffers: RefCell<Buffers>,
 }
 
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
+        // Existing rows on their way to a new operator have been through this buffer before.
+        if self
+            .switch
+            .as_ref()
+            .is_some_and(|switch| switch.0.get() == Position::OnPath)
+        {
+            return self.children.forward(cx, change);
+        }
         self.clock.observe(change.timestamp);
         let mut buffers = self.buffers.take();
         let kept = self.keep(cx, &change, &mut buffers);
@@ -428,6 +438,13 @@ fn suppress_factory<K: 'static, V: 'static>(
         if scope.context().time.exact.get() {
             buffer.evict_prior_values();
         }
+        match rule.until {
+            Until::WindowCloses(_) => scope.set_table_role(TableRole::Final),
+            _ if buffer.totals().map_err(|e| faults::store(scope.name(), e))?.records > 0 => {
+                scope.set_table_role(TableRole::Holding)
+            }
+            Until::TimeLimit(_) => {}
+        }
         let logged = buffer.clone();
         let node = scope.name().clone();
         scope.on_flush(move |_| logged.log_changes().map_err(|e| faults::store(&node, e)));
@@ -439,6 +456,7 @@ fn suppress_factory<K: 'static, V: 'static>(
             buffer,
             children: scope.table_children()?,
             clock: Clock::default(),
+            switch: scope.switch(),
             released_at: Cell::new(-1),
             buffers: RefCell::default(),
         };

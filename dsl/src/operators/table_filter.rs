@@ -5,7 +5,9 @@
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{BoxError, Change, ProcessError, ProcessResult, TableReceiver, TaskContext, table_port},
+    engine::{
+        BoxError, Change, ProcessError, ProcessResult, TableReceiver, TaskContext, backfill::TableRole, table_port,
+    },
     options::Materialized,
     stream::factory,
     table::{
@@ -256,6 +258,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
             let (old_from_update, predicate) = (plan.is_none(), predicate.clone());
             let factory = factory(move |scope| {
+                scope.set_table_role(TableRole::Derived);
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 let (node, predicate) = (scope.name().clone(), predicate.clone());
                 Ok(table_port(TableFilter {

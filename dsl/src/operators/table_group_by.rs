@@ -7,7 +7,7 @@ use std::{cell::RefCell, sync::Arc};
 use crate::{
     engine::{
         BoxError, Change, Children, NodeFactory, ProcessError, ProcessResult, Record, TableReceiver, TaskContext,
-        table_port,
+        backfill::TableRole, table_port,
     },
     serde::{GroupedChange, SharedSerde},
     stream::factory,
@@ -41,6 +41,7 @@ pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(
     versioned: bool,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
+        scope.set_table_role(TableRole::Grouping);
         Ok(table_port(TableGroupBy {
             node: scope.name().clone(),
             selector: selector.clone(),

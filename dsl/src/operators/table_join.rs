@@ -7,7 +7,7 @@ use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 use crate::{
     engine::{
         BoxError, Change, DropReason, NodeFactory, ProcessError, ProcessResult, TableChildren, TableReceiver,
-        TaskContext, table_port,
+        TaskContext, backfill::TableRole, table_port,
     },
     options::Materialized,
     serde::SharedSerde,
@@ -57,6 +57,8 @@ struct TableJoin<K, V, VO, VR> {
     other: Rc<dyn ValueGetter<K, VO>>,
     joiner: Joiner<V, VO, VR>,
     children: TableChildren<K, VR>,
+    /// Set if it only receives existing rows: whether they are those of the second table.
+    backfill: Option<bool>,
 }
 
 impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
@@ -74,6 +76,13 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
         change: &Change<'_, K, V>,
     ) -> Result<Option<(Option<VR>, Option<VR>, i64)>, Box<ProcessError>> {
         let other = self.other.get(cx, change.key, change.key_bytes)?;
+        // A back-fill has sent the matched rows from the first table.
+        if self
+            .backfill
+            .is_some_and(|is_second| change.new.is_none() || (is_second && other.is_some()))
+        {
+            return Ok(None);
+        }
         if other.is_none() {
             let nothing = change.new.is_none() && change.old.is_none();
             if nothing || matches!(self.side, Side::Inner | Side::Right) {
@@ -103,6 +112,8 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
         }
         match self.results(cx, &change) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
+            // The row has been sent from the first table.
+            Ok(None) if self.backfill.is_some() => Ok(()),
             Ok(None) => self.children.omit(cx, change),
             Ok(Some((new, old, timestamp))) => {
                 let change = change.with_values(new.as_ref(), old.as_ref()).with_timestamp(timestamp);
@@ -208,18 +219,20 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
 }
 
 fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
-    side: Side,
+    (side, is_second): (Side, bool),
     versioned: bool,
     send_old: bool,
     other: GetterFactory<K, VO>,
     joiner: Joiner<V, VO, VR>,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
+        let backfill = scope.switch().map(|_| is_second);
         Ok(table_port(TableJoin {
+            backfill,
             node: scope.name().clone(),
             side,
             versioned,
-            send_old,
+            send_old: send_old && backfill.is_none(),
             other: other(scope)?,
             joiner: joiner.clone(),
             children: scope.table_children()?,
@@ -548,12 +561,33 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let mirrored: Joiner<VO, V, VR> = Arc::new(move |own, other| mirrored(other, own));
             let other_side = if side == Side::Left { Side::Right } else { side };
             let [this_parent, other_parent] = &parents;
-            let this = side_factory(side, versioned.0, send_old, right.factory.clone(), joiner.clone());
+            let this = side_factory(
+                (side, false),
+                versioned.0,
+                send_old,
+                right.factory.clone(),
+                joiner.clone(),
+            );
             writer.add_processor(&this_name, std::slice::from_ref(this_parent), this);
-            let that = side_factory(other_side, versioned.1, send_old, left.factory.clone(), mirrored);
+            let that = side_factory(
+                (other_side, true),
+                versioned.1,
+                send_old,
+                left.factory.clone(),
+                mirrored,
+            );
             writer.add_processor(&other_name, std::slice::from_ref(other_parent), that);
             let plan = planned.as_ref().map(|p| p.plan.clone());
+            // Generated names change with other operators, so an unnamed join goes by its tables.
+            let id = plan.as_ref().map(|plan| plan.store.clone()).or(given.clone());
+            let id = id.unwrap_or_else(|| {
+                format!("{} {} {}", left.stores.join(","), side as u8, right.stores.join(",")).into()
+            });
             let merge = factory(move |scope| {
+                scope.set_table_role(TableRole::Consumer {
+                    id: id.clone(),
+                    is_new: false,
+                });
                 Ok(table_port(JoinMerge {
                     output: Output::open(scope, plan.as_ref(), send_old)?,
                 }))

@@ -4,7 +4,10 @@ use std::{rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use crate::{
-    engine::{BoxError, Change, NodeScope, ProcessError, ProcessResult, TableReceiver, TaskContext, table_port},
+    engine::{
+        BoxError, Change, NodeScope, ProcessError, ProcessResult, TableReceiver, TaskContext, backfill::TableRole,
+        table_port,
+    },
     operators::Processing,
     options::Materialized,
     stream::factory,
@@ -306,6 +309,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let (old_from_update, make) = (plan.is_none(), make.clone());
             let factory = factory(move |scope| {
                 let mapping = make(scope)?;
+                scope.set_table_role(TableRole::Derived);
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 Ok(table_port(TableMapValues {
                     mapping,

@@ -7,7 +7,7 @@ use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 use crate::{
     engine::{
         Change, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, SourceFactory, TableChildren,
-        TaskContext, Upcoming, port,
+        TaskContext, Upcoming, backfill::TableRole, port,
     },
     operators::{RepartitionParts, repartition},
     options::Materialized,
@@ -55,6 +55,7 @@ fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
     send_old: bool,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
+        scope.set_table_role(TableRole::Source);
         let (stored, children) = match &plan {
             Some(plan) => (Some(plan.open(scope, send_old)?), TableChildren::None),
             None => (None, scope.table_children()?),

@@ -5,6 +5,7 @@ pub(crate) mod getter;
 mod global;
 pub(crate) mod output;
 mod plan;
+mod scan;
 pub(crate) mod store;
 pub(crate) mod view;
 

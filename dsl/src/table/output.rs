@@ -30,7 +30,7 @@ type DecodeKey<K> = Box<dyn for<'a> Fn(&'a [u8]) -> Result<(K, Option<&'a [u8]>)
 /// Forwards a table's updates downstream, including those flushed from its cache.
 pub(crate) struct Forwarder<K, V> {
     pub(crate) node: Arc<str>,
-    store: Arc<str>,
+    pub(super) store: Arc<str>,
     pub(crate) children: TableChildren<K, V>,
     pub(crate) send_old: bool,
     value: SharedSerde<V>,
@@ -91,7 +91,7 @@ impl<K, V: 'static> Forwarder<K, V> {
     }
 
     /// Forwards one update from the cache, in the context of the record that made it.
-    fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>, decoded: Option<V>) -> ProcessResult {
+    pub(super) fn cached(&self, cx: &TaskContext, update: &CachedUpdate<'_>, decoded: Option<V>) -> ProcessResult {
         if !update.kept {
             cx.drop_record(&self.node, DropReason::Late);
         }
@@ -255,6 +255,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             time_of: None,
             decoded: OnceCell::new(),
         });
+        forwarder.offer_rows(scope, store.clone());
         if store.is_cached() {
             if let (TableStore::Plain(store), false) = (&store, send_old) {
                 store.skip_old_values();
@@ -536,6 +537,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             time_of: None,
             decoded: OnceCell::new(),
         });
+        forwarder.offer_rows(scope, store.clone());
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
             match strategy {
@@ -577,6 +579,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             time_of: Some(|key| key.window.end),
             decoded: OnceCell::new(),
         });
+        forwarder.offer_rows(scope, store.clone());
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
             scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, &*store));

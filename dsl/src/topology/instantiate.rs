@@ -4,18 +4,23 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 use millstream_state::Headers;
 
 use crate::engine::{
-    AnyPort, NodeScope, ProcessError, ProcessErrorKind, SinkIndex, SourcePort, TaskContext, TaskEnvironment, TaskGraph,
-    TopicRef,
+    AnyPort, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, SinkIndex, SourcePort, TaskContext,
+    TaskEnvironment, TaskGraph, TopicRef,
+    backfill::Backfill,
     factory::{Hooks, ReachableStore},
     graph::Entry,
 };
 
-use super::{Topology, TopologyData, node::NodeKind};
+use super::{
+    Topology, TopologyData,
+    node::{Node, NodeKind},
+};
 
 pub(super) fn build_task(
     topology: &Topology,
     subtopology: u32,
     environment: TaskEnvironment,
+    is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
     let Some(part) = data.subtopologies.iter().find(|s| s.id == subtopology) else {
@@ -23,7 +28,14 @@ pub(super) fn build_task(
         let message = format!("there is no sub-topology {subtopology}");
         return Err(ProcessError::new(ProcessErrorKind::Other, &node, message));
     };
-    build(data, &part.nodes, part.sources.clone(), part.sinks.clone(), environment)
+    build(
+        data,
+        &part.nodes,
+        part.sources.clone(),
+        part.sinks.clone(),
+        environment,
+        is_backfilling,
+    )
 }
 
 pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
@@ -40,13 +52,13 @@ pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Re
         .collect();
     sources.extend(global_sources(data));
     let all: Vec<usize> = (0..data.nodes.len()).collect();
-    build(data, &all, sources, sinks, environment)
+    build(data, &all, sources, sinks, environment, false)
 }
 
 pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
     let members: Vec<usize> = data.globals.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
-    build(data, &members, global_sources(data), Vec::new(), environment)
+    build(data, &members, global_sources(data), Vec::new(), environment, false)
 }
 
 fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
@@ -68,6 +80,7 @@ pub(super) fn build(
     source_topics: Vec<TopicRef>,
     sink_topics: Vec<TopicRef>,
     environment: TaskEnvironment,
+    is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let application_id = environment.application_id.clone();
     let context = new_context(data, environment);
@@ -90,6 +103,7 @@ pub(super) fn build(
             children,
             stores: &node.stores,
             owns_stores: node.stores.iter().all(|store| has_one_node(data, store)),
+            is_backfilling,
             sink: sink_index(&node.kind, &sink_topics),
             sink_topic: sink_topic(&node.kind, &application_id),
             hooks: node_hooks,
@@ -106,17 +120,9 @@ pub(super) fn build(
                 entries.extend(topics.refs().into_iter().map(|topic| (topic, port.clone(), *global)));
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
-                let feeds_join = scope.feeds_join();
-                let mut port = factory.instantiate(&mut scope)?;
-                port.feeds_join |= feeds_join;
-                port.only_writes |= matches!(node.kind, NodeKind::Sink { .. });
-                let wrapper = data.wrapper.as_ref().filter(|_| node.is_processor());
-                if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
-                    context.wrap(&node.name, around.clone());
-                    port = port.wrapped(&node.name, around);
-                }
+                let port = operator(data, node, &**factory, &mut scope)?;
                 if let Some(slot) = ports.get_mut(index) {
-                    *slot = Some(port.gated(&context, &node.name));
+                    *slot = Some(port);
                 }
             }
         }
@@ -124,6 +130,7 @@ pub(super) fn build(
 
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
     let holders = super::holding::holder_nodes(&data.nodes, &context, &hooks, &timed);
+    let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
     let mut all = in_order(hooks);
     let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
     let entries = entries.collect();
@@ -136,10 +143,35 @@ pub(super) fn build(
         sink_topics,
         entries,
         hooks: all,
+        backfill: Backfill {
+            parts,
+            ..Backfill::default()
+        },
         holders,
         timed,
         headers: RefCell::new(Headers::new()),
     })
+}
+
+fn operator(
+    data: &TopologyData,
+    node: &Node,
+    factory: &dyn NodeFactory,
+    scope: &mut NodeScope<'_>,
+) -> Result<AnyPort, Box<ProcessError>> {
+    let (context, feeds_join) = (scope.context, scope.feeds_join());
+    let mut port = factory.instantiate(scope)?;
+    port.feeds_join |= feeds_join;
+    port.only_writes |= matches!(node.kind, NodeKind::Sink { .. });
+    let wrapper = data.wrapper.as_ref().filter(|_| node.is_processor());
+    if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
+        context.wrap(&node.name, around.clone());
+        port = port.wrapped(&node.name, around);
+    }
+    if let Some(switch) = scope.switch() {
+        port = port.wrapped(&node.name, switch);
+    }
+    Ok(port.gated(context, &node.name))
 }
 
 fn new_context(data: &TopologyData, environment: TaskEnvironment) -> Rc<TaskContext> {

@@ -1,6 +1,7 @@
 //! The immutable topology: nodes, stores, sub-topologies, internal topics, co-partition groups.
 mod added_features;
 mod assemble;
+mod backfill;
 mod build;
 mod call_site;
 mod changelog_order;
@@ -331,7 +332,16 @@ impl Topology {
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_task(self, subtopology, environment)
+        instantiate::build_task(self, subtopology, environment, false)
+    }
+    /// Like [`build_task`](Self::build_task), for a task that only runs its back-fill.
+    #[doc(hidden)]
+    pub fn build_backfilling_task(
+        &self,
+        subtopology: u32,
+        environment: TaskEnvironment,
+    ) -> Result<TaskGraph, Box<ProcessError>> {
+        instantiate::build_task(self, subtopology, environment, true)
     }
     /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
     /// `TaskGraph::sources` lists their topics.

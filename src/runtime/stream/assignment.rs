@@ -423,7 +423,7 @@ impl StreamThread {
             handlers: self.cx.config.handlers.clone(),
             wall_clock_ms: now.wall_ms,
         };
-        let graph = self.cx.topology.build_task(id.subtopology, environment);
+        let graph = self.migrations.build_task(&self.cx.topology, id, environment);
         let graph = graph.map_err(|error| not_built(*error, name))?;
         graph.track_effects();
         graph.keep_aggregates_decoded();
@@ -449,7 +449,7 @@ impl StreamThread {
     }
 }
 
-fn not_built(error: ProcessError, task: Arc<str>) -> Error {
+pub(super) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
     let kind = match error.kind {
         crate::dsl::engine::ProcessErrorKind::Store => ErrorKind::State,
         _ => ErrorKind::Topology,

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
+    sync::Arc,
 };
 
 use super::BATCH;
@@ -81,6 +82,12 @@ impl Backfills {
 
     pub(super) fn is_pending(&self, task: TaskId) -> bool {
         self.pending.get(&task).is_some_and(|pending| !pending.is_empty())
+    }
+
+    /// Returns the stores that a task has restored from their source topics for lack of a changelog.
+    pub(super) fn stores(&self, task: TaskId) -> Vec<Arc<str>> {
+        let pending = self.pending.get(&task).into_iter().flatten();
+        pending.map(|backfill| backfill.replay.store_name.clone()).collect()
     }
 
     pub(super) fn cancel(&mut self, task: TaskId, consumer: &mut dyn Consumer) {

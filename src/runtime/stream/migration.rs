@@ -1,17 +1,21 @@
-//! Migrates a task whose state was written under other settings, after its keys have been checked.
+//! Migrates a task whose state was written under other settings, after its keys and changelogs are in order.
 //!
 //! A migration needs the task opened in another way, so the task commits and is reopened before and after it. Its progress is
 //! part of the task's commits, so any later owner continues it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{StreamThread, slot::Slot};
+use super::{BATCH, StreamThread, ThreadContext, assignment::not_built, slot::Slot};
 use crate::{
     cluster::{OffsetToCommit, TaskId},
-    dsl::engine::ExpiredResults,
-    error::Result,
-    task::CommittedMetadata,
+    config::TopologyChanges,
+    dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
+    error::{Error, ErrorKind, Result},
+    task::{CommittedMetadata, Task},
 };
+
+/// How long one task may back-fill before the thread continues with the others.
+const BACKFILL_STEP: Duration = Duration::from_millis(20);
 
 /// How a task is opened.
 #[derive(Default)]
@@ -20,6 +24,8 @@ enum Opening {
     Plain,
     /// With a retention that covers these results, which it then emits like any others.
     Retaining(Vec<ExpiredResults>),
+    /// Only to send the rows of its tables to new operators.
+    Backfilling,
 }
 
 #[derive(Default)]
@@ -35,7 +41,7 @@ pub(super) struct Migrations(BTreeMap<TaskId, Migration>);
 
 impl Migration {
     fn blocks_input(&self) -> bool {
-        self.next.is_some()
+        self.next.is_some() || matches!(self.opening, Opening::Backfilling)
     }
 }
 
@@ -55,6 +61,18 @@ impl Migrations {
 
     pub(super) fn cancel(&mut self, id: TaskId) {
         self.0.remove(&id);
+    }
+
+    pub(super) fn build_task(
+        &self,
+        topology: &Topology,
+        id: TaskId,
+        environment: TaskEnvironment,
+    ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
+        match self.0.get(&id).map(|migration| &migration.opening) {
+            Some(Opening::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
+            _ => topology.build_task(id.subtopology, environment),
+        }
     }
 
     /// Returns the results that the task's stores must retain when it is opened.
@@ -83,6 +101,7 @@ impl StreamThread {
                 name,
             )
         });
+        let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
         let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
         let mut expired = task.graph().expired_results();
         for results in &expired {
@@ -99,6 +118,8 @@ impl StreamThread {
             expired.extend(restored.iter().cloned());
         }
         let next = match opening {
+            Opening::Backfilling => (!needs_backfill).then_some(Opening::Plain),
+            _ if needs_backfill => Some(Opening::Backfilling),
             _ if has_expired => Some(Opening::Retaining(expired)),
             Opening::Retaining(_) => None,
             Opening::Plain => return Ok(()),
@@ -113,12 +134,18 @@ impl StreamThread {
         let (mut more, mut reopened) = (false, Vec::new());
         for (id, migration) in &mut self.migrations.0 {
             let task = self.slots.get_mut(id).and_then(Slot::running_mut);
-            let Some(task) = task.filter(|_| !self.key_migrations.contains_key(id)) else {
+            let Some(task) = task.filter(|_| !self.key_migrations.contains_key(id) && !self.backfills.is_pending(*id))
+            else {
                 continue;
             };
             let is_done = match &migration.opening {
                 _ if migration.next.is_some() => true,
                 Opening::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
+                Opening::Backfilling => {
+                    let unfinished = backfill(task, &self.cx)?;
+                    more |= unfinished;
+                    !unfinished
+                }
                 Opening::Plain => true,
             };
             if is_done && task.is_dirty() {
@@ -133,6 +160,39 @@ impl StreamThread {
         reopened.into_iter().for_each(|id| self.revive(id));
         Ok(more)
     }
+}
+
+/// Returns whether the task needs a back-fill, and fails if that cannot be exact.
+fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
+    let obstacles = cx
+        .topology
+        .plan_backfill(task.graph(), replayed, cx.config.exactly_once());
+    for obstacle in obstacles.map_err(|error| not_built(*error, task.name().clone()))? {
+        let error = Error::new(ErrorKind::TopologyChanged, obstacle.message)
+            .operator(obstacle.node)
+            .task(task.name().clone());
+        if cx.config.topology_changes != TopologyChanges::Always {
+            return Err(error);
+        }
+        tracing::warn!(%error, "accepted by TopologyChanges::Always");
+    }
+    let is_needed = task.graph().needs_backfill();
+    if is_needed {
+        tracing::info!(
+            task = &**task.name(),
+            "new operators start from the existing rows of their tables"
+        );
+    }
+    Ok(is_needed)
+}
+
+/// Sends some rows, and returns whether any are left.
+fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
+    task.require_commit();
+    let (until, mut rows) = (cx.pace.now() + BACKFILL_STEP, 0..BATCH);
+    let has_time = &mut || rows.next().is_some() && cx.pace.now() < until;
+    task.graph().backfill(has_time).map_err(|e| task.failure(*e))?;
+    Ok(task.graph().needs_backfill())
 }
 
 /// Returns the highest value of a mark among the offsets of a topic. The partition time stands in for a missing mark.

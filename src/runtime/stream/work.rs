@@ -75,12 +75,15 @@ impl StreamThread {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
                     continue;
                 };
-                if self.key_migrations.contains_key(id) || self.migrations.blocks(*id) {
+                if self.key_migrations.contains_key(id) {
                     continue;
                 }
                 let consumer = self.consumer.as_mut();
                 if let Some(moved) = self.backfills.step(task, consumer, &mut self.commit_requested)? {
                     work.any |= moved;
+                    continue;
+                }
+                if self.migrations.blocks(*id) {
                     continue;
                 }
                 let is_interleaved = self.interleaving.includes(*id);

@@ -9,7 +9,7 @@ use std::{
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
-    engine::{port, table_port},
+    engine::{backfill::TableRole, port, table_port},
     operators::table_source::result_rows,
     options::{Materialized, TableJoined},
     serde::{OptionSerde, SharedSerde, read},
@@ -119,7 +119,12 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let (left, versioned, extractor) = (self.left, self.versioned, self.extractor.clone());
         let (key, value, foreign_key) = (self.key.clone(), self.value.clone(), self.foreign_key.clone());
         let reuse_key_bytes = self.reuse_key_bytes && key.has_unique_encoding();
+        let id = names.store.clone();
         let subscribe = factory(move |scope| {
+            scope.set_table_role(TableRole::Consumer {
+                id: id.clone(),
+                is_new: false,
+            });
             let sink = scope.children()?;
             scope
                 .context()
@@ -208,6 +213,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         );
         let versioned = self.foreign_versioned;
         let answer_all = factory(move |scope| {
+            // It has no subscriptions yet when it is new, but the table must have its rows.
+            scope.set_table_role(TableRole::Consumer {
+                id: format!("{store}/foreign").into(),
+                is_new: false,
+            });
             Ok(table_port(AnswerAll {
                 node: scope.name().clone(),
                 versioned,

@@ -18,7 +18,8 @@ use super::{
 use crate::{
     engine::{
         Cancellable, Change, Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult,
-        PunctuationType, Record, TableReceiver, TaskContext, factory::factory, mutants::is_injected, table_port,
+        PunctuationType, Record, TableReceiver, TaskContext, backfill::TableRole, factory::factory,
+        mutants::is_injected, table_port,
     },
     operators::{FeatureError, number::sealed::Number},
     serde::{SharedSerde, write_key},
@@ -67,6 +68,11 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
             is_recovered: Cell::new(false),
             unconfirmed: RefCell::default(),
             resizing: RefCell::default(),
+        });
+        let is_new = local.stored(local.index.get(SETTINGS, &[]))?.is_empty();
+        scope.set_table_role(TableRole::Consumer {
+            id: local.node.clone(),
+            is_new,
         });
         let (started, flushed, acknowledged) = (local.clone(), local.clone(), local.clone());
         scope.on_init(move |cx| started.check_settings(cx));

@@ -7,11 +7,10 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use crate::stores::core::Core;
-use crate::{Result, StoreIndex, StoreKind, UpdateContext};
+use crate::stores::key_value::Scan;
+use crate::{Headers, Result, Row, StoreIndex, StoreKind, UpdateContext};
 
-#[cfg(test)]
-pub(crate) use self::rows::Version;
-pub(crate) use self::rows::{NEWEST, Rows};
+pub(crate) use self::rows::{NEWEST, Rows, Version};
 use self::rows::{newest_key, note_key, noted, segment_start};
 
 /// The result of a put that is older than the history retention.
@@ -198,6 +197,25 @@ impl VersionedStore {
     /// Fails if the database cannot be read.
     pub fn get(&self, key: &[u8]) -> Result<Option<VersionedRow>> {
         Ok(self.newest(key)?.0)
+    }
+
+    /// Returns the newest version of each key that is not deleted, in key order.
+    #[doc(hidden)]
+    pub fn latest_rows(&self) -> impl Iterator<Item = Result<Row>> + use<> {
+        let core = Rc::clone(&self.core);
+        let (lo, hi) = (Bound::Included([NEWEST].into()), Bound::Excluded([NEWEST + 1].into()));
+        Scan::new(Rc::clone(&core), lo, hi, false).filter_map(move |found| {
+            let row = found.and_then(|found| {
+                let version = Version::decode(&found.value).ok_or_else(|| core.malformed())?;
+                Ok(version.value.map(|value| Row {
+                    key: found.key.get(1..).unwrap_or_default().into(),
+                    value: value.into(),
+                    timestamp: version.from,
+                    headers: Headers::new(),
+                }))
+            });
+            row.transpose()
+        })
     }
 
     /// Returns the newest version unless it is a deletion, and its timestamp in either case.

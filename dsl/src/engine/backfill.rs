@@ -1,0 +1,174 @@
+//! Sends the rows of existing tables to the operators that a deployment has added. `topology/backfill.rs` plans it.
+//!
+//! The task takes no input meanwhile, so its tables do not change and the number of rows sent is enough to resume. It is
+//! built with a [`Switch`] before each operator, which directs the rows to one new operator at a time.
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    rc::Rc,
+    sync::Arc,
+};
+
+use super::{Around, NodeScope, ProcessError, ProcessResult, TaskContext, TaskGraph, WrappedRecord, marks::Mark};
+
+/// The mark of an operator that needs no back-fill.
+pub(crate) const DONE: i64 = i64::MAX;
+
+/// Moves to the next row of a table, and forwards it as an insertion if told to. Returns false at the end.
+pub(crate) type Cursor = Box<dyn FnMut(&TaskContext, bool) -> Result<bool, Box<ProcessError>>>;
+
+pub(crate) struct StoredRows {
+    pub(crate) store: Arc<str>,
+    /// Must give the same rows in the same order on any instance.
+    pub(crate) scan: Box<dyn Fn() -> Cursor>,
+}
+
+/// What an operator does with the rows of a table.
+#[derive(Default, PartialEq, Eq)]
+pub(crate) enum TableRole {
+    /// Computes the rows of its own store, or else passes rows on.
+    #[default]
+    Other,
+    /// Makes a table of records.
+    Source,
+    /// Maps or filters rows, and may store the result.
+    Derived,
+    /// Emits final results, which it never retracts and does not keep.
+    Final,
+    /// Holds updates back, so downstream operators see other rows than its parent has.
+    Holding,
+    /// Sends rows to the repartition topics of aggregations.
+    Grouping,
+    /// Needs all rows, and tolerates a repeated one. `is_new`: its own store shows that it has never run.
+    Consumer { id: Arc<str>, is_new: bool },
+}
+
+#[derive(Default)]
+pub(crate) struct TablePart {
+    pub(crate) role: TableRole,
+    pub(crate) rows: Option<StoredRows>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Position {
+    #[default]
+    Open,
+    Closed,
+    /// The operator is between a table and the new operator.
+    OnPath,
+}
+
+#[derive(Default)]
+pub(crate) struct Switch(pub(crate) Cell<Position>);
+
+impl Around for Switch {
+    fn around(
+        &self,
+        _: &TaskContext,
+        _: &WrappedRecord<'_>,
+        process: &mut dyn FnMut() -> ProcessResult,
+    ) -> ProcessResult {
+        if self.0.get() == Position::Closed {
+            Ok(())
+        } else {
+            process()
+        }
+    }
+}
+
+impl NodeScope<'_> {
+    pub(crate) fn set_table_role(&mut self, role: TableRole) {
+        self.hooks.table.role = role;
+    }
+
+    /// Returns the operator's switch, if the task is built for a back-fill.
+    pub(crate) fn switch(&self) -> Option<Rc<Switch>> {
+        self.is_backfilling.then(|| self.context.shared(self.name))
+    }
+}
+
+/// One way from a stored table to a new operator.
+pub(crate) struct Route {
+    /// The node that has the rows.
+    pub(crate) table: usize,
+    pub(crate) switches: Vec<(Rc<Switch>, Position)>,
+}
+
+/// The back-fill of one operator.
+pub(crate) struct Job {
+    pub(crate) ids: Vec<String>,
+    /// Twice the number of rows sent, plus one if the operator's results are forwarded.
+    pub(crate) mark: i64,
+    pub(crate) routes: VecDeque<Route>,
+    /// The rows passed since the task was opened, including those that an earlier owner has sent.
+    pub(crate) passed: i64,
+    pub(crate) cursor: Option<Cursor>,
+}
+
+#[derive(Default)]
+pub(crate) struct Backfill {
+    /// By node of the topology.
+    pub(crate) parts: Vec<TablePart>,
+    pub(crate) jobs: RefCell<VecDeque<Job>>,
+}
+
+impl Job {
+    /// Returns false if it was interrupted.
+    fn run(&mut self, graph: &TaskGraph, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
+        while let Some(route) = self.routes.front() {
+            if self.cursor.is_none() {
+                route
+                    .switches
+                    .iter()
+                    .for_each(|(switch, position)| switch.0.set(*position));
+                self.cursor = graph.backfill.parts[route.table]
+                    .rows
+                    .as_ref()
+                    .map(|rows| (rows.scan)());
+            }
+            while let Some(cursor) = &mut self.cursor
+                && cursor(&graph.context, self.passed >= self.mark / 2)?
+            {
+                self.passed += 1;
+                self.mark = self.mark.max(2 * self.passed + self.mark % 2);
+                if !has_time() {
+                    return Ok(false);
+                }
+            }
+            // Cached results must not take the route of the next operator.
+            graph.flush_caches()?;
+            route
+                .switches
+                .iter()
+                .for_each(|(switch, _)| switch.0.set(Position::Open));
+            self.cursor = None;
+            self.routes.pop_front();
+        }
+        self.mark = DONE;
+        Ok(true)
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Whether the planned back-fill has rows left.
+    pub fn needs_backfill(&self) -> bool {
+        !self.backfill.jobs.borrow().is_empty()
+    }
+
+    /// Continues it while `has_time` returns true. The graph must be from `Topology::build_backfilling_task`.
+    pub fn backfill(&self, has_time: &mut dyn FnMut() -> bool) -> ProcessResult {
+        let mut jobs = self.backfill.jobs.borrow_mut();
+        while let Some(job) = jobs.front_mut() {
+            let result = job.run(self, has_time);
+            job.ids
+                .iter()
+                .for_each(|id| self.context.marks.set(Mark::Filled, id, job.mark));
+            if !result? {
+                break;
+            }
+            jobs.pop_front();
+        }
+        Ok(())
+    }
+}

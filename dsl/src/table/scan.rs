@@ -1,0 +1,85 @@
+//! Reads all rows of a table's store for a back-fill.
+use std::rc::Rc;
+
+use millstream_state::{CachedUpdate, Result, Row, SessionStore, UpdateContext, WindowStore};
+
+use super::{faults, output::Forwarder, store::TableStore};
+use crate::engine::{NodeScope, backfill::StoredRows};
+
+/// Keys are as in the changelog.
+type Rows = Box<dyn Iterator<Item = Result<Row>>>;
+
+pub(super) trait Scan: 'static {
+    fn scan(&self) -> Rows;
+}
+
+impl Scan for TableStore {
+    fn scan(&self) -> Rows {
+        match self {
+            Self::Plain(store) => Box::new(store.range(None, None, false)),
+            Self::Versioned(store) => Box::new(store.latest_rows()),
+        }
+    }
+}
+
+impl Scan for Rc<WindowStore> {
+    fn scan(&self) -> Rows {
+        Box::new(self.all(false).map(|row| {
+            row.map(|row| Row {
+                key: [&row.key[..], &row.start.to_be_bytes(), &[0; 4]].concat().into(),
+                value: row.value,
+                timestamp: row.timestamp,
+                headers: row.headers,
+            })
+        }))
+    }
+}
+
+impl Scan for Rc<SessionStore> {
+    fn scan(&self) -> Rows {
+        Box::new(self.find(None, None, 0, i64::MAX, false).map(|row| {
+            row.map(|row| Row {
+                key: [&row.key[..], &row.end.to_be_bytes(), &row.start.to_be_bytes()]
+                    .concat()
+                    .into(),
+                value: row.value,
+                timestamp: row.end,
+                headers: row.headers,
+            })
+        }))
+    }
+}
+
+impl<K: 'static, V: 'static> Forwarder<K, V> {
+    pub(super) fn offer_rows(self: &Rc<Self>, scope: &mut NodeScope<'_>, store: impl Scan) {
+        let this = self.clone();
+        scope.hooks.table.rows = Some(StoredRows {
+            store: self.store.clone(),
+            scan: Box::new(move || {
+                let (this, mut rows) = (this.clone(), store.scan());
+                Box::new(move |cx, forwards| {
+                    let row = rows.next().transpose().map_err(|e| faults::store(&this.node, e))?;
+                    let Some(row) = row.as_ref().filter(|_| forwards) else {
+                        return Ok(row.is_some());
+                    };
+                    let timestamp = if row.timestamp < 0 {
+                        cx.stream_time().max(0)
+                    } else {
+                        row.timestamp
+                    };
+                    let context = cx.deferred(&row.key, || {
+                        cx.update_context(timestamp, &row.headers).to_record_context()
+                    });
+                    let insertion = CachedUpdate {
+                        key: &row.key,
+                        new: Some((&row.value, timestamp)),
+                        old: None,
+                        context: &context,
+                        kept: true,
+                    };
+                    this.cached(cx, &insertion, None).map(|()| true)
+                })
+            }),
+        });
+    }
+}

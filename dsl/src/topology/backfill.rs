@@ -1,0 +1,264 @@
+//! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
+//!
+//! A task commits a mark for each operator that consumes or stores a table, so one without a mark is new. Offsets without any mark
+//! come from an earlier version, Kafka Streams or a tool. Their operators count as filled, since adding a row twice is worse.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Topology, TopologyData,
+    node::{Node, users},
+    ordering::{internal_sink, reachable},
+};
+use crate::engine::{
+    ProcessError, ProcessErrorKind, TaskGraph,
+    backfill::{DONE, Job, Position, Route, TablePart, TableRole},
+    marks::Mark,
+};
+
+const REBUILD: &str = "rebuild the state with `millstream reset` or a new application ID";
+const ACCEPT: &str = "to start without those rows, deploy once with topology_changes(TopologyChanges::Always)";
+
+type Failure = Box<ProcessError>;
+
+/// The nodes from a stored table to an operator.
+type Path = Vec<usize>;
+
+struct Planner<'a> {
+    data: &'a TopologyData,
+    graph: &'a TaskGraph,
+    parts: &'a [TablePart],
+    replayed: &'a [Arc<str>],
+    is_exactly_once: bool,
+    known: BTreeMap<String, i64>,
+    /// The names of the marks of each node that can be back-filled.
+    targets: BTreeMap<usize, Vec<String>>,
+    /// The planned targets, and whether they forward their results.
+    planned: BTreeMap<usize, bool>,
+    /// Tables whose earlier rows are in no store, each with the table that is the cause.
+    lacking: BTreeMap<usize, usize>,
+    obstacles: Vec<ProcessError>,
+}
+
+/// Returns the stores of the aggregations that read a sink's topic. They identify it, because a topic can be renamed.
+fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
+    let topic = internal_sink(&data.nodes[sink]);
+    let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));
+    let readers = data.nodes.iter().filter(reads);
+    let readers = readers.flat_map(|source| &source.children);
+    readers
+        .filter_map(|n| Some(data.nodes[*n].stores.first()?.to_string()))
+        .collect()
+}
+
+fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
+    let (mut targets, mut seen) = (BTreeMap::new(), Vec::new());
+    for (index, part) in parts.iter().enumerate() {
+        match (&part.role, &part.rows) {
+            (TableRole::Grouping, _) => {
+                targets.extend(
+                    data.nodes[index]
+                        .children
+                        .iter()
+                        .map(|sink| (*sink, aggregates(data, *sink))),
+                );
+            }
+            (TableRole::Consumer { id, .. }, _) => {
+                let earlier = seen.iter().filter(|other| **other == id).count();
+                targets.insert(index, vec![format!("{id}/{earlier}")]);
+                seen.push(id);
+            }
+            (TableRole::Derived, Some(rows)) => drop(targets.insert(index, vec![rows.store.to_string()])),
+            _ => {}
+        }
+    }
+    targets
+}
+
+impl Planner<'_> {
+    /// Returns `None` for something new.
+    fn mark(&self, id: &str, is_new: bool) -> Option<i64> {
+        let known = self.known.get(&Mark::Filled.name(id)).copied();
+        known.or((self.known.is_empty() && !is_new).then_some(DONE))
+    }
+
+    fn name(&self, index: usize) -> Arc<str> {
+        match (&self.parts[index].rows, aggregates(self.data, index).last()) {
+            (Some(rows), _) => rows.store.clone(),
+            (_, Some(store)) => store.as_str().into(),
+            _ => self.data.nodes[index].name.clone(),
+        }
+    }
+
+    fn object(&mut self, index: usize, reason: &str) {
+        let name = self.name(index);
+        let message = format!("{name} cannot start from the existing rows of its table: {reason}");
+        self.obstacles
+            .push(*ProcessError::new(ProcessErrorKind::Other, &name, message));
+    }
+
+    fn object_to_lack(&mut self, index: usize, cause: usize) {
+        let table = self.name(cause);
+        let reason = match self.parts[cause].role {
+            TableRole::Holding => {
+                format!("{table} is holding updates back; add the operator before `suppress`, or {REBUILD}")
+            }
+            _ => format!(
+                "the earlier version kept no store for {table}; if the table is read from a topic, give it one with \
+                `table_with`, which is restored from there, or else {REBUILD}"
+            ),
+        };
+        self.object(index, &format!("{reason}; {ACCEPT}"));
+    }
+
+    /// Notes that a table lacks rows. That matters now if a join looks them up.
+    fn lacks(&mut self, index: usize, cause: usize) {
+        self.lacking.insert(index, cause);
+        let Some(rows) = &self.parts[index].rows else { return };
+        if let Some(reader) = users(&self.data.nodes, &rows.store).find(|n| *n > index) {
+            self.object_to_lack(reader, cause);
+        }
+    }
+
+    fn check_source(&mut self, index: usize) {
+        let nodes = &self.data.nodes;
+        let is_kept = self.parts[index].rows.as_ref().is_some_and(|rows| {
+            self.graph.context.marks.set(Mark::Filled, &rows.store, DONE);
+            let mut stores = self.data.stores.iter().filter(|store| store.spec.name == rows.store);
+            self.mark(&rows.store, false).is_some()
+                || self.replayed.contains(&rows.store)
+                || stores.any(|store| store.source_changelog.is_some())
+        });
+        let topics = reachable(index, |n| nodes[n].parents.clone())
+            .into_iter()
+            .flat_map(|n| nodes[n].source_topics());
+        if !is_kept && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
+            self.lacks(index, index);
+        }
+    }
+
+    /// Returns the paths from tables with rows, and sets `lack` if a table lacks some.
+    fn paths(&self, index: usize, lack: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
+        let (mut paths, mut stores) = (Vec::new(), BTreeSet::new());
+        for parent in self.data.nodes[index].parents.iter().copied() {
+            *lack = lack.or(self.lacking.get(&parent).copied());
+            match (&self.parts[parent].role, &self.parts[parent].rows) {
+                (TableRole::Final, _) | (TableRole::Source, None) => {}
+                (_, None) => paths.extend(self.paths(parent, lack)?),
+                // The parts of a cogroup share their store.
+                (_, Some(rows)) if !stores.insert(&rows.store) => {}
+                (_, Some(rows)) => {
+                    let has_rows = self.planned.contains_key(&parent) || (rows.scan)()(&self.graph.context, false)?;
+                    paths.extend(has_rows.then(|| vec![parent]));
+                }
+            }
+        }
+        paths.iter_mut().for_each(|path| path.push(index));
+        Ok(paths)
+    }
+
+    fn route(&self, path: &Path, forwards: bool) -> Route {
+        let nodes = &self.data.nodes;
+        let branching = path.iter().take(path.len() - usize::from(forwards));
+        let others = branching.flat_map(|n| &nodes[*n].children).chain(self.targets.keys());
+        let mut positions: BTreeMap<_, _> = others.map(|n| (*n, Position::Closed)).collect();
+        positions.extend(path.iter().map(|n| (*n, Position::OnPath)));
+        let switch = |(n, position): (usize, Position)| (self.graph.context.shared(&nodes[n].name), position);
+        Route {
+            table: path[0],
+            switches: positions.into_iter().map(switch).collect(),
+        }
+    }
+
+    fn job(&mut self, index: usize, ids: &[String]) -> Result<Option<Job>, Failure> {
+        let role = &self.parts[index].role;
+        let is_new = matches!(role, TableRole::Consumer { is_new: true, .. });
+        let marks = BTreeSet::from_iter(ids.iter().map(|id| self.mark(id, is_new)));
+        let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
+            return Ok(None);
+        };
+        let mut lack = None;
+        let paths = self.paths(index, &mut lack)?;
+        match lack {
+            Some(cause) if *role == TableRole::Derived => self.lacks(index, cause),
+            Some(cause) => self.object_to_lack(index, cause),
+            None => {}
+        }
+        if paths.is_empty() {
+            return Ok(None);
+        }
+        if marks.len() > 1 {
+            let reason = "it shares its repartition topic with an existing aggregation, which would count them twice";
+            self.object(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
+            return Ok(None);
+        }
+        if *role == TableRole::Other && !self.is_exactly_once {
+            self.object(
+                index,
+                "under at-least-once processing a failure would add rows twice; run this version with \
+                ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
+            );
+        }
+        // A filter or map that only gains a store has forwarded these rows before.
+        let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
+        let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
+        self.planned.insert(index, mark % 2 == 1);
+        Ok(Some(Job {
+            ids: ids.to_vec(),
+            mark,
+            routes: paths.iter().map(|path| self.route(path, mark % 2 == 1)).collect(),
+            passed: 0,
+            cursor: None,
+        }))
+    }
+}
+
+impl Topology {
+    /// Plans the back-fill of a task that was just opened. Returns the reasons why it would not be exact.
+    /// `replayed` has the new stores that were restored from their source topics.
+    #[doc(hidden)]
+    pub fn plan_backfill(
+        &self,
+        graph: &TaskGraph,
+        replayed: &[Arc<str>],
+        is_exactly_once: bool,
+    ) -> Result<Vec<ProcessError>, Failure> {
+        let (parts, marks) = (&graph.backfill.parts[..], &graph.context.marks);
+        let mut planner = Planner {
+            data: &self.inner,
+            graph,
+            parts,
+            replayed,
+            is_exactly_once,
+            known: marks.take(Mark::Filled),
+            targets: targets(&self.inner, parts),
+            planned: BTreeMap::new(),
+            lacking: BTreeMap::new(),
+            obstacles: Vec::new(),
+        };
+        for (index, part) in parts.iter().enumerate() {
+            match part.role {
+                TableRole::Source => planner.check_source(index),
+                TableRole::Holding => planner.lacks(index, index),
+                _ => {}
+            }
+            let Some(ids) = planner.targets.get(&index).cloned() else {
+                continue;
+            };
+            let job = planner.job(index, &ids)?;
+            let mark = job.as_ref().map_or(DONE, |job| job.mark);
+            ids.iter().for_each(|id| marks.set(Mark::Filled, id, mark));
+            graph.backfill.jobs.borrow_mut().extend(job);
+        }
+        if !marks.has(Mark::Filled)
+            && parts
+                .iter()
+                .any(|part| part.rows.is_some() || part.role == TableRole::Source)
+        {
+            marks.set(Mark::Filled, "", DONE);
+        }
+        Ok(planner.obstacles)
+    }
+}

@@ -1,0 +1,97 @@
+//! Offsets that record no more than those of Kafka Streams and of earlier versions do.
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use millstream::{
+    cluster::{Cluster, GroupIdentity, GroupRequest, Waker},
+    prelude::*,
+};
+
+use crate::site::*;
+
+struct NoWaker;
+
+impl Waker for NoWaker {
+    fn wake(&self) {}
+}
+
+/// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
+fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
+    let mut bytes = [&[2][..], &time.to_be_bytes(), &(values.len() as u32).to_be_bytes()].concat();
+    for (name, value) in values {
+        bytes.extend(
+            [
+                &(name.len() as u32).to_be_bytes(),
+                name.as_bytes(),
+                &value.to_be_bytes(),
+            ]
+            .concat(),
+        );
+    }
+    let mut offsets = site.cluster.committed_offsets("shop");
+    offsets
+        .iter_mut()
+        .for_each(|offset| offset.metadata = STANDARD.encode(&bytes));
+    let identity = GroupIdentity {
+        group_id: "shop".to_owned(),
+        member_id: String::new(),
+        member_epoch: -1,
+    };
+    let mut group = site.cluster.group("earlier", "shop", Arc::new(NoWaker)).unwrap();
+    group.send(GroupRequest::CommitOffsets { identity, offsets });
+    group.poll().unwrap().1.unwrap();
+    let committed = site.cluster.committed_offsets("shop");
+    assert!(
+        committed
+            .iter()
+            .all(|offset| offset.metadata == STANDARD.encode(&bytes))
+    );
+}
+
+#[tokio::test]
+async fn their_operators_are_not_filled_again_and_a_new_ranking_is_recognized() {
+    let (site, t) = (Site::new(&["in", "out", "totals"], 1), ago(HOUR));
+    let version = |is_ranked: bool| {
+        topology(|builder| {
+            let sold = builder.table_with::<String, i64>("in", "sold");
+            let items = sold.group_by(|_, sold| ("all".to_owned(), *sold)).count_with("items");
+            items.to_stream().map_values(|count| count.unwrap_or(-1)).to("totals");
+            if is_ranked {
+                ranking(&sold, 10);
+            }
+        })
+    };
+    site.write("in", [("food/tea", 900, t), ("food/jam", 800, t)]);
+    site.run(version(false)).await.unwrap();
+    for is_ranked in [false, true, true] {
+        commit_only(&site, t, &[]);
+        site.run(version(is_ranked)).await.unwrap();
+    }
+    assert_eq!(site.values("totals", "all").last(), Some(&2));
+    let lists = site.read("out");
+    assert_eq!(lists.last(), Some(&("food".to_owned(), 2)));
+    commit_only(&site, t, &[]);
+    site.run(version(true)).await.unwrap();
+    assert_eq!(site.read("out"), lists);
+}
+
+#[tokio::test]
+async fn the_emit_position_alone_migrates_the_grace_period() {
+    for grace in [Duration::ZERO, hours(2)] {
+        let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
+        let version = |grace| {
+            topology(|builder| {
+                let clicks = builder.stream::<String, i64>("in").group_by_key();
+                let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
+                publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
+            })
+        };
+        site.write("in", (0..=30).map(|n| ("ann", 1, t + n * MINUTE)));
+        site.run(version(minutes(20))).await.unwrap();
+        commit_only(&site, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);
+        site.write("in", [("cem", 1, t + 9 * MINUTE), ("bob", 1, t + 5 * HOUR)]);
+        site.run(version(grace)).await.unwrap();
+        let expected: Vec<_> = (0..=30).map(|n| (format!("ann@{n}"), 1)).collect();
+        assert_eq!(site.read("out"), expected);
+    }
+}
