@@ -115,6 +115,7 @@ impl Task {
                 *time = input.partition_time.max(*time);
             }
         }
+        parts.graph.restore_marks(&remembered, &source_times);
         parts.graph.restore_times(&remembered, &source_times);
         Self {
             id: parts.id,
@@ -425,6 +426,7 @@ impl Task {
     /// signature that identifies the outcome of the commit.
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let mut processors = self.graph.processor_metadata();
+        processors.extend(self.graph.saved_marks());
         processors.extend(self.time_metadata());
         processors.extend(self.held_metadata());
         processors.extend(logged::mark(&self.logged));

@@ -6,13 +6,15 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{TaskGraph, saved_time::name};
+use super::TaskGraph;
 
 /// The kind of a mark. Its prefix is part of the stored format.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
     /// By `rolling` operator: the time up to which the task had processed input without it, or -1.
     AddedAt,
+    /// By clock: the time up to which its operator has [closed](super::grace).
+    Closed,
     /// By source topic: `restarts(32) identity(32)`, once its offsets have started to repeat.
     Log,
     /// By operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
@@ -20,18 +22,21 @@ pub(crate) enum Mark {
 }
 
 impl Mark {
-    const ALL: &[Self] = &[Self::AddedAt, Self::Log, Self::Filled];
+    const ALL: &[Self] = &[Self::AddedAt, Self::Closed, Self::Log, Self::Filled];
 
     fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
+            Self::Closed => "#C",
             Self::Log => "#L",
             Self::Filled => "#F",
         }
     }
 
+    /// Part of the stored format (FNV-1a, 32 bits).
     pub(crate) fn name(self, id: &str) -> String {
-        name(self.prefix(), id)
+        let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        format!("{}{:08x}", self.prefix(), id.bytes().fold(0x811c_9dc5, mix))
     }
 }
 
@@ -69,23 +74,48 @@ impl Marks {
         self.values.replace(rest);
         taken
     }
-
-    pub(super) fn saved(&self) -> Vec<(String, i64)> {
-        self.values.borrow().clone().into_iter().collect()
-    }
-
-    pub(super) fn restore(&self, saved: &[(String, i64)], source_times: &[i64]) {
-        let is_mark = |name: &str| Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()));
-        let marks = saved.iter().filter(|(name, _)| is_mark(name));
-        self.values.replace(marks.cloned().collect());
-        self.source_times.replace(source_times.to_vec());
-    }
 }
 
+#[doc(hidden)]
 impl TaskGraph {
+    /// Whether a committed entry is one of [`saved_marks`](Self::saved_marks). A mark that is no longer among them must not be
+    /// committed again.
+    pub fn is_mark(name: &str) -> bool {
+        Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
+    }
+
+    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs.
+    pub fn saved_marks(&self) -> Vec<(String, i64)> {
+        let mut saved = Vec::from_iter(self.context.marks.values.borrow().clone());
+        for node in &self.timed {
+            let now = node.operator.clock().now();
+            let grace = node.operator.grace().filter(|_| now >= 0);
+            saved.extend(grace.map(|grace| (Mark::Closed.name(&node.id), grace.closed(now))));
+        }
+        saved
+    }
+
+    /// Takes the marks among the committed entries. `source_times` has the highest timestamp that each source has delivered.
+    pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
+        let marks = &self.context.marks;
+        marks.values.replace(
+            committed
+                .iter()
+                .filter(|(name, _)| Self::is_mark(name))
+                .cloned()
+                .collect(),
+        );
+        marks.source_times.replace(source_times.to_vec());
+        let closed = marks.take(Mark::Closed);
+        for node in &self.timed {
+            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::Closed.name(&node.id))) {
+                grace.close_until(*time);
+            }
+        }
+    }
+
     /// States that an input continues in a log that repeats earlier offsets, so that its records get other call IDs. Repeating
     /// the statement with the same `identity` changes nothing.
-    #[doc(hidden)]
     pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
         let marks = &self.context.marks;
         let known = marks.get(Mark::Log, topic);

@@ -4,7 +4,7 @@ use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 const STREAM_TIME: &str = "#time";
 
 /// A short name for a value of an operator: brokers keep 4096 bytes of metadata. Part of the stored format (FNV-1a, 32 bits).
-pub(super) fn name(prefix: &str, id: &str) -> String {
+fn name(prefix: &str, id: &str) -> String {
     let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     format!("{prefix}{:08x}", id.bytes().fold(0x811c_9dc5, mix))
 }
@@ -42,7 +42,7 @@ impl TaskGraph {
     /// Returns the values that [`restore_times`](Self::restore_times) needs.
     #[doc(hidden)]
     pub fn saved_times(&self) -> Vec<(String, i64)> {
-        let mut saved = self.context.marks.saved();
+        let mut saved = Vec::new();
         saved.extend(
             self.context
                 .time
@@ -57,9 +57,6 @@ impl TaskGraph {
                 saved.push((node.now_name(), clock.now()));
             } else if clock.now() < clock.newest.get() {
                 saved.push((node.behind_name(), clock.now()));
-            }
-            if let Some(grace) = node.operator.grace().filter(|_| clock.now() >= 0) {
-                saved.push((name("#c", &node.id), grace.closed(clock.now())));
             }
             if let Some(scheduled) = node
                 .scheduled
@@ -81,7 +78,6 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn restore_times(&self, saved: &[(String, i64)], source_times: &[i64]) {
         let value = |name: &str| saved.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
-        self.context.marks.restore(saved, source_times);
         for node in &self.timed {
             let source_time = node
                 .sources
@@ -102,9 +98,6 @@ impl TaskGraph {
             clock.newest.update(|known| known.max(newest));
             clock.advance(value(&node.behind_name()).unwrap_or(newest));
             clock.advance(value(&node.now_name()).unwrap_or(-1));
-            if let Some((grace, closed)) = node.operator.grace().zip(value(&name("#c", &node.id))) {
-                grace.close_until(closed);
-            }
             if let (Some(scheduled), [Some(time), Some(place)]) =
                 (&node.scheduled, node.stamp_names().map(|name| value(&name)))
             {

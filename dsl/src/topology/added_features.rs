@@ -3,11 +3,7 @@
 //! Behind a new repartition topic the operator's own task is new, so each task upstream commits that time too.
 use std::collections::BTreeSet;
 
-use super::{
-    Subtopology, TopicRef, Topology, TopologyData,
-    holding::beyond,
-    node::{NodeKind, Role},
-};
+use super::{Subtopology, TopicRef, Topology, TopologyData, holding::beyond, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
 
 /// Takes a source topic and the name of a mark. Returns the highest value of the mark among the topic's committed offsets, where
@@ -16,12 +12,14 @@ type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
 
 impl TopologyData {
     /// Returns the topics from which records reach a node, also through repartition topics.
-    pub(super) fn topics_upstream(&self, index: usize) -> Vec<TopicRef> {
-        let topics = self.nodes.iter().enumerate().filter_map(|(n, node)| match &node.kind {
-            NodeKind::Source { topics, .. } => beyond(&self.nodes, n).contains(&index).then(|| topics.refs()),
-            _ => None,
-        });
-        topics.flatten().collect()
+    fn topics_upstream(&self, index: usize) -> Vec<TopicRef> {
+        let sources = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, node)| node.parents.is_empty());
+        let upstream = sources.filter(|(n, _)| beyond(&self.nodes, *n).contains(&index));
+        upstream.flat_map(|(_, node)| node.source_topics()).collect()
     }
 }
 
