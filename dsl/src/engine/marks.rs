@@ -1,6 +1,6 @@
 //! Numbers that a task commits with its clocks, to recognize and resume what a deployment has changed.
 //!
-//! The highest value wins if the inputs of a task disagree, so a value only ever grows.
+//! If the inputs of a task disagree, the highest value wins.
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -19,10 +19,12 @@ pub(crate) enum Mark {
     Log,
     /// By operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
     Filled,
+    /// By `top_n` operator: the N that its results were merged for, or 0 while they are merged again.
+    MergedFor,
 }
 
 impl Mark {
-    const ALL: &[Self] = &[Self::AddedAt, Self::Closed, Self::Log, Self::Filled];
+    const ALL: &[Self] = &[Self::AddedAt, Self::Closed, Self::Log, Self::Filled, Self::MergedFor];
 
     fn prefix(self) -> &'static str {
         match self {
@@ -30,6 +32,7 @@ impl Mark {
             Self::Closed => "#C",
             Self::Log => "#L",
             Self::Filled => "#F",
+            Self::MergedFor => "#M",
         }
     }
 

@@ -83,7 +83,7 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
     })
 }
 
-pub(super) fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
+fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 

@@ -10,13 +10,13 @@ use std::{
 use millstream_state::{Headers, KeyValueStore, StateError};
 
 use super::{
-    local::{RESIZED_PER_STEP, outside_record},
+    local::RESIZED_PER_STEP,
     rank::{flip, ranks},
 };
 use crate::{
     engine::{
         Cancellable, Change, NodeFactory, ProcessError, ProcessResult, PunctuationType, Receiver, Record, TaskContext,
-        factory::factory, port,
+        factory::factory, marks::Mark, port,
     },
     serde::{
         framing::{Malformed, Reader, put_field},
@@ -29,9 +29,6 @@ use crate::{
     },
 };
 
-/// The key, among the lists, of the N that the results were merged for. It is 0 while they are merged again.
-const MERGED_FOR: &[u8] = &[0];
-
 struct Merge<G, L> {
     plan: RowsPlan<G, L>,
     n: usize,
@@ -40,8 +37,7 @@ struct Merge<G, L> {
     lists: Rc<KeyValueStore>,
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
-    /// The stored value of [`MERGED_FOR`].
-    merged_for: Cell<Option<u64>>,
+    is_checked: Cell<bool>,
     /// While the results are for another N: the next group to merge, and the punctuation that does so.
     resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
@@ -61,13 +57,11 @@ pub(super) fn operator<G: 'static, L: 'static>(
             lists: getter::key_value(scope, &lists)?,
             results: getter::key_value(scope, &plan.store)?,
             output: Output::open(scope, Some(&plan), send_old)?,
-            merged_for: Cell::new(None),
+            is_checked: Cell::new(false),
             resizing: RefCell::default(),
         });
-        let (started, acknowledged) = (merge.clone(), merge.clone());
-        scope.on_init(move |cx| started.check_n(cx));
-        // Under at-least-once processing, the new N must not be logged before the results.
-        scope.on_acknowledged(move |cx| Ok(acknowledged.merged_for.get() == Some(0) && acknowledged.record_n(cx)?));
+        let started = merge.clone();
+        scope.on_init(move |cx| started.schedule_resize(cx));
         Ok(port::<G, Vec<u8>>(merge))
     })
 }
@@ -84,12 +78,9 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         result.map_err(|error| faults::store(&self.plan.store, error))
     }
 
-    fn check_n(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
-        let mut row = Vec::new();
-        let found = self.stored(self.lists.get(MERGED_FOR, &mut row))?;
-        self.merged_for
-            .set(found.and(row.first_chunk().copied().map(u64::from_be_bytes)));
-        if self.merged_for.get() == Some(self.n as u64) || self.results.range(None, None, false).next().is_none() {
+    /// The committed N is known only after `init`.
+    fn schedule_resize(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
+        if self.results.range(None, None, false).next().is_none() {
             return Ok(());
         }
         let this = Rc::downgrade(self);
@@ -99,25 +90,29 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         Ok(())
     }
 
-    /// Returns whether the stored N has changed.
-    fn record_n(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
+    /// Must precede the first change of a result.
+    fn check_n(&self, cx: &TaskContext) {
+        if self.is_checked.replace(true) {
+            return;
+        }
+        let is_current = cx.marks.get(Mark::MergedFor, &self.plan.store) == Some(self.n as i64);
+        if let Some((_, punctuation)) = self.resizing.borrow_mut().take_if(|_| is_current) {
+            punctuation.cancel();
+        }
+        self.mark_n(cx);
+    }
+
+    fn mark_n(&self, cx: &TaskContext) {
         let n = if self.resizing.borrow().is_some() {
             0
         } else {
-            self.n as u64
+            self.n as i64
         };
-        let has_changed = self.merged_for.replace(Some(n)) != Some(n);
-        if has_changed {
-            self.stored(
-                self.lists
-                    .put(MERGED_FOR, Some(&n.to_be_bytes()), -1, &outside_record(cx)),
-            )?;
-        }
-        Ok(has_changed)
+        cx.marks.set(Mark::MergedFor, &self.plan.store, n);
     }
 
     fn resize(&self, cx: &TaskContext) -> ProcessResult {
-        self.record_n(cx)?;
+        self.check_n(cx);
         let Some((from, punctuation)) = self.resizing.take() else {
             return Ok(());
         };
@@ -140,6 +135,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
             Some(next) => *self.resizing.borrow_mut() = Some((next.key.to_vec(), punctuation)),
             None => punctuation.cancel(),
         }
+        self.mark_n(cx);
         Ok(())
     }
 
@@ -163,9 +159,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         let (node, mut group, mut old) = (&self.plan.store, Vec::new(), Vec::new());
         write_key(&*self.plan.key, record.key, &mut group).map_err(|e| faults::write("group", node, e))?;
         let (partition, list) = parse(record.value).map_err(|e| faults::read(node, e.into()))?;
-        if self.merged_for.get() != Some(0) {
-            self.record_n(cx)?;
-        }
+        self.check_n(cx);
         let context = cx.update_context(record.timestamp, record.headers);
         let row_key = [&prefix_of(&group)[..], &partition].concat();
         self.stored(
