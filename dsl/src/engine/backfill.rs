@@ -14,7 +14,7 @@ use super::{Around, NodeScope, ProcessError, ProcessResult, TaskContext, TaskGra
 /// The mark of an operator that needs no back-fill.
 pub(crate) const DONE: i64 = i64::MAX;
 
-/// Moves to the next row of a table, and forwards it as an insertion if told to. Returns false at the end.
+/// Moves to the next row of a table, and forwards it as an insertion if the flag is set. Returns false at the end.
 pub(crate) type Cursor = Box<dyn FnMut(&TaskContext, bool) -> Result<bool, Box<ProcessError>>>;
 
 pub(crate) struct StoredRows {
