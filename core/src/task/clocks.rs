@@ -162,6 +162,7 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
         |(name, _): (String, i64)| CommittedMetadata::value_of(&committed.named, &name).map(|value| (name, value));
     let positions: Vec<(String, i64)> = graph.processor_metadata().into_iter().filter_map(value).collect();
     graph.restore_processor_metadata(&positions);
+    graph.restore_marks(&committed.named, &source_times);
     let logged = log.clocks(inputs.iter().find_map(|input| input.metadata().work.rewound));
     let may_be_stale = inputs.iter().any(is_foreign);
     graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {

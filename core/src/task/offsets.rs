@@ -75,6 +75,8 @@ impl Task {
         if carriers.1 == Some(n) {
             metadata.changelogs = self.changelog_positions();
         }
+        let marks = self.graph.saved_marks(carriers.0 == Some(n));
+        metadata.operators.named.extend(marks);
         metadata.operators.named.extend_from_slice(&input.unknown);
         metadata
     }

@@ -1,5 +1,6 @@
 //! Records, error handlers and processor wrappers, and the internal engine that runs the operator graph of a task.
 mod acknowledged;
+pub(crate) mod backfill;
 mod caches;
 mod call_timer;
 #[doc(hidden)]
@@ -14,9 +15,11 @@ mod encoded;
 mod environment;
 mod error;
 pub(crate) mod factory;
+pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
+pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
 pub(crate) mod poll;
@@ -40,6 +43,8 @@ pub use calls::CallMetrics;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::Asked;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
+#[doc(hidden)]
+pub use grace::ExpiredResults;
 pub use handlers::{
     DeserializationHandler, ErrorContext, Handlers, LogAndContinue, LogAndFail, ProcessingHandler, ProductionHandler,
     Response,

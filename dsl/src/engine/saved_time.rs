@@ -39,7 +39,8 @@ impl TimedNode {
             scheduled.current.set(stamp);
         }
         if let Some(emitted) = self.operator.emitted() {
-            emitted.next.set(saved.next);
+            let has_moved = emitted.next.replace(saved.next) != saved.next;
+            emitted.is_restored.update(|is_restored| is_restored || has_moved);
             emitted.rows.set(saved.rows);
         }
     }
@@ -90,6 +91,11 @@ impl TaskGraph {
                 rows: 0,
             };
             node.restore(saved(&node.id, estimate));
+            // Only a clock that was never saved keeps an impossible estimate.
+            let newest = i64::MIN;
+            if saved(&node.id, SavedClock { newest, ..estimate }).newest != newest {
+                self.context.marks.known_clocks.borrow_mut().insert(node.node);
+            }
         }
         // The last owner may have been interrupted, and the next record may expire what it has left.
         self.context
@@ -148,6 +154,8 @@ impl TaskGraph {
             let time = if stored <= limit { stored.max(to) } else { to };
             clock.now.set(time.saturating_sub(lag_ms).min(clock.now()));
             clock.newest.set(time);
+            node.operator.grace().inspect(|grace| grace.reopen());
+            node.operator.rewound(cx, limit)?;
             let open_from = time.saturating_sub(node.span_ms).saturating_add(1).max(0);
             if let Some(emitted) = node
                 .operator

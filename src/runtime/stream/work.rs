@@ -85,6 +85,9 @@ impl StreamThread {
                     work.any |= moved;
                     continue;
                 }
+                if self.migrations.blocks(*id) {
+                    continue;
+                }
                 let is_interleaved = self.interleaving.includes(*id);
                 // A cache merges more updates from one long stretch of a backlog than from short ones of many partitions.
                 let is_long = !is_interleaved && !task.graph().table_caches().is_empty();

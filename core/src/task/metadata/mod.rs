@@ -17,6 +17,7 @@ pub(super) use clocks::Clocks;
 pub use envelope::CommittedMetadata;
 
 use super::{Lineage, LogPosition, LoggedStores, Pending, TableMarker, order::Checkpoint};
+use crate::dsl::engine::TaskGraph;
 
 /// The most bytes of unknown entries that a task commits again.
 const MAX_UNKNOWN_BYTES: usize = 1024;
@@ -68,7 +69,7 @@ pub(super) struct Held {
 pub(super) struct Operators {
     pub(super) clocks: Clocks,
     pub(super) keys_checked: bool,
-    /// The values that Kafka Streams also commits, and unknown entries.
+    /// The values that Kafka Streams also commits, the marks of migrations, and unknown entries.
     pub(super) named: Vec<(String, i64)>,
 }
 
@@ -101,11 +102,11 @@ impl Operators {
         }
     }
 
-    /// Returns the entries that belong to none of these processors.
+    /// Returns the entries that are not marks and belong to none of these processors.
     pub(super) fn unknown(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
         let is_known = |name: &String| {
             let mut known = processors.iter().map(|(known, _)| known);
-            known.any(|known| known == name || names::shortened(known) == *name)
+            TaskGraph::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
         };
         let mut bytes = 0;
         let unknown = self.named.iter().filter(|(name, _)| !is_known(name));

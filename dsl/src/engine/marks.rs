@@ -1,0 +1,135 @@
+//! Numbers that a task commits with its clocks, to recognize and resume what a deployment has changed.
+//!
+//! If the inputs of a task disagree, the highest value wins.
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use super::TaskGraph;
+
+/// The kind of a mark. Its prefix is part of the stored format.
+#[derive(Clone, Copy)]
+pub(crate) enum Mark {
+    /// By `rolling` operator: the time up to which the task had processed input without it, or -1.
+    AddedAt,
+    /// By clock: the time up to which its operator has [closed](super::grace).
+    Closed,
+    /// By source topic: `restarts(32) identity(32)`, once its offsets have started to repeat.
+    Log,
+    /// By operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
+    Filled,
+    /// By `top_n` operator: the N that its results were merged for, or 0 while they are merged again.
+    MergedFor,
+}
+
+impl Mark {
+    const ALL: &[Self] = &[Self::AddedAt, Self::Closed, Self::Log, Self::Filled, Self::MergedFor];
+
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::AddedAt => "#A",
+            Self::Closed => "#C",
+            Self::Log => "#L",
+            Self::Filled => "#F",
+            Self::MergedFor => "#M",
+        }
+    }
+
+    /// Part of the stored format (FNV-1a, 32 bits).
+    pub(crate) fn name(self, id: &str) -> String {
+        let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        format!("{}{:08x}", self.prefix(), id.bytes().fold(0x811c_9dc5, mix))
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Marks {
+    values: RefCell<BTreeMap<String, i64>>,
+    /// The highest timestamp that each source had delivered when the task was opened.
+    pub(crate) source_times: RefCell<Vec<i64>>,
+    /// The nodes whose clock was committed by then.
+    pub(crate) known_clocks: RefCell<BTreeSet<usize>>,
+}
+
+impl Marks {
+    pub(crate) fn get(&self, mark: Mark, id: &str) -> Option<i64> {
+        self.has(mark)
+            .then(|| self.values.borrow().get(&mark.name(id)).copied())?
+    }
+
+    pub(crate) fn has(&self, mark: Mark) -> bool {
+        self.values.borrow().keys().any(|name| name.starts_with(mark.prefix()))
+    }
+
+    pub(crate) fn set(&self, mark: Mark, id: &str, value: i64) {
+        self.values.borrow_mut().insert(mark.name(id), value);
+    }
+
+    pub(crate) fn remove(&self, mark: Mark, id: &str) {
+        self.values.borrow_mut().remove(&mark.name(id));
+    }
+
+    /// Removes the marks of a kind, so that those of removed operators are forgotten. Returns them by name.
+    pub(crate) fn take(&self, mark: Mark) -> BTreeMap<String, i64> {
+        let all = self.values.take().into_iter();
+        let (taken, rest) = all.partition(|(name, _)| name.starts_with(mark.prefix()));
+        self.values.replace(rest);
+        taken
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Whether a committed entry is one of [`saved_marks`](Self::saved_marks). A mark that is no longer among them must not be
+    /// committed again.
+    pub fn is_mark(name: &str) -> bool {
+        Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
+    }
+
+    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input carries all of them. The others have
+    /// only those that downstream tasks look up by topic.
+    pub fn saved_marks(&self, is_carrier: bool) -> Vec<(String, i64)> {
+        let mut saved = Vec::from_iter(self.context.marks.values.borrow().clone());
+        if !is_carrier {
+            saved.retain(|(name, _)| name.starts_with(Mark::AddedAt.prefix()));
+            return saved;
+        }
+        for node in &self.timed {
+            let now = node.operator.clock().now();
+            let grace = node.operator.grace().filter(|_| now >= 0);
+            saved.extend(grace.map(|grace| (Mark::Closed.name(&node.id), grace.closed(now))));
+        }
+        saved
+    }
+
+    /// Takes the marks among the committed entries. `source_times` has the highest timestamp that each source has delivered.
+    pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
+        let marks = &self.context.marks;
+        marks.values.replace(
+            committed
+                .iter()
+                .filter(|(name, _)| Self::is_mark(name))
+                .cloned()
+                .collect(),
+        );
+        marks.source_times.replace(source_times.to_vec());
+        let closed = marks.take(Mark::Closed);
+        for node in &self.timed {
+            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::Closed.name(&node.id))) {
+                grace.close_until(*time);
+            }
+        }
+    }
+
+    /// States that an input continues in a log that repeats earlier offsets, so that its records get other call IDs. Repeating
+    /// the statement with the same `identity` changes nothing.
+    pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
+        let marks = &self.context.marks;
+        let known = marks.get(Mark::Log, topic);
+        if self.has_async() && (identity.is_none() || known.map(|mark| mark as u32) != identity) {
+            let restarts = known.map_or(0, |mark| mark >> 32) + 1;
+            marks.set(Mark::Log, topic, (restarts << 32) | i64::from(identity.unwrap_or(0)));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Migrates a task whose state was written under other settings, after its keys and changelogs are in order.
+//!
+//! A migration needs the task opened in another way, so the task commits and is reopened before and after it. Its progress is
+//! part of the task's commits, so any later owner continues it.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{BATCH, StreamThread, ThreadContext, assignment::not_built, slot::Slot};
+use crate::{
+    cluster::{OffsetToCommit, TaskId},
+    config::TopologyChanges,
+    dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
+    error::{Error, ErrorKind, Result},
+    task::{CommittedMetadata, Task},
+};
+
+/// How long one task may back-fill before the thread continues with the others.
+const BACKFILL_STEP: Duration = Duration::from_millis(20);
+
+/// How a task is opened.
+#[derive(Default)]
+enum Opening {
+    #[default]
+    Plain,
+    /// With a retention that covers these results, which it then emits like any others.
+    Retaining(Vec<ExpiredResults>),
+    /// Only to send the rows of its tables to new operators.
+    Backfilling,
+}
+
+#[derive(Default)]
+struct Migration {
+    opening: Opening,
+    /// Set while the task commits before it is reopened.
+    next: Option<Opening>,
+}
+
+/// The unfinished migrations of a stream thread.
+#[derive(Default)]
+pub(super) struct Migrations(BTreeMap<TaskId, Migration>);
+
+impl Migration {
+    fn blocks_input(&self) -> bool {
+        self.next.is_some() || matches!(self.opening, Opening::Backfilling)
+    }
+}
+
+impl Migrations {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the task must not process input yet.
+    pub(super) fn blocks(&self, id: TaskId) -> bool {
+        self.0.get(&id).is_some_and(Migration::blocks_input)
+    }
+
+    pub(super) fn blocks_any(&self) -> bool {
+        self.0.values().any(Migration::blocks_input)
+    }
+
+    pub(super) fn cancel(&mut self, id: TaskId) {
+        self.0.remove(&id);
+    }
+
+    pub(super) fn build_task(
+        &self,
+        topology: &Topology,
+        id: TaskId,
+        environment: TaskEnvironment,
+    ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
+        match self.0.get(&id).map(|migration| &migration.opening) {
+            Some(Opening::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
+            _ => topology.build_task(id.subtopology, environment),
+        }
+    }
+
+    /// Returns the results that the task's stores must retain when it is opened.
+    pub(super) fn retained(&self, id: TaskId) -> Vec<ExpiredResults> {
+        match self.0.get(&id).map(|migration| &migration.opening) {
+            Some(Opening::Retaining(results)) => results.clone(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl StreamThread {
+    /// Decides what a task that was just built has to migrate.
+    pub(super) fn plan_migration(&mut self, id: TaskId) -> Result<()> {
+        let Some(task) = self.slots.get_mut(&id).and_then(Slot::running_mut) else {
+            return Ok(());
+        };
+        let topology = &self.cx.topology;
+        let Some(subtopology) = topology.subtopologies().iter().find(|s| s.id == id.subtopology) else {
+            return Ok(());
+        };
+        topology.mark_added_features(subtopology, task.graph(), &|topic, name| {
+            highest_mark(
+                &self.expiry.offsets,
+                &topic.full_name(&self.cx.config.application_id),
+                name,
+            )
+        });
+        let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
+        let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
+        let mut expired = task.graph().expired_results();
+        for results in &expired {
+            let (task, store) = (&**task.name(), &*results.store);
+            tracing::info!(
+                task,
+                store,
+                "emitting the final results that a shorter retention has expired"
+            );
+        }
+        let has_expired = !expired.is_empty();
+        if let Opening::Retaining(restored) = &mut opening {
+            restored.iter_mut().for_each(|results| results.are_deleted = false);
+            expired.extend(restored.iter().cloned());
+        }
+        let next = match opening {
+            Opening::Backfilling => (!needs_backfill).then_some(Opening::Plain),
+            _ if needs_backfill => Some(Opening::Backfilling),
+            _ if has_expired => Some(Opening::Retaining(expired)),
+            Opening::Retaining(_) => None,
+            Opening::Plain => return Ok(()),
+        };
+        task.require_commit();
+        self.migrations.0.insert(id, Migration { opening, next });
+        Ok(())
+    }
+
+    /// Advances each migration by one step, and returns whether there is more to do immediately.
+    pub(super) fn migrate(&mut self) -> Result<bool> {
+        let (mut more, mut reopened) = (false, Vec::new());
+        for (id, migration) in &mut self.migrations.0 {
+            let task = self.slots.get_mut(id).and_then(Slot::running_mut);
+            let Some(task) = task.filter(|_| !self.key_migrations.contains_key(id) && !self.backfills.is_pending(*id))
+            else {
+                continue;
+            };
+            let is_done = match &migration.opening {
+                _ if migration.next.is_some() => true,
+                Opening::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
+                Opening::Backfilling => {
+                    let unfinished = backfill(task, &self.cx)?;
+                    more |= unfinished;
+                    !unfinished
+                }
+                Opening::Plain => true,
+            };
+            if is_done && task.is_dirty() {
+                migration.next.get_or_insert_default();
+                self.commit_requested = true;
+            } else if is_done {
+                migration.opening = migration.next.replace(Opening::Plain).unwrap_or_default();
+                reopened.push(*id);
+                more = true;
+            }
+        }
+        reopened.into_iter().for_each(|id| self.revive(id));
+        Ok(more)
+    }
+}
+
+/// Returns whether the task needs a back-fill, and fails if that cannot be exact.
+fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Result<bool> {
+    let obstacles = cx
+        .topology
+        .plan_backfill(task.graph(), replayed, cx.config.exactly_once());
+    for obstacle in obstacles.map_err(|error| not_built(*error, task.name().clone()))? {
+        let error = Error::new(ErrorKind::TopologyChanged, obstacle.message)
+            .operator(obstacle.node)
+            .task(task.name().clone());
+        if cx.config.topology_changes != TopologyChanges::Always {
+            return Err(error);
+        }
+        tracing::warn!(%error, "accepted by TopologyChanges::Always");
+    }
+    let is_needed = task.graph().needs_backfill();
+    if is_needed {
+        tracing::info!(
+            task = &**task.name(),
+            "new operators start from the existing rows of their tables"
+        );
+    }
+    Ok(is_needed)
+}
+
+/// Sends some rows, and returns whether any are left.
+fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
+    task.require_commit();
+    let (until, mut rows) = (cx.pace.now() + BACKFILL_STEP, 0..BATCH);
+    let has_time = &mut || rows.next().is_some() && cx.pace.now() < until;
+    task.graph().backfill(has_time).map_err(|e| task.failure(*e))?;
+    Ok(task.graph().needs_backfill())
+}
+
+/// Returns the highest value of a mark among the offsets of a topic. The partition time stands in for a missing mark.
+fn highest_mark(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
+    let mark = |offset: &OffsetToCommit| {
+        let metadata = CommittedMetadata::decode(&offset.metadata);
+        CommittedMetadata::value_of(&metadata.processors, name).unwrap_or(metadata.partition_time)
+    };
+    offsets.iter().filter(|o| *o.partition.topic == *topic).map(mark).max()
+}
