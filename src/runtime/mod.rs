@@ -31,6 +31,7 @@ pub(crate) mod startup;
 mod state_cleaner;
 pub(crate) mod state_dir;
 pub(crate) mod state_machine;
+pub(crate) mod state_move;
 pub(crate) mod stream;
 mod tombstone_retention;
 pub(crate) mod topology;

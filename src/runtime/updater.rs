@@ -586,7 +586,7 @@ pub(super) fn soft(error: ClusterError) -> Error {
     }
 }
 
-fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
+pub(super) fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
     let opened = match engine.open_task(name, specs) {
         Err(corruption) if corruption.is_corruption() => {
             tracing::warn!(task = name, error = %corruption, "the state of the task is restored from its changelogs");

@@ -27,6 +27,7 @@ use crate::{
         startup::{self, Startup, StartupCheck},
         state_dir,
         state_machine::StateMachine,
+        state_move,
         stream::StopFlags,
     },
     state::StateEngine,
@@ -107,6 +108,7 @@ impl KafkaStreamsBuilder {
         output_topics::request(&topology, admin.as_mut());
         let mut deployment = Deployment::new(&topology, &config);
         steps.deploy(&mut deployment, cluster.as_ref(), admin.as_mut(), &config)?;
+        state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), &topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(
             cluster.clone(),

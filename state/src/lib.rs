@@ -37,10 +37,12 @@ pub use self::{
     stores::{
         core::{CachedUpdate, Refresh},
         key_value::{KeyValueStore, Row, Rows},
+        live_rows::LiveRows,
         record_buffer::{RecordBuffer, Waited},
         rekey::{MergeValues, Rekeying, StoredKey},
         session::{SessionRow, SessionRows, SessionStore},
         suppress::{BufferTotals, Evicted, SuppressBuffer},
+        transfer::{is_reload_marker, unstaged},
         versioned::{VersionedRow, VersionedStore},
         window::{RowOrder, WindowRow, WindowRows, WindowStore},
     },

@@ -13,12 +13,12 @@ use crate::{
         topology::StoreKeys,
     },
     error::{Error, ErrorKind, Result},
-    state::{MergeValues, NoChangelog, Rekeying, StateError, StoreSpec, TaskDatabase, TaskState},
+    state::{MergeValues, NoChangelog, Rekeying, StateError, StoreSpec, TaskDatabase, TaskState, unstaged},
     task::partition_of,
 };
 
 /// The keys that one step handles.
-const PAGE_KEYS: usize = 256;
+pub(super) const PAGE_KEYS: usize = 256;
 /// The keys of each store that are compared again after all have been checked.
 const SAMPLE_KEYS: usize = 16;
 /// The note that lists the stores whose local rows have all been checked.
@@ -39,7 +39,7 @@ pub fn keyed_stores<'a>(
 }
 
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub(super) enum Failure {
     #[error(transparent)]
     State(#[from] StateError),
     #[error("a stored row cannot be converted: {0}")]
@@ -50,10 +50,14 @@ enum Failure {
     Collision,
     #[error("the encoding of a key has changed, and its records would go to another partition than its row")]
     Misplaced,
+    #[error(
+        "its records would go to another partition than its row, which cannot follow because the store has no changelog"
+    )]
+    Unlogged,
 }
 
 impl Failure {
-    fn in_store(self, keys: &StoreKeys) -> Error {
+    pub(super) fn in_store(self, keys: &StoreKeys) -> Error {
         let message = format!("the keys of store {} cannot be migrated: {self}", keys.spec.name);
         let error = |kind| Error::new(kind, message).store(keys.spec.name.clone());
         let advice = match self {
@@ -69,8 +73,13 @@ impl Failure {
                  and restart"
             }
             Self::Misplaced => {
-                "return to the previous key encoding, keep the previous partitions with Repartitioned::partitioner, or \
-                 reset the application; see docs/keys.md"
+                "stop all instances and start them again, which moves the rows. In an ordered topology, return to the \
+                 previous key encoding, keep the previous partitions with Repartitioned::partitioner, or reset the \
+                 application; see docs/keys.md"
+            }
+            Self::Unlogged => {
+                "to continue with this store empty, delete the state directory; other stores are restored from their \
+                 changelogs"
             }
         };
         error(ErrorKind::TopologyChanged).advised(advice)
@@ -91,16 +100,23 @@ impl Store {
     /// Returns the number of keys checked.
     fn check(&mut self, max_keys: usize) -> std::result::Result<usize, Failure> {
         let page = self.rows.next_keys(max_keys)?;
-        for key in page.iter().map(|stored| &stored.key) {
+        for stored in &page {
+            let key = unstaged(&stored.key).unwrap_or(&stored.key);
             let routed = self.keys.partition_key(key)?.zip(self.placement);
             let canonical = self.keys.canonical(key)?;
-            let is_outdated = canonical != *key;
+            let is_outdated = canonical != stored.key;
             if is_outdated && self.keys.canonical(&canonical)? != canonical {
                 return Err(Failure::Unstable);
             }
-            if routed.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own) {
+            if routed.is_some_and(|(bytes, (own, count))| partition_of(&bytes, count) != own)
+                && self.rows.has_value(stored)?
+            {
                 if is_outdated || !self.keys.is_custom {
-                    return Err(Failure::Misplaced);
+                    return Err(if self.keys.spec.logging {
+                        Failure::Misplaced
+                    } else {
+                        Failure::Unlogged
+                    });
                 }
                 self.misplaced += 1;
             }
@@ -120,7 +136,7 @@ impl Store {
         let merge = (!keys.keeps_newer).then_some(merge);
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for stored in &page {
-            let canonical = keys.canonical(&stored.key)?;
+            let canonical = keys.canonical(unstaged(&stored.key).unwrap_or(&stored.key))?;
             if canonical != stored.key {
                 self.collisions += u64::from(self.rows.move_row(stored, &canonical, merge, now_ms)?);
             }
@@ -154,12 +170,16 @@ impl KeyMigration {
         }
     }
 
-    /// Checks the first keys of each store, and returns whether they have the current encoding.
+    /// Checks the first keys of each store, and returns whether they have the current encoding and partition.
     pub fn sample_is_current(&mut self) -> Result<bool> {
         for store in &mut self.unchecked {
-            store
-                .check(SAMPLE_KEYS)
-                .map_err(|failure| failure.in_store(&store.keys))?;
+            match store.check(SAMPLE_KEYS) {
+                Err(Failure::Misplaced) => {
+                    store.rows.rewind();
+                    return Ok(false);
+                }
+                checked => checked.map_err(|failure| failure.in_store(&store.keys))?,
+            };
         }
         Ok(self.unchecked.iter().all(|store| store.outdated == 0))
     }
@@ -241,6 +261,15 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
     state.commit(&[]).map_err(failed)
 }
 
+/// Fails if one of these stores has a row that belongs to another partition. `placement` is that of [`KeyMigration::new`].
+pub fn check_placement(database: TaskDatabase, mut stores: Vec<StoreKeys>, placement: (i32, i32)) -> Result<()> {
+    stores.iter_mut().for_each(|keys| keys.is_custom = false);
+    let state = TaskState::new(database, Rc::new(NoChangelog), 0);
+    let mut migration = KeyMigration::new(&state, stores, |_| Some(placement));
+    while !migration.check()? {}
+    Ok(())
+}
+
 /// Migrates the stores that no changelog will update. This precedes restoration, whose tombstones must find their rows.
 pub fn migrate_unlogged(
     database: TaskDatabase,
@@ -263,8 +292,7 @@ pub fn migrate_unlogged(
 pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>) -> Result<Box<dyn RecordBatch>> {
     let convert = |index| {
         let record = records.get(index);
-        // Such a store deletes no rows, so a tombstone is never about one.
-        let Some(logged) = record.value.and(record.key) else {
+        let Some(logged) = record.key else {
             return Ok(None);
         };
         let (key, suffix) = logged.split_at(logged.len().saturating_sub(WINDOW_SUFFIX_BYTES));

@@ -9,6 +9,8 @@
 
 mod age;
 pub mod keys;
+mod mover;
+mod placement;
 mod plan;
 mod replay;
 mod task;
@@ -16,6 +18,8 @@ mod task;
 mod tests;
 
 pub use age::{DELETIONS_KEPT_MS, is_too_old};
+pub use mover::{MoveStep, Mover, MovingStore};
+pub use placement::{Finding, PlacementScan};
 pub use plan::{ChangelogBounds, Lost, StorePlan};
 pub use replay::Replay;
 pub use task::{Changelog, Progress, Purpose, RestoringTask, StoreStanding};

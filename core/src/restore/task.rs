@@ -9,7 +9,10 @@ use crate::{
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
-    state::{ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase},
+    state::{
+        ChangelogRecord, CommittedView, Headers, Rekeying, StateError, StoreIndex, StoreKind, TaskDatabase,
+        is_reload_marker,
+    },
 };
 
 /// The changelog partition from which a store is restored.
@@ -52,12 +55,20 @@ struct StoreProgress {
     replay: Option<Replay>,
     /// Converts the keys of an append-only store.
     keys: Option<StoreKeys>,
+    /// Whether it has duplicates from before this restoration, which a reload marker discards.
+    reloads: bool,
     /// The log start offset.
     first: i64,
     restored: u64,
     done: bool,
     /// Whether the last fetch reached the end of the log.
     at_end: bool,
+}
+
+impl StoreProgress {
+    fn must_reload(&self, records: &dyn RecordBatch) -> bool {
+        self.reloads && (0..records.len()).any(|index| records.get(index).key.is_some_and(is_reload_marker))
+    }
 }
 
 /// The result of [`RestoringTask::step`].
@@ -166,6 +177,7 @@ impl RestoringTask {
             if !done {
                 consumer.assign(&partition, plan.start)?;
             }
+            let spec = database.specs().get(store.0 as usize);
             stores.push(StoreProgress {
                 store,
                 partition,
@@ -173,6 +185,7 @@ impl RestoringTask {
                 limit,
                 replay: None,
                 keys: None,
+                reloads: !plan.wipe && spec.is_some_and(|spec| Rekeying::has_duplicates(&spec.kind)),
                 first: bounds.first,
                 restored: 0,
                 done,
@@ -256,6 +269,11 @@ impl RestoringTask {
         };
         let position = match consumer.fetch(&store.partition, max_records) {
             Ok(Fetched::Nothing) => return Ok(false),
+            Ok(Fetched::Records(records)) if store.must_reload(records.as_ref()) => {
+                let wiped = self.database.wipe(store.store);
+                wiped.map_err(|e| state_error(&self.task, e))?;
+                return Err(Error::new(ErrorKind::Retry, "rows have moved between partitions").task(self.task.clone()));
+            }
             Ok(Fetched::Records(records)) => {
                 store.at_end = false;
                 let records = match (&mut store.replay, store.limit, &store.keys) {

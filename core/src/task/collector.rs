@@ -357,6 +357,6 @@ impl ChangeLogger for TaskCollector {
 }
 
 /// Wraps the error for the store. [`Output`] keeps the original, which the thread acts on.
-fn log_error(topic: &str, error: ClusterError) -> StateError {
+pub(super) fn log_error(topic: &str, error: ClusterError) -> StateError {
     StateError::Changelog(format!("{topic}: {error}"))
 }

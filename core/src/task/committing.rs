@@ -55,6 +55,7 @@ impl Task {
     pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
         let is_staged = self.staged.is_some() && !is_injected(Mutant::LaterWritesCommitted);
         let part = self.staged.take().unwrap_or_else(|| self.take_part());
+        positions.retain(|_| !self.moving.shares_changelogs);
         self.advance_changelogs(&positions)?;
         let state = self.graph.state();
         if let Some(sources) = &part.sources {

@@ -72,6 +72,8 @@ pub(super) struct Input {
     pub(super) attempted: Option<(i64, String)>,
     /// The end offset, if the consumer has reached it and no record has arrived since.
     pub(super) end: Option<i64>,
+    /// The offset from which records wait for the end of a move.
+    pub(super) limit: Option<i64>,
     /// The deadline for waiting on an empty partition without lag.
     pub(super) idle_until: Option<Duration>,
     pub(super) absence: Option<Absence>,
@@ -110,6 +112,7 @@ impl Input {
             recommit: false,
             attempted: None,
             end: None,
+            limit: None,
             idle_until: None,
             absence: None,
             looks_ahead: true,
@@ -166,7 +169,7 @@ impl Input {
     pub(super) fn reached_end(&mut self, position: i64) {
         self.absence = None;
         self.log.origin = Origin::Processing;
-        self.end = Some(position);
+        self.end = Some(self.limit.map_or(position, |limit| limit.min(position)));
         self.settle_at_end();
     }
 

@@ -1,31 +1,12 @@
 //! Partitions outgoing records as the Java producer does, so that both assign a key to the same partition.
 
-/// Murmur2 as Kafka's Java client computes it, seed 0x9747b28c.
-fn murmur2(data: &[u8]) -> u32 {
-    const M: u32 = 0x5bd1_e995;
-    let mut h: u32 = 0x9747_b28c ^ (data.len() as u32);
-    let (words, tail) = data.as_chunks::<4>();
-    for word in words {
-        let mut k = u32::from_le_bytes(*word).wrapping_mul(M);
-        k ^= k >> 24;
-        h = h.wrapping_mul(M) ^ k.wrapping_mul(M);
-    }
-    if !tail.is_empty() {
-        for (i, byte) in tail.iter().enumerate() {
-            h ^= u32::from(*byte) << (8 * i);
-        }
-        h = h.wrapping_mul(M);
-    }
-    h ^= h >> 13;
-    h = h.wrapping_mul(M);
-    h ^ (h >> 15)
-}
+use crate::dsl::engine::{murmur2, partition_of_hash};
 
 /// Returns the partition of a serialized key among `partitions` (at least 1), as the Java producer and Kafka Streams
 /// do.
 #[doc(alias = "murmur2")]
 pub fn partition_of(key: &[u8], partitions: i32) -> i32 {
-    ((murmur2(key) & 0x7fff_ffff) % partitions.max(1) as u32) as i32
+    partition_of_hash(murmur2(key), partitions)
 }
 
 /// The sticky partitioner for records without a key.

@@ -8,6 +8,7 @@ use super::{
     input::{Absence, Input, InputProgress},
     logged::{self, LoggedStore, is_mark},
     metadata::SIGNATURE,
+    moving::{MovePhase, Moving},
     order::{TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
@@ -22,7 +23,7 @@ use crate::{
 };
 
 /// The name of [`Task::keys_checked`] in the offset metadata.
-const KEYS_CHECKED: &str = "millstream-keys";
+pub(super) const KEYS_CHECKED: &str = "millstream-keys";
 
 /// An input partition and its committed offset.
 #[derive(Clone, Debug)]
@@ -66,6 +67,7 @@ pub struct Task {
     tables: TableMarkers,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
+    pub(super) moving: Moving,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
@@ -86,7 +88,8 @@ impl Task {
             input.by_pattern = topic.is_some_and(TopicRef::is_pattern);
             input
         };
-        let inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
+        let phase = MovePhase::of_inputs(&parts.inputs);
+        let mut inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
         let mut remembered: Vec<(String, i64)> = Vec::new();
         let mut stream_time = -1;
         for input in &inputs {
@@ -120,6 +123,7 @@ impl Task {
             id: parts.id,
             name: task_name(parts.id).into(),
             graph: parts.graph,
+            moving: Moving::resume(phase, &mut inputs),
             inputs,
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
@@ -169,7 +173,7 @@ impl Task {
     pub fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
-            .filter(|i| i.has_room(limit))
+            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit())
             .map(|i| &i.partition)
     }
 
@@ -220,6 +224,10 @@ impl Task {
         let Some(input) = self.inputs.get_mut(input) else {
             return Ok(None);
         };
+        if let Some(limit) = input.limit {
+            input.add_below(limit, records);
+            return Ok(None);
+        }
         let misplaced = self.placement.check(&self.graph, input.source, &*records);
         input
             .receive(records, &self.graph)
@@ -427,6 +435,7 @@ impl Task {
         let mut processors = self.graph.processor_metadata();
         processors.extend(self.time_metadata());
         processors.extend(self.held_metadata());
+        processors.extend(self.move_metadata());
         processors.extend(logged::mark(&self.logged));
         processors.extend(self.keys_checked.then(|| (KEYS_CHECKED.to_owned(), 1)));
         processors.sort();

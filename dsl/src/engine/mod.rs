@@ -19,6 +19,7 @@ mod handlers;
 pub(crate) mod heap;
 #[doc(hidden)]
 pub mod mutants;
+mod partitioning;
 pub(crate) mod poll;
 mod punctuation;
 mod raw;
@@ -59,6 +60,7 @@ pub use self::{
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
+    partitioning::{murmur2, partition_of_hash},
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},

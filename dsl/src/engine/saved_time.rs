@@ -1,5 +1,5 @@
 //! Saves a task's clocks in offset metadata, so that closed windows stay closed, and rewinds them.
-use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
+use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
 const STREAM_TIME: &str = "#time";
 
@@ -116,6 +116,42 @@ impl TaskGraph {
             .set(self.timed.iter().any(TimedNode::awaits_time_hook));
         self.context.time.advanced.set(value(STREAM_TIME));
         self.set_stream_time(value(STREAM_TIME).unwrap_or(-1));
+    }
+
+    /// Returns the newest timestamp and the time of each clock in the [`saved_times`](Self::saved_times) of any partition.
+    #[doc(hidden)]
+    pub fn saved_clocks(&self, saved: &[(String, i64)]) -> Vec<[i64; 2]> {
+        let value = |name: String| saved.iter().find(|(n, _)| *n == name).map(|(_, value)| *value);
+        let clock = |node: &TimedNode| {
+            let newest = value(node.newest_name()).unwrap_or(-1);
+            [
+                newest,
+                value(node.now_name()).or(value(node.behind_name())).unwrap_or(newest),
+            ]
+        };
+        self.timed.iter().map(clock).collect()
+    }
+
+    /// Advances the clocks to these [`saved_clocks`](Self::saved_clocks) and emits what falls due. Returns false if
+    /// `has_time` interrupted it.
+    #[doc(hidden)]
+    pub fn advance_clocks(
+        &self,
+        clocks: &[[i64; 2]],
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
+        // One clock at a time, so that the results of an operator are not late for the next.
+        for (node, [newest, now]) in self.timed.iter().zip(clocks) {
+            self.flush_caches()?;
+            let clock = node.operator.clock();
+            clock.newest.update(|known| known.max(*newest));
+            clock.advance(*now);
+            self.advance_time(&[], 0, has_time)?;
+            if self.is_emitting() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns whether results are due, and the first stage with an open window (`u32::MAX`: none). None: no operator has a clock.

@@ -516,7 +516,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                 parents,
                 sink_factory(options),
             );
-            writer.partitioned_by(source, &key);
+            writer.partitioned_by(source, &topic, &key);
             let read = source_factory(key, value, TimestampExtractor::Record);
             writer.add_source(source, SourceTopics::Internal(topic.clone()), None, read);
         };

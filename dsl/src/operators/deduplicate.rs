@@ -10,7 +10,7 @@ use crate::{
     serde::{BytesSerde, DefaultSerde, SharedSerde, write_key},
     store::{Store, WindowStore},
     stream::{KStream, Named},
-    topology::{Builder, TopologyWriter},
+    topology::{Builder, TopologyWriter, keys::Content},
 };
 
 use super::{Processing, repartition::added_repartition};
@@ -71,7 +71,9 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
 impl<K: 'static, V: 'static, I: DefaultSerde> Rule<K, V, I> {
     fn store(&self, name: String) -> Store<I, Vec<u8>> {
         // Retention is twice the interval: a record may be one interval late, and looks back another.
-        Store::window(name, self.within.saturating_mul(2), self.within, false).with(I::default_serde(), BytesSerde)
+        let mut store = Store::window(name, self.within.saturating_mul(2), self.within, false);
+        store.content = Content::SeenIds;
+        store.with(I::default_serde(), BytesSerde)
     }
 
     fn stage(self: &Arc<Self>, store: &Arc<str>, key: Option<SharedSerde<K>>) -> Arc<dyn NodeFactory> {

@@ -17,12 +17,15 @@ use crate::{
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
-    serde::{SharedSerde, write, write_key},
+    serde::{SerdeError, SharedSerde, write, write_key},
     table::{
         faults::{self, Failed},
         getter,
     },
-    topology::{Builder, StoreBuilder, TopologyWriter},
+    topology::{
+        Builder, StoreBuilder, TopologyWriter,
+        keys::{AnySerde, Content, KeyCodec, KeyFormat},
+    },
 };
 
 use super::row_join::{RowJoin, SameKey};
@@ -101,7 +104,12 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             logging: true,
             logged_headers: LoggedHeaders::Never,
         };
-        writer.add_store(StoreBuilder::new(spec), std::slice::from_ref(join));
+        let keys = KeyFormat {
+            codec: Arc::new(BufferedKeys(self.key.clone())),
+            content: Content::Table,
+            value: None,
+        };
+        writer.add_store(StoreBuilder::new(spec).with_keys(keys), std::slice::from_ref(join));
         for table in tables {
             let kind = writer.stores.iter().find(|s| s.spec.name == *table);
             match kind.map(|store| &store.spec.kind) {
@@ -132,6 +140,22 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
             released_at: Cell::new(-1),
             buffers: RefCell::default(),
         })
+    }
+}
+
+/// The row keys of the buffer. Rows are never looked up, so they can keep any encoding.
+struct BufferedKeys<K>(SharedSerde<K>);
+
+impl<K: 'static> KeyCodec for BufferedKeys<K> {
+    fn is_unique(&self) -> bool {
+        true
+    }
+    fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError> {
+        Ok(stored.to_vec())
+    }
+    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+        let key = RecordBuffer::key_in(stored).ok_or_else(|| SerdeError::new("too short for a buffered record"))?;
+        self.0.partition_key(key, route, topic)
     }
 }
 

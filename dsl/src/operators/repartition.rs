@@ -181,7 +181,7 @@ fn write_topic<K: 'static, V: 'static>(
         writer.add_sink(&names.sink, target, std::slice::from_ref(&names.filter), sink);
         let (key, value) = (plan.key.clone(), plan.value.clone());
         if plan.partitioner.is_none() {
-            writer.partitioned_by(source, &key);
+            writer.partitioned_by(source, &topic, &key);
         }
         let factory = if plan.lend_key_bytes {
             source_factory(key, value, TimestampExtractor::Record)

@@ -33,8 +33,7 @@ impl<K: 'static> KeyCodec for UnmatchedKeys<K> {
         Ok([&stored[..stored.len() - key.len()], &self.0.canonical(key)?].concat())
     }
 
-    /// The window stores of the join have the same keys.
-    fn partition_key(&self, _: &[u8], _: &AnySerde, _: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        Ok(None)
+    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+        self.0.partition_key(split_row(stored)?.key, route, topic)
     }
 }

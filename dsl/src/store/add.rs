@@ -56,6 +56,7 @@ use super::StoreSerdes;
 pub struct Store<K, V> {
     pub(crate) spec: StoreSpec,
     pub(crate) ttl: Option<Ttl>,
+    pub(crate) content: Content,
     topic_config: Vec<(String, String)>,
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
@@ -111,6 +112,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             topic_config: Vec::new(),
             key: None,
             value: None,
+            content: Content::Custom,
             collection: None,
             types: PhantomData,
         }
@@ -712,7 +714,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         let value = builder.resolve_serde(&name, self.value.as_ref(), None);
         match key.zip(value) {
             Some((key, value)) => store
-                .with_keys(KeyFormat::of(&key, &value, Content::Custom))
+                .with_keys(KeyFormat::of(&key, &value, self.content))
                 .with_serdes(StoreSerdes { key, value }),
             None => store,
         }

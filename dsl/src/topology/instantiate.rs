@@ -12,7 +12,7 @@ use crate::engine::{
 
 use super::{Topology, TopologyData, node::NodeKind};
 
-pub(super) fn build_task(
+pub(super) fn assemble_task(
     topology: &Topology,
     subtopology: u32,
     environment: TaskEnvironment,
@@ -23,7 +23,7 @@ pub(super) fn build_task(
         let message = format!("there is no sub-topology {subtopology}");
         return Err(ProcessError::new(ProcessErrorKind::Other, &node, message));
     };
-    build(data, &part.nodes, part.sources.clone(), part.sinks.clone(), environment)
+    assemble(data, &part.nodes, part.sources.clone(), part.sinks.clone(), environment)
 }
 
 pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
@@ -63,6 +63,21 @@ fn has_one_node(data: &TopologyData, store: &Arc<str>) -> bool {
 }
 
 pub(super) fn build(
+    data: &TopologyData,
+    members: &[usize],
+    source_topics: Vec<TopicRef>,
+    sink_topics: Vec<TopicRef>,
+    environment: TaskEnvironment,
+) -> Result<TaskGraph, Box<ProcessError>> {
+    assemble(data, members, source_topics, sink_topics, environment).and_then(initialize)
+}
+
+pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessError>> {
+    graph.hooks.init.drain(..).try_for_each(|init| init(&graph.context))?;
+    Ok(graph)
+}
+
+fn assemble(
     data: &TopologyData,
     members: &[usize],
     source_topics: Vec<TopicRef>,
@@ -124,10 +139,8 @@ pub(super) fn build(
 
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
     let holders = super::holding::holder_nodes(&data.nodes, &context, &hooks, &timed);
-    let mut all = in_order(hooks);
     let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
     let entries = entries.collect();
-    all.init.drain(..).try_for_each(|init| init(&context))?;
     Ok(TaskGraph {
         last_source: Default::default(),
         _deadlines: deadlines,
@@ -135,7 +148,7 @@ pub(super) fn build(
         source_topics,
         sink_topics,
         entries,
-        hooks: all,
+        hooks: in_order(hooks),
         holders,
         timed,
         headers: RefCell::new(Headers::new()),

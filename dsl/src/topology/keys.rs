@@ -5,15 +5,16 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, StoreSpec};
+use millstream_state::StoreSpec;
 
 use super::{
-    SourceTopics, StoreBuilder, TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind},
+    StoreBuilder, Topology,
+    node::Node,
+    routes::{KeyRoute, Route},
 };
-use crate::serde::{SerdeContext, SerdeError, SharedSerde, write, write_at, write_key};
+use crate::serde::{SerdeError, SharedSerde, write, write_key};
 
-/// A `SharedSerde` of any type.
+/// A `SharedSerde` of any type, or a [`Route`].
 pub(crate) type AnySerde = Arc<dyn Any + Send + Sync>;
 pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> + Send + Sync>;
 
@@ -21,8 +22,8 @@ pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> 
 pub(crate) trait KeyCodec: Send + Sync {
     fn is_unique(&self) -> bool;
     fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError>;
-    /// The bytes by which `serde` partitions the key in `topic`. None: the topic has keys of another type.
-    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError>;
+    /// The bytes by which `route` partitions the key in `topic`. None: the topic has keys of another type.
+    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError>;
 }
 
 impl<K: 'static> KeyCodec for SharedSerde<K> {
@@ -36,14 +37,11 @@ impl<K: 'static> KeyCodec for SharedSerde<K> {
         Ok(bytes)
     }
 
-    fn partition_key(&self, stored: &[u8], serde: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
-        let Some(serde) = serde.downcast_ref::<Self>() else {
+    fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
+        let Some(route) = route.downcast_ref::<Route>() else {
             return Ok(None);
         };
-        serde.reads_keys_of(topic);
-        let (key, mut bytes) = (self.deserialize(stored)?, Vec::new());
-        write_at(&**serde, &key, &SerdeContext::key(topic, &Headers::new()), &mut bytes)?;
-        Ok(Some(serde.partition_bytes(&bytes).unwrap_or(&bytes).to_vec()))
+        (route.write)(&self.deserialize(stored)?, topic)
     }
 }
 
@@ -56,6 +54,8 @@ pub(crate) enum Content {
     Updates,
     /// Rows of a custom processor, whose keys need not be those of its records.
     Custom,
+    /// IDs that were seen. The keys of their records are unknown, so every partition may need them.
+    SeenIds,
     Lists(Merge),
 }
 
@@ -89,15 +89,6 @@ impl StoreBuilder {
     }
 }
 
-impl TopologyWriter {
-    /// Records that the internal topic of a source is partitioned by the hash of its keys.
-    pub(crate) fn partitioned_by<K: 'static>(&mut self, source: &Arc<str>, key: &SharedSerde<K>) {
-        if !key.has_unique_encoding() {
-            self.hashed_sources.insert(source.clone(), Arc::new(key.clone()));
-        }
-    }
-}
-
 /// A store whose keys may have been written in another encoding.
 #[doc(hidden)]
 #[derive(Clone)]
@@ -110,8 +101,10 @@ pub struct StoreKeys {
     pub merge: Option<Merge>,
     /// Whether a custom processor chooses the keys.
     pub is_custom: bool,
+    /// Whether its rows belong to no partition, and are copied to all when other rows move.
+    pub is_shared: bool,
     codec: Arc<dyn KeyCodec>,
-    route: Option<(String, AnySerde)>,
+    route: Option<KeyRoute>,
 }
 
 impl StoreKeys {
@@ -122,15 +115,13 @@ impl StoreKeys {
 
     /// Returns the repartition topic that routes records to the store by the hash of their keys.
     pub fn repartition_topic(&self) -> Option<&String> {
-        self.route.as_ref().map(|(topic, _)| topic)
+        self.route.as_ref().map(|route| &route.topic)
     }
 
     /// Returns the bytes that select the partition of a stored key in that topic.
     pub fn partition_key(&self, stored: &[u8]) -> Result<Option<Vec<u8>>, SerdeError> {
-        let route = self.route.as_ref();
-        route.map_or(Ok(None), |(topic, serde)| {
-            self.codec.partition_key(stored, serde, topic)
-        })
+        let route = self.route.as_ref().filter(|_| !self.is_shared);
+        route.map_or(Ok(None), |route| route.partition_key_of(&*self.codec, stored))
     }
 }
 
@@ -172,23 +163,11 @@ impl Topology {
     pub fn store_keys(&self, spec: &StoreSpec, application_id: &str) -> Option<StoreKeys> {
         let keys = self.key_format(&spec.name)?;
         let upstream = self.upstream_of(&spec.name);
-        let routes = upstream.iter().filter_map(|node| match &node.kind {
-            NodeKind::Source {
-                topics: SourceTopics::Internal(topic),
-                ..
-            } => {
-                let name = TopicRef::Internal(topic.clone()).full_name(application_id);
-                Some(
-                    self.inner
-                        .hashed_sources
-                        .get(&node.name)
-                        .map(|serde| (name, serde.clone())),
-                )
-            }
-            NodeKind::Source { .. } => Some(None),
-            _ => None,
-        });
-        let route = routes.collect::<Option<Vec<_>>>().and_then(|mut routes| routes.pop());
+        let sources = upstream
+            .iter()
+            .filter_map(|node| self.source_route(node, application_id));
+        let routes: Option<Vec<_>> = sources.map(|(_, route)| route).collect();
+        let route = routes.and_then(|mut routes| routes.pop());
         if route.is_none() && keys.codec.is_unique() {
             return None;
         }
@@ -198,7 +177,7 @@ impl Topology {
             .filter_map(|store| self.key_format(store));
         let (keeps_newer, merge) = match (self.merges.get(&spec.name), &keys.content) {
             (Some(merge), _) | (None, Content::Lists(merge)) => (false, Some(merge.clone())),
-            (None, Content::Table) => (true, None),
+            (None, Content::Table | Content::SeenIds) => (true, None),
             (None, Content::Updates) => (!formats.any(|keys| matches!(keys.content, Content::Aggregates)), None),
             (None, Content::Aggregates | Content::Custom) => (false, None),
         };
@@ -207,18 +186,19 @@ impl Topology {
             keeps_newer,
             merge,
             is_custom: matches!(keys.content, Content::Custom),
+            is_shared: matches!(keys.content, Content::SeenIds),
             codec: keys.codec.clone(),
             route,
         })
     }
 
-    fn key_format(&self, store: &str) -> Option<&KeyFormat> {
+    pub(super) fn key_format(&self, store: &str) -> Option<&KeyFormat> {
         let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
         stores.find(|known| *known.spec.name == *store)?.keys.as_ref()
     }
 
     /// The first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
-    fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
+    pub(super) fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
         let nodes = &self.inner.nodes;
         let mut pending: Vec<usize> = nodes
             .iter()

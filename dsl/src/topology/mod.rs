@@ -26,6 +26,7 @@ pub(crate) mod node;
 mod optimize;
 mod ordering;
 mod origin;
+mod routes;
 mod serdes;
 mod source_table;
 mod speed_dependence;
@@ -56,6 +57,8 @@ pub use node::{SinkTarget, SourceTopics};
 #[doc(hidden)]
 pub use ordering::{Lane, OrderPlan, Writer};
 pub use origin::StoreOrigin;
+#[doc(hidden)]
+pub use routes::KeyRoute;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
 pub(crate) use store::StoreBuilder;
@@ -330,7 +333,18 @@ impl Topology {
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_task(self, subtopology, environment)
+        instantiate::assemble_task(self, subtopology, environment).and_then(instantiate::initialize)
+    }
+    /// Like [`build_task`](Self::build_task), for a task that takes no input. Its processors are not initialized.
+    #[doc(hidden)]
+    pub fn build_dormant(
+        &self,
+        subtopology: u32,
+        environment: TaskEnvironment,
+    ) -> Result<TaskGraph, Box<ProcessError>> {
+        let mut graph = instantiate::assemble_task(self, subtopology, environment)?;
+        graph.hooks.close.clear();
+        Ok(graph)
     }
     /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
     /// `TaskGraph::sources` lists their topics.

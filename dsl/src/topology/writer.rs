@@ -301,7 +301,7 @@ impl TopologyWriter {
         self.copartitioned.push(rule);
     }
     /// Appends the source, or the actual sources that it represents.
-    fn add_real(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
+    pub(super) fn add_real(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
         match self.stand_ins.get(source) {
             None => out.push(source.clone()),
             Some(sources) => sources.iter().for_each(|source| self.add_real(source, out)),

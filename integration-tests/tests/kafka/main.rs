@@ -21,6 +21,7 @@ mod extended;
 mod global_tables;
 mod harness;
 mod log_identity;
+mod moved_state;
 mod producer;
 mod scenarios;
 mod secured;

@@ -331,6 +331,8 @@ impl StreamThread {
                 Ok(())
             }
             Ok(mut task) if wanted => {
+                self.discard_unlogged(opened.task, &mut task)
+                    .inspect_err(|_| self.revive(opened.task))?;
                 let view = task.database.view();
                 self.starts.doubted.remove(&opened.task);
                 // Operators read their stores while they are built. After an error that the thread survives, the task starts over.
@@ -365,7 +367,7 @@ impl StreamThread {
         }
     }
 
-    fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
+    pub(super) fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
         self.cx
             .topology
             .subtopologies()
@@ -420,7 +422,7 @@ impl StreamThread {
             handlers: self.cx.config.handlers.clone(),
             wall_clock_ms: now.wall_ms,
         };
-        let graph = self.cx.topology.build_task(id.subtopology, environment);
+        let graph = self.build_graph(id, &opened.inputs, environment);
         let graph = graph.map_err(|error| not_built(*error, name))?;
         graph.track_effects();
         graph.keep_aggregates_decoded();

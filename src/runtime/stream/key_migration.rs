@@ -1,4 +1,4 @@
-//! Runs the [`KeyMigration`] of a task before it processes input or serves queries.
+//! Runs the [`KeyMigration`] of a task, and its [`Mover`] if it has one, before it processes input or serves queries.
 //!
 //! Rows move through the task's own producer, so the writes are fenced, and standby replicas follow them. A marker in the
 //! committed offsets says that all keys were checked; later owners of the task then check only a sample.
@@ -6,23 +6,29 @@
 use super::{StreamThread, slot::Slot};
 use crate::{
     clock::Now,
-    cluster::TaskId,
+    cluster::{TaskId, TopicPartition},
     dsl::engine::Subtopology,
     error::Result,
-    restore::keys::{KeyMigration, keyed_stores},
+    restore::{
+        MoveStep, Mover,
+        keys::{KeyMigration, keyed_stores},
+    },
     state::CommittedView,
-    task::Task,
+    task::{MovePhase, Task},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     Sample,
-    Check,
-    /// Commits the removal of the marker: a sample cannot recognize an interrupted migration.
+    /// Commits the removal of the marker: a sample cannot recognize an interrupted migration, and without the marker the next
+    /// start looks for misplaced rows.
     Unmark,
+    Check,
     Move,
     /// Commits, then reopens the task, because processors may have read its stores in `init`.
     Reopen,
+    /// The keys are current, and rows move between partitions.
+    Transfer,
     /// Waits for the checks of the thread's downstream tasks, so that it sends no record to a wrong partition.
     Checked,
 }
@@ -34,35 +40,44 @@ pub(super) struct Pending {
     view: Option<CommittedView>,
     /// The sub-topologies whose rows are placed by the keys that this task writes.
     downstream: Vec<u32>,
+    /// With the input partitions of all tasks that take part.
+    mover: Option<(Mover, Vec<TopicPartition>)>,
+    /// Whether the task processes the input from before a move.
+    pub(super) is_draining: bool,
 }
 
 impl Pending {
     /// Returns whether it should be called again immediately.
     fn step(&mut self, task: &mut Task, commit: &mut bool, now: Now) -> Result<bool> {
+        let checked = if self.mover.is_some() {
+            Stage::Transfer
+        } else {
+            Stage::Checked
+        };
         self.stage = match self.stage {
-            Stage::Sample if task.keys_checked && self.migration.sample_is_current()? => Stage::Checked,
-            Stage::Sample | Stage::Check if !self.migration.check()? => Stage::Check,
-            Stage::Sample | Stage::Check if !self.migration.is_needed() => {
-                task.keys_checked = true;
-                Stage::Checked
-            }
-            Stage::Sample | Stage::Check => {
-                if std::mem::take(&mut task.keys_checked) {
-                    task.require_commit();
-                }
+            Stage::Sample if !task.keys_checked => Stage::Check,
+            Stage::Sample if self.migration.sample_is_current()? => checked,
+            Stage::Sample => {
+                task.keys_checked = false;
+                task.require_commit();
                 Stage::Unmark
             }
             Stage::Unmark | Stage::Reopen if task.is_dirty() => {
                 *commit = true;
                 return Ok(false);
             }
-            Stage::Unmark | Stage::Move => {
+            Stage::Unmark | Stage::Check if !self.migration.check()? => Stage::Check,
+            Stage::Unmark | Stage::Check if !self.migration.is_needed() => {
+                task.keys_checked = true;
+                checked
+            }
+            Stage::Unmark | Stage::Check | Stage::Move => {
                 task.require_commit();
                 self.migration.migrate(now.wall_ms)?;
                 task.keys_checked = !self.migration.is_needed();
                 if task.keys_checked { Stage::Reopen } else { Stage::Move }
             }
-            Stage::Reopen | Stage::Checked => return Ok(false),
+            Stage::Reopen | Stage::Transfer | Stage::Checked => return Ok(false),
         };
         Ok(true)
     }
@@ -71,6 +86,7 @@ impl Pending {
 impl StreamThread {
     /// Takes over a task that was just built. Returns its view if the task can start immediately.
     pub(super) fn check_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Option<CommittedView> {
+        let mover = self.mover_of(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());
         let keyed = |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
         let sinks = task.graph().sinks();
@@ -83,15 +99,19 @@ impl StreamThread {
             .map(|part| part.id)
             .collect();
         task.keys_checked &= !stores.is_empty();
-        if stores.is_empty() && downstream.is_empty() {
+        if stores.is_empty() && downstream.is_empty() && mover.is_none() {
             return view;
         }
-        let stage = if stores.is_empty() {
-            Stage::Checked
-        } else {
-            Stage::Sample
+        let stage = match task.move_phase() {
+            // The changelogs are not the task's own to write.
+            Some(MovePhase::Send | MovePhase::Sent) => Stage::Transfer,
+            None if stores.is_empty() => Stage::Checked,
+            _ => Stage::Sample,
         };
-        let placement = |topic: &str| Some((id.partition, self.cx.views.partitions(&[topic.to_owned()])?));
+        let placement = |topic: &str| {
+            let count = self.cx.views.partitions(&[topic.to_owned()]);
+            Some((id.partition, count.filter(|_| mover.is_none())?))
+        };
         let migration = KeyMigration::new(task.graph().state(), stores, placement);
         self.key_migrations.insert(
             id,
@@ -100,6 +120,8 @@ impl StreamThread {
                 stage,
                 view,
                 downstream,
+                mover,
+                is_draining: false,
             },
         );
         None
@@ -107,7 +129,7 @@ impl StreamThread {
 
     /// Advances each pending task by one step, and returns whether there is more to do immediately.
     pub(super) fn migrate_keys(&mut self, now: Now) -> Result<bool> {
-        let mut more = false;
+        let (mut more, mut awaited) = (false, Vec::new());
         for id in self.key_migrations.keys().copied().collect::<Vec<_>>() {
             let task = self.slots.get_mut(&id).and_then(Slot::running_mut);
             let (Some(task), Some(pending)) = (task, self.key_migrations.get_mut(&id)) else {
@@ -115,6 +137,18 @@ impl StreamThread {
             };
             let stepped = pending.step(task, &mut self.commit_requested, now);
             more |= stepped.map_err(|error| error.task(task.name().clone()))?;
+            if let (Stage::Transfer, Some((mover, inputs))) = (pending.stage, &mut pending.mover) {
+                let step = mover.step(task, self.peers.metadata(inputs).as_deref());
+                let step = step.map_err(|error| error.task(task.name().clone()))?;
+                pending.is_draining = step == MoveStep::Process;
+                match step {
+                    MoveStep::Process => {}
+                    MoveStep::Again => more = true,
+                    MoveStep::Commit => self.commit_requested = true,
+                    MoveStep::Wait => awaited.extend_from_slice(inputs),
+                    MoveStep::Reopen => pending.stage = Stage::Reopen,
+                }
+            }
             if pending.stage == Stage::Reopen && !task.is_dirty() {
                 self.revive(id);
                 more = true;
@@ -127,7 +161,7 @@ impl StreamThread {
                 }
             }
         }
-        Ok(more)
+        Ok(self.watch_peers(awaited, now)? || more)
     }
 
     fn awaits_downstream(&self, id: TaskId) -> bool {

@@ -14,6 +14,7 @@ mod overlap;
 mod round;
 mod slot;
 mod starts;
+mod state_move;
 mod stop;
 mod time;
 mod work;
@@ -153,6 +154,7 @@ pub(crate) struct StreamThread {
     corrupt_tasks: Vec<String>,
     backfills: backfill::Backfills,
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
+    peers: state_move::Peers,
     notes: Notes,
 }
 
@@ -212,6 +214,7 @@ impl StreamThread {
             corrupt_tasks: Vec::new(),
             backfills: backfill::Backfills::default(),
             key_migrations: BTreeMap::new(),
+            peers: state_move::Peers::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }

@@ -75,7 +75,8 @@ impl StreamThread {
                 let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
                     continue;
                 };
-                if self.key_migrations.contains_key(id) {
+                let migration = self.key_migrations.get(id);
+                if migration.is_some_and(|pending| !pending.is_draining) {
                     continue;
                 }
                 let consumer = self.consumer.as_mut();
@@ -83,7 +84,7 @@ impl StreamThread {
                     work.any |= moved;
                     continue;
                 }
-                let is_interleaved = self.interleaving.includes(*id);
+                let is_interleaved = migration.is_none() && self.interleaving.includes(*id);
                 // A cache merges more updates from one long stretch of a backlog than from short ones of many partitions.
                 let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
                 for _ in 0..if is_long { BATCHES_PER_TURN } else { 1 } {

@@ -173,8 +173,13 @@ impl RecordBuffer {
     /// Time and key of a row.
     fn split<'a>(&self, row_key: &'a [u8]) -> Result<(i64, &'a [u8])> {
         let time = time_of(row_key);
-        let key = row_key.get(TIME_ENDS..row_key.len().saturating_sub(NUMBER_BYTES));
-        time.zip(key).ok_or_else(|| self.core.malformed())
+        time.zip(Self::key_in(row_key)).ok_or_else(|| self.core.malformed())
+    }
+
+    /// Returns the record key in the key of a row.
+    #[doc(hidden)]
+    pub fn key_in(row_key: &[u8]) -> Option<&[u8]> {
+        row_key.get(TIME_ENDS..row_key.len().saturating_sub(NUMBER_BYTES))
     }
 
     /// Returns a lower bound for the times of the records, or `i64::MAX`.

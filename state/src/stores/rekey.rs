@@ -5,7 +5,7 @@
 //! attempt copies without merging.
 use std::{ops::Bound, rc::Rc};
 
-use super::{core::Core, suppress, versioned};
+use super::{core::Core, suppress, transfer::unstaged, versioned};
 use crate::{
     Headers, Result, StateError, StoreKind,
     database::RawRow,
@@ -34,6 +34,10 @@ impl StoredKey {
     fn row_key(&self, key: &[u8]) -> Vec<u8> {
         [&self.prefix[..], key, &self.suffix].concat()
     }
+
+    pub(super) fn logged_key(&self, key: &[u8]) -> Vec<u8> {
+        [key, &self.suffix].concat()
+    }
 }
 
 /// The current value of a key. Only a versioned store has entries without one.
@@ -44,7 +48,7 @@ pub(crate) struct Entry {
 
 /// One pass over the committed keys of a store. After a move, the task must be reopened before it processes input.
 pub struct Rekeying {
-    core: Rc<Core>,
+    pub(super) core: Rc<Core>,
     passed: Option<Box<[u8]>>,
 }
 
@@ -184,7 +188,15 @@ impl Rekeying {
         Ok(collides)
     }
 
-    fn read(&self, place: &StoredKey, key: &[u8]) -> Result<Option<Entry>> {
+    /// Whether a key has a value. A versioned store also lists keys whose newest version is a deletion.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn has_value(&self, row: &StoredKey) -> Result<bool> {
+        Ok(self.read(row, &row.key)?.is_some_and(|entry| entry.value.is_some()))
+    }
+
+    pub(super) fn read(&self, place: &StoredKey, key: &[u8]) -> Result<Option<Entry>> {
         match self.core.spec.kind {
             StoreKind::Versioned { .. } => versioned::rekey::read(&self.core, key),
             StoreKind::Suppress => suppress::rekey::read(&self.core, key),
@@ -251,13 +263,13 @@ impl Rekeying {
         let write = |key: &[u8], value: Option<&[u8]>| {
             self.core.update_index(key, value, entry.timestamp)?;
             self.core.put(&from.row_key(key), value, entry.timestamp)?;
-            self.core
-                .log(&[key, &from.suffix].concat(), value, logged_at, &Headers::new())
+            self.core.log(&from.logged_key(key), value, logged_at, &Headers::new())
         };
         if let Some(value) = intent {
             write(&from.key, Some(&[value, INTENT.as_bytes()].concat()))?;
         }
         if let StoreKind::Lru { max_entries, .. } = self.core.spec.kind
+            && unstaged(&from.key).is_none()
             && self.count()? >= max_entries as u64
         {
             // In a full store, the second copy would evict another row at every restoration.

@@ -17,6 +17,7 @@ use crate::stores::lru::Recency;
 use crate::stores::rewind::is_marker;
 use crate::stores::shared::{CommittedState, DatabaseCell};
 use crate::stores::time_index::{NOT_STORED, indexed};
+use crate::stores::transfer::unstaged;
 use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::Indexing;
@@ -345,6 +346,10 @@ impl TaskDatabase {
                 });
                 if record.value.is_none() {
                     recency.forget(record.key);
+                    continue;
+                }
+                // Rows from other partitions can arrive before the tombstones of those that leave, and must not evict any.
+                if unstaged(record.key).is_some() {
                     continue;
                 }
                 recency.touch(record.key);

@@ -10,6 +10,7 @@ use crate::{
     topology::keys::KeyCodec,
 };
 
+use super::keys::Router;
 use super::recheck::is_recheck;
 use super::wire::{Answer, FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionSerde, put_prefix};
 
@@ -112,6 +113,7 @@ pub(super) struct AnswerNow<KO, VO> {
     pub(super) children: Children<Vec<u8>, Answer>,
     /// Present if responses include their foreign key.
     pub(super) named_key: Option<SharedSerde<KO>>,
+    pub(super) router: Router,
     pub(super) answer: RefCell<Answer>,
 }
 
@@ -157,6 +159,7 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         }
         answer.hash = subscription.hash;
         answer.partition = subscription.partition;
+        answer.key_hash = self.router.hash(&self.node, &subscription.primary_key)?;
         if found.is_none() || !sends_row {
             answer.foreign.clear();
         }
@@ -225,6 +228,7 @@ pub(super) struct AnswerAll<KO, VO> {
     pub(super) versioned: bool,
     /// Whether responses include their foreign key.
     pub(super) names_key: bool,
+    pub(super) router: Router,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) key: SharedSerde<KO>,
     pub(super) value: SharedSerde<VO>,
@@ -277,6 +281,7 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
             answer.hash = subscription.hash;
             answer.partition = subscription.partition;
             let key = &subscription.primary_key;
+            answer.key_hash = self.router.hash(&self.node, key)?;
             let record = Record {
                 key,
                 value: &*answer,

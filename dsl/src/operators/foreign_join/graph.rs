@@ -9,7 +9,7 @@ use std::{
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
-    engine::{port, table_port},
+    engine::{partition_of_hash, port, table_port},
     operators::table_source::result_rows,
     options::{Materialized, TableJoined},
     serde::{OptionSerde, SharedSerde, read},
@@ -27,7 +27,7 @@ use crate::{
 
 use super::{
     answer::{AnswerAll, AnswerNow, Keep},
-    keys::SubscriptionKeys,
+    keys::{Router, SubscriptionKeys},
     recheck::{Recheck, SubscriptionSink},
     resolve::{Joiner, Resolve},
     subscribe::{Extractor, Subscribe},
@@ -108,7 +108,12 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         self.write_subscribe(writer);
         writer.copartition(&with(foreign, &names.registration_source));
-        self.write_answers(writer);
+        // Rows behind such a route can move, which outdates the partitions in their subscriptions.
+        let route = writer.common_route(primary_sources);
+        let route = route.filter(|_| self.joined.partitioner.is_none());
+        let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
+        writer.hashed_sources.extend(of_responses);
+        self.write_answers(writer, route);
         self.write_response(writer);
         writer.copartition(&with(primary_sources, &names.response_source));
         self.write_resolve(writer);
@@ -148,8 +153,9 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             };
             Arc::new(partitioner) as Arc<dyn Partitioner<Option<KO>, Subscription>>
         });
+        let topic = InternalTopic::repartition(&names.registration_topic, None);
         if partitioner.is_none() {
-            writer.partitioned_by(&names.registration_source, &self.foreign_key);
+            writer.partitioned_by(&names.registration_source, &topic, &self.foreign_key);
         }
         let sink = sink_factory(SinkOptions {
             key: nullable.clone(),
@@ -159,7 +165,6 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             topic_fn: None,
             partitioner,
         });
-        let topic = InternalTopic::repartition(&names.registration_topic, None);
         let target = SinkTarget::Internal(topic.clone());
         writer.add_sink(
             &names.registration_sink,
@@ -171,7 +176,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
     }
 
-    fn write_answers(&self, writer: &mut TopologyWriter) {
+    fn write_answers(&self, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
         let names = &self.names;
         let (store, foreign_key) = (names.store.clone(), self.foreign_key.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
@@ -190,6 +195,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
         let names_key = !self.value.has_unique_encoding();
         let named_key = names_key.then(|| self.foreign_key.clone());
+        let route = route.map(|route| (route, primary.clone()));
+        let first_route = route.clone();
         let answer_now = factory(move |scope| {
             Ok(port(AnswerNow {
                 node: scope.name().clone(),
@@ -197,6 +204,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 value: value.clone(),
                 children: scope.children()?,
                 named_key: named_key.clone(),
+                router: Router::open(scope, first_route.as_ref()),
                 answer: RefCell::default(),
             }))
         });
@@ -212,6 +220,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 node: scope.name().clone(),
                 versioned,
                 names_key,
+                router: Router::open(scope, route.as_ref()),
                 store: key_value(scope, &store)?,
                 key: key.clone(),
                 value: value.clone(),
@@ -249,13 +258,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
     }
 
-    /// Returns the partitioner that routes a response to the subscribing row: by the partition in the subscription, or
-    /// by the user's partitioner.
+    /// Returns the partitioner that routes a response to the subscribing row: by the route of its table, by the
+    /// partition in the subscription, or by the user's partitioner.
     fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, Answer>> {
         let Some(choose) = self.joined.partitioner.clone() else {
             // Earlier versions wrote partition -1 outside a record. Such a response is partitioned by its key.
-            return Arc::new(|_: &str, _: &Vec<u8>, answer: &Answer, _: i32| {
-                answer.partition.filter(|p| *p >= 0).map(|p| vec![p])
+            return Arc::new(|_: &str, _: &Vec<u8>, answer: &Answer, count: i32| {
+                let hashed = answer.key_hash.map(|hash| partition_of_hash(hash, count));
+                hashed.or(answer.partition.filter(|p| *p >= 0)).map(|p| vec![p])
             });
         };
         let serde = self.key.clone();

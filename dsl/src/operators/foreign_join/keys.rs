@@ -1,11 +1,36 @@
-//! The key format of the subscription store, for key migration.
+//! The key format of the subscription store, for key migration, and the route of responses to rows that can move.
 use std::sync::Arc;
 
 use super::wire::put_prefix;
 use crate::{
+    engine::{NodeScope, ProcessError, murmur2},
     serde::SerdeError,
-    topology::keys::{AnySerde, KeyCodec},
+    table::faults,
+    topology::{
+        KeyRoute,
+        keys::{AnySerde, KeyCodec},
+    },
 };
+
+/// Finds the partition of a primary row that is behind a repartition topic.
+pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
+
+impl Router {
+    pub(super) fn open(scope: &NodeScope<'_>, route: Option<&(AnySerde, Arc<dyn KeyCodec>)>) -> Self {
+        let application_id = scope.context().application_id();
+        Self(route.and_then(|(route, primary)| Some((KeyRoute::of(route, application_id)?, primary.clone()))))
+    }
+
+    /// Returns the hash that selects the partition, or `None` if the partition in the subscription applies.
+    #[inline]
+    pub(super) fn hash(&self, node: &Arc<str>, primary_key: &[u8]) -> Result<Option<u32>, Box<ProcessError>> {
+        let Some((route, primary)) = &self.0 else {
+            return Ok(None);
+        };
+        let bytes = route.partition_key_of(&**primary, primary_key);
+        Ok(bytes.map_err(|e| faults::read(node, e))?.map(|bytes| murmur2(&bytes)))
+    }
+}
 
 pub(super) struct SubscriptionKeys {
     pub(super) foreign: Arc<dyn KeyCodec>,

@@ -116,6 +116,8 @@ pub(super) struct Answer {
     pub(super) foreign: Vec<u8>,
     /// The destination partition, which is not serialized.
     pub(super) partition: Option<i32>,
+    /// The hash that selects the destination instead. It is not serialized either.
+    pub(super) key_hash: Option<u32>,
 }
 
 pub(super) struct AnswerSerde;
@@ -251,7 +253,7 @@ mod tests {
             let answer = Answer {
                 hash,
                 foreign: foreign.to_vec(),
-                partition: None,
+                ..Answer::default()
             };
             let bytes = written(&AnswerSerde, &answer);
             assert_eq!(AnswerSerde.deserialize(&bytes).ok(), Some(answer));

@@ -1,5 +1,9 @@
 //! Equal keys match, whichever program encoded them.
+mod crashing;
 mod equal;
 mod migration;
+mod move_obstacles;
+mod moved;
 mod own_schema;
 mod recording;
+mod repartitioned;

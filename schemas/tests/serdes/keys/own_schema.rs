@@ -130,18 +130,15 @@ async fn a_change_that_would_restart_counts_stops_the_application_and_can_be_und
     send(&cluster, 100)?;
     assert_eq!(counts(&cluster, app(), counting(avro.serde(0)), 100).await?, [1]);
     send(&cluster, 100)?;
-    for (changed, says) in [
-        (avro.serde(1), "another partition"),
-        (json.serde(0), "cannot be converted"),
-    ] {
-        let error = failure(&cluster, app(), counting(changed)).await?;
-        assert_eq!(error.kind(), ErrorKind::TopologyChanged);
-        assert!(
-            error.message().contains(says) && error.message().contains("counts"),
-            "{error}"
-        );
-    }
+    let error = failure(&cluster, app(), counting(json.serde(0))).await?;
+    assert_eq!(error.kind(), ErrorKind::TopologyChanged);
+    assert!(
+        error.message().contains("cannot be converted") && error.message().contains("counts"),
+        "{error}"
+    );
     assert_eq!(counts(&cluster, app(), counting(avro.serde(0)), 100).await?, [2]);
+    send(&cluster, 100)?;
+    assert_eq!(counts(&cluster, app(), counting(avro.serde(1)), 100).await?, [3]);
     Ok(())
 }
 

@@ -118,7 +118,7 @@ impl Format {
     }
 }
 
-fn report<V: std::fmt::Debug + 'static>(label: &'static str, stream: &KStream<Key, V>) {
+pub(super) fn report<V: std::fmt::Debug + 'static>(label: &'static str, stream: &KStream<Key, V>) {
     let text = stream.map(move |key, value| (format!("{label} {}", key.id), format!("{value:?}").replace('"', "")));
     text.to("out");
 }
@@ -140,7 +140,7 @@ impl Waker for NoWaker {
     fn wake(&self) {}
 }
 
-fn append(cluster: &MemoryCluster, topic: &str, partition: i32, rows: &[Row]) {
+pub(super) fn append(cluster: &MemoryCluster, topic: &str, partition: i32, rows: &[Row]) {
     let config = ProducerConfig {
         client_id: "test".into(),
         transactional_id: None,
@@ -213,14 +213,16 @@ pub(super) struct Topic {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Snapshot {
     pub(super) topics: BTreeMap<String, Topic>,
-    committed: Vec<(String, i32, i64, String)>,
+    pub(super) committed: Vec<(String, i32, i64, String)>,
 }
 
 impl Snapshot {
     pub(super) fn of(cluster: &MemoryCluster) -> Self {
         let topic = |name: String| {
             let configs = cluster.topic_configs(&name).unwrap();
-            let partitions = (0..PARTITIONS)
+            let mut admin = cluster.admin("test").unwrap();
+            let counts = admin.partition_counts(std::slice::from_ref(&name), seconds(1)).unwrap();
+            let partitions = (0..counts[0].1)
                 .map(|partition| read(cluster, &name, partition))
                 .collect();
             (name, Topic { configs, partitions })
@@ -244,7 +246,8 @@ impl Snapshot {
         let cluster = MemoryCluster::new();
         for (name, topic) in &self.topics {
             let configs: Vec<(&str, &str)> = topic.configs.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
-            cluster.create_topic(name, PARTITIONS, &configs).unwrap();
+            let count = topic.partitions.len().try_into().unwrap();
+            cluster.create_topic(name, count, &configs).unwrap();
             for (partition, rows) in (0..).zip(&topic.partitions).filter(|_| name != "out") {
                 append(&cluster, name, partition, rows);
             }

@@ -48,9 +48,14 @@ fn write(core: &Core, key: &[u8], row: Option<&[u8]>) -> Result<()> {
     core.put(&place, Some(&time.to_be_bytes()), -1)?;
     row_key(time, key, &mut place);
     core.put(&place, Some(row), -1)?;
+    core.log_untimed(key, Some(row), Some(&headers()))
+}
+
+/// The headers of a row's changelog record.
+pub(crate) fn headers() -> Headers {
     let format = Headers::new();
     format.add(FORMAT.0, Some(FORMAT.1));
-    core.log_untimed(key, Some(row), Some(&format))
+    format
 }
 
 fn with_topic(row: &[u8], topic: impl FnOnce(&str) -> Option<String>) -> Option<Vec<u8>> {

@@ -1,9 +1,9 @@
-//! Moves the history of a key to another key.
+//! Moves the history of a key to another key or partition.
 use std::rc::Rc;
 
 use super::{VersionedStore, rows::newest_key};
 use crate::{
-    ChangelogRecord, Headers, Result,
+    ChangeLogger, ChangelogRecord, Headers, Result,
     rows::table::Table,
     stores::{
         core::Core,
@@ -24,31 +24,26 @@ pub(crate) fn read(core: &Rc<Core>, key: &[u8]) -> Result<Option<Entry>> {
     }))
 }
 
-pub(crate) fn move_row(
+fn moved(value: Option<&[u8]>) -> Headers {
+    let headers = Headers::new();
+    headers.add(MOVED, value);
+    headers
+}
+
+/// Passes the versions of a key to `put`, in the order in which they must be logged.
+fn each_version(
     core: &Rc<Core>,
-    (from, to): (&[u8], &[u8]),
+    key: &[u8],
     newest: &Entry,
-    intent: Option<&[u8]>,
+    put: impl Fn(Option<&[u8]>, i64) -> Result<()>,
 ) -> Result<()> {
     let store = VersionedStore::new(core.clone());
-    let log = |key, value: Option<&[u8]>, timestamp, header| {
-        let headers = Headers::new();
-        headers.add(MOVED, header);
-        core.log_with_headers(key, value, timestamp, &headers)
-    };
-    let put = |value: Option<&[u8]>, timestamp| {
-        store.with(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
-        log(to, value, timestamp, None)
-    };
-    if let Some(value) = intent {
-        log(from, Some(&[value, INTENT.as_bytes()].concat()), newest.timestamp, None)?;
-    }
     // First, so that a crash never leaves an older version as the newest.
     put(newest.value.as_deref(), newest.timestamp)?;
     let oldest = store.retention.oldest(core.observed()).max(0);
     // Each version ends with a tombstone, unless the next one starts there.
     let mut versions = std::collections::BTreeMap::new();
-    for version in store.history(from, oldest, i64::MAX, true)? {
+    for version in store.history(key, oldest, i64::MAX, true)? {
         // A put visits every segment up to the newest version, so expired ones are left out.
         versions.insert(version.valid_from.max(oldest), Some(version.value));
         versions.extend(version.valid_to.map(|end| (end, None)));
@@ -61,8 +56,42 @@ pub(crate) fn move_row(
         // Compaction keeps the last record of a key.
         put(newest.value.as_deref(), newest.timestamp)?;
     }
+    Ok(())
+}
+
+pub(crate) fn move_row(
+    core: &Rc<Core>,
+    (from, to): (&[u8], &[u8]),
+    newest: &Entry,
+    intent: Option<&[u8]>,
+) -> Result<()> {
+    let store = VersionedStore::new(core.clone());
+    if let Some(value) = intent {
+        let value = [value, INTENT.as_bytes()].concat();
+        core.log_with_headers(from, Some(&value), newest.timestamp, &moved(None))?;
+    }
+    each_version(core, from, newest, |value, timestamp| {
+        store.with(|rows| rows.put(to, value, timestamp, &mut Vec::new()))?;
+        core.log_with_headers(to, value, timestamp, &moved(None))
+    })?;
     core.put(&newest_key(from), None, -1)?;
-    log(from, None, newest.timestamp, Some(AWAY))
+    core.log_with_headers(from, None, newest.timestamp, &moved(Some(AWAY)))
+}
+
+pub(crate) fn log_copy(
+    core: &Rc<Core>,
+    (from, to): (&[u8], &[u8]),
+    newest: &Entry,
+    changelog: &dyn ChangeLogger,
+) -> Result<()> {
+    each_version(core, from, newest, |value, timestamp| {
+        changelog.log(core.index, to, value, Some(timestamp), Some(&moved(None)))
+    })
+}
+
+pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLogger) -> Result<()> {
+    let Some(newest) = read(core, key)? else { return Ok(()) };
+    changelog.log(core.index, key, None, Some(newest.timestamp), Some(&moved(Some(AWAY))))
 }
 
 /// Applies the removal of a moved key, and returns whether the record is a version to restore.

@@ -1,0 +1,234 @@
+//! Takes one task through a move of rows between the partitions of its changelogs.
+//!
+//! Each task moves its own rows with its own producer, so a move is fenced like processing and needs no further ACL. Tasks
+//! wait for each other by reading the [phases](MovePhase) in their committed offsets. Every step can be repeated after a crash.
+
+use std::rc::Rc;
+
+use super::keys::{Failure, PAGE_KEYS};
+use crate::{
+    cluster::TopicPartition,
+    dsl::topology::StoreKeys,
+    error::{Error, ErrorKind, Result},
+    state::{Rekeying, unstaged},
+    task::{ChangelogWriter, CommittedMetadata, MovePhase, Output, Task, partition_of},
+};
+
+/// The results that one step emits.
+const RESULTS_PER_STEP: usize = 1_000;
+
+/// What the thread does before the next [`Mover::step`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveStep {
+    Again,
+    /// Lets the task process its input, which ends at its limits.
+    Process,
+    Commit,
+    /// Fetches the offsets of the other tasks.
+    Wait,
+    /// Closes the task and restores it.
+    Reopen,
+}
+
+/// A store whose rows follow the records of a repartition topic.
+pub struct MovingStore {
+    keys: StoreKeys,
+    rows: Rekeying,
+    changelog: ChangelogWriter,
+    own: i32,
+    /// The partition count that decides where a row belongs.
+    partitions: i32,
+    sent: u64,
+}
+
+impl MovingStore {
+    pub fn new(
+        keys: StoreKeys,
+        rows: Rekeying,
+        output: Rc<Output>,
+        changelog: TopicPartition,
+        partitions: i32,
+    ) -> Self {
+        Self {
+            keys,
+            rows,
+            own: changelog.partition,
+            changelog: ChangelogWriter::new(output, changelog),
+            partitions,
+            sent: 0,
+        }
+    }
+
+    /// Copies or deletes further rows that belong elsewhere. Returns false at the end.
+    fn send_page(&mut self, deletes: bool) -> std::result::Result<bool, Failure> {
+        let page = self.rows.next_keys(PAGE_KEYS)?;
+        for row in page.iter().filter(|row| unstaged(&row.key).is_none()) {
+            if self.keys.is_shared && !deletes {
+                let mut others = (0..self.partitions).filter(|partition| *partition != self.own);
+                others.try_for_each(|partition| self.rows.log_copy(row, None, self.changelog.to(partition)))?;
+            }
+            let bytes = self.keys.partition_key(&row.key)?;
+            match bytes.map(|bytes| partition_of(&bytes, self.partitions)) {
+                Some(to) if to != self.own && deletes => self.rows.log_removal(row, self.changelog.to(self.own))?,
+                Some(to) if to != self.own => {
+                    self.rows.log_copy(row, Some(self.own), self.changelog.to(to))?;
+                    self.sent += 1;
+                }
+                _ => {}
+            }
+        }
+        Ok(!page.is_empty())
+    }
+}
+
+/// The committed offset metadata of all repartition inputs of a sub-topology, in all partitions.
+struct Peers<'a>(&'a [String]);
+
+impl Peers<'_> {
+    fn phases(&self) -> impl Iterator<Item = Option<MovePhase>> {
+        self.0.iter().map(|metadata| MovePhase::of_offset(metadata))
+    }
+
+    /// A task without a phase has finished.
+    fn have_reached(&self, phase: MovePhase) -> bool {
+        self.phases().flatten().all(|reached| reached >= phase)
+    }
+
+    /// Returns the highest value of each clock, and whether all tasks have committed it.
+    fn clocks(&self, task: &Task) -> (Vec<[i64; 2]>, bool) {
+        let saved = |metadata: &String| {
+            task.graph()
+                .saved_clocks(&CommittedMetadata::decode(metadata).processors)
+        };
+        let all: Vec<_> = self.0.iter().map(saved).collect();
+        let mut highest = all.first().cloned().unwrap_or_default();
+        for clocks in &all {
+            for (highest, time) in highest.as_flattened_mut().iter_mut().zip(clocks.as_flattened()) {
+                *highest = (*highest).max(*time);
+            }
+        }
+        let are_equal = all.iter().all(|clocks| *clocks == highest);
+        (highest, are_equal)
+    }
+}
+
+/// The progress of a task within its phase, which starts over when the task is reopened.
+pub struct Mover {
+    stores: Vec<MovingStore>,
+    /// The index of the store that is being sent.
+    next: usize,
+    /// Whether all copies are committed, so that the originals may be deleted.
+    deletes: bool,
+    /// The clocks to which the task was last advanced.
+    aligned_to: Option<Vec<[i64; 2]>>,
+    /// What follows the commit that is awaited.
+    after_commit: Option<MoveStep>,
+}
+
+impl Mover {
+    pub fn new(stores: Vec<MovingStore>) -> Self {
+        Self {
+            stores,
+            next: 0,
+            deletes: false,
+            aligned_to: None,
+            after_commit: None,
+        }
+    }
+
+    /// Call it once the task's stored keys have the current encoding. `peers` has the offset metadata of the sub-topology's
+    /// repartition inputs, fetched after the task was opened.
+    pub fn step(&mut self, task: &mut Task, peers: Option<&[String]>) -> Result<MoveStep> {
+        match self.after_commit {
+            Some(_) if task.is_dirty() => return Ok(MoveStep::Commit),
+            Some(MoveStep::Reopen) => return Ok(MoveStep::Reopen),
+            _ => self.after_commit = None,
+        }
+        let (phase, peers) = match (task.move_phase(), peers) {
+            (Some(MovePhase::Drain), _) if !task.is_drained() => return Ok(MoveStep::Process),
+            (Some(MovePhase::Drain), _) => return Ok(self.enter(task, Some(MovePhase::Align), MoveStep::Again)),
+            (Some(MovePhase::Merge) | None, _) => {
+                // The next opening checks every key, and so verifies the move.
+                task.keys_checked = false;
+                return Ok(self.enter(task, None, MoveStep::Reopen));
+            }
+            (Some(phase), Some(peers)) => (phase, Peers(peers)),
+            (Some(_), None) => return Ok(MoveStep::Wait),
+        };
+        if phase < MovePhase::Sent && peers.phases().any(|phase| phase.is_none()) {
+            let message = "rows are moving between partitions, but an earlier version or a tool has committed offsets";
+            let error = Error::new(ErrorKind::TopologyChanged, message);
+            return Err(error.advised("stop all instances, then start only this version; see docs/keys.md"));
+        }
+        match phase {
+            MovePhase::Align | MovePhase::Aligned if peers.have_reached(MovePhase::Align) => self.align(task, &peers),
+            // Before that, a task that is reopened would initialize its processors with staged rows in its stores.
+            MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
+            MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
+                task.keys_checked = false;
+                Ok(self.enter(task, Some(MovePhase::Merge), MoveStep::Reopen))
+            }
+            _ => Ok(MoveStep::Wait),
+        }
+    }
+
+    fn enter(&mut self, task: &mut Task, phase: Option<MovePhase>, then: MoveStep) -> MoveStep {
+        match phase {
+            Some(phase) => tracing::info!(task = &**task.name(), ?phase, "moving rows between partitions"),
+            None => tracing::info!(task = &**task.name(), "rows have moved between partitions"),
+        }
+        task.set_move_phase(phase);
+        self.after_commit = Some(then);
+        MoveStep::Commit
+    }
+
+    /// Emitted results can advance a later operator's clock, so this repeats until all tasks agree.
+    fn align(&mut self, task: &mut Task, peers: &Peers<'_>) -> Result<MoveStep> {
+        let (clocks, are_equal) = peers.clocks(task);
+        if self.aligned_to.as_ref() != Some(&clocks) {
+            task.set_move_phase(Some(MovePhase::Align));
+            let mut results = 0..RESULTS_PER_STEP;
+            let advanced = task.graph().advance_clocks(&clocks, &mut || results.next().is_some());
+            if !advanced.map_err(|error| task.failure(*error))? {
+                return Ok(MoveStep::Again);
+            }
+            self.aligned_to = Some(clocks);
+            return Ok(self.enter(task, Some(MovePhase::Aligned), MoveStep::Again));
+        }
+        let has_begun = peers.phases().any(|phase| phase >= Some(MovePhase::Send));
+        if !(has_begun || are_equal && peers.have_reached(MovePhase::Aligned)) {
+            return Ok(MoveStep::Wait);
+        }
+        for store in &self.stores {
+            let logged = store.rows.log_reload(store.changelog.to(store.own));
+            logged.map_err(|error| Failure::from(error).in_store(&store.keys))?;
+        }
+        Ok(self.enter(task, Some(MovePhase::Send), MoveStep::Reopen))
+    }
+
+    fn send(&mut self, task: &mut Task) -> Result<MoveStep> {
+        task.require_commit();
+        if let Some(store) = self.stores.get_mut(self.next) {
+            let has_more = store.send_page(self.deletes);
+            if !has_more.map_err(|failure| failure.in_store(&store.keys))? {
+                if !self.deletes {
+                    let (name, rows) = (&*store.keys.spec.name, store.sent);
+                    tracing::info!(
+                        task = &**task.name(),
+                        store = name,
+                        rows,
+                        "rows copied to other partitions"
+                    );
+                }
+                store.rows.rewind();
+                self.next += 1;
+            }
+            return Ok(MoveStep::Again);
+        }
+        if std::mem::replace(&mut self.deletes, true) {
+            return Ok(self.enter(task, Some(MovePhase::Sent), MoveStep::Again));
+        }
+        (self.next, self.after_commit) = (0, Some(MoveStep::Again));
+        Ok(MoveStep::Commit)
+    }
+}

@@ -1,0 +1,105 @@
+//! Finds out from the records of a changelog partition whether its rows are where their keys lead.
+
+use crate::{
+    dsl::{
+        engine::{RawRecord, murmur2},
+        serde::SerdeError,
+        topology::StoreKeys,
+    },
+    error::Result,
+    state::{ChangelogRecord, LiveRows, unstaged},
+    task::partition_of,
+};
+
+/// What is unusual about a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finding {
+    /// Its records go to another partition.
+    Misplaced,
+    /// The same, if a custom processor stores rows by record key. It has the hash of the key.
+    MaybeMisplaced(u32),
+    /// Its key has another encoding, so other rows may be misplaced.
+    Outdated,
+    /// The key of its record is unknown.
+    Shared,
+    /// Its key has another type than the keys of the records.
+    Unrouted,
+    Unreadable,
+}
+
+/// Reads one changelog partition.
+pub struct PlacementScan {
+    pub keys: StoreKeys,
+    pub partition: i32,
+    /// The partition count of the store's repartition topic.
+    partitions: i32,
+    rows: LiveRows<Finding>,
+    /// Whether the last row that was written or, without one, deleted has a key in another encoding.
+    last: Option<(bool, bool)>,
+}
+
+impl PlacementScan {
+    pub fn new(keys: StoreKeys, partition: i32, partitions: i32) -> Self {
+        Self {
+            rows: LiveRows::new(keys.spec.kind.clone()),
+            keys,
+            partition,
+            partitions,
+            last: None,
+        }
+    }
+
+    /// # Errors
+    /// Fails if the serde is unavailable.
+    pub fn add(&mut self, record: &RawRecord<'_>) -> Result<()> {
+        let Some(logged) = record.key else { return Ok(()) };
+        let key = self.rows.key_in(logged);
+        if unstaged(key).is_some() {
+            return Ok(());
+        }
+        let has_value = record.value.is_some();
+        let (current, finding) = match self.examine(key) {
+            Ok((current, finding)) => {
+                if has_value || self.last.is_none_or(|(had_value, _)| !had_value) {
+                    self.last = Some((has_value, current != key));
+                }
+                (current, finding)
+            }
+            Err(cause) if cause.is_unavailable() => return Err(super::keys::Failure::from(cause).in_store(&self.keys)),
+            Err(_) => (key.to_vec(), Some(Finding::Unreadable)),
+        };
+        let record = ChangelogRecord {
+            key: logged,
+            value: record.value,
+            timestamp: record.timestamp,
+            offset: record.offset,
+            headers: None,
+        };
+        self.rows.apply(&record, &current, finding);
+        Ok(())
+    }
+
+    fn examine(&self, key: &[u8]) -> std::result::Result<(Vec<u8>, Option<Finding>), SerdeError> {
+        let (routed, current) = (self.keys.partition_key(key)?, self.keys.canonical(key)?);
+        let finding = match routed {
+            None if self.keys.is_shared => Some(Finding::Shared),
+            None => Some(Finding::Unrouted),
+            Some(bytes) if partition_of(&bytes, self.partitions) == self.partition => {
+                (current != key).then_some(Finding::Outdated)
+            }
+            Some(bytes) if self.keys.is_custom && current == key => Some(Finding::MaybeMisplaced(murmur2(&bytes))),
+            Some(_) => Some(Finding::Misplaced),
+        };
+        Ok((current, finding))
+    }
+
+    /// Returns the findings about rows that still exist.
+    pub fn findings(&self) -> impl Iterator<Item = Finding> {
+        self.rows.notes().copied()
+    }
+
+    /// Returns whether the last records of a changelog suggest that the key encoding has changed since they were written.
+    pub fn suggests_change(&self) -> bool {
+        self.last.is_some_and(|(_, is_outdated)| is_outdated) || self.findings().any(|f| f == Finding::Misplaced)
+    }
+}

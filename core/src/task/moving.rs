@@ -1,0 +1,217 @@
+//! A task's part in a move of rows between partitions: its phase, and the input that it must process first.
+//!
+//! Both are committed with the offsets, where the other tasks of the sub-topology read them.
+
+use std::{cell::Cell, rc::Rc, sync::Arc};
+
+use super::{
+    CommittedInput, CommittedMetadata, Lineage, Output, Task, input::Input, output::Resolved, task_impl::KEYS_CHECKED,
+};
+use crate::{
+    cluster::{ProducerRecord, RecordBatch, TopicPartition},
+    dsl::engine::RawRecord,
+    state::{ChangeLogger, Headers, StateError, StoreIndex},
+};
+
+/// The name of the phase in the offset metadata.
+const PHASE: &str = "millstream-move";
+
+/// The name of the offset at which the records of a topic start to have the new partitioning.
+fn limit_name(topic: &str) -> String {
+    format!("{PHASE}/{:08x}", Lineage::hash(topic))
+}
+
+/// The phases of a move, in their order. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MovePhase {
+    /// Processes the records that were repartitioned before the move, while their rows are still here.
+    Drain = 1,
+    /// Advances its clocks to the highest of all tasks, so that a window is closed either everywhere or nowhere.
+    Align = 2,
+    /// Has emitted what was due at its committed clocks.
+    Aligned = 3,
+    /// Copies rows to the changelogs of other tasks, then deletes them.
+    Send = 4,
+    Sent = 5,
+    /// Has restored the rows from all other tasks, and gives them their final keys.
+    Merge = 6,
+}
+
+impl MovePhase {
+    const ALL: [Self; 6] = [
+        Self::Drain,
+        Self::Align,
+        Self::Aligned,
+        Self::Send,
+        Self::Sent,
+        Self::Merge,
+    ];
+
+    /// Reads the phase from offset metadata.
+    pub fn of_offset(metadata: &str) -> Option<Self> {
+        let value = value_in(metadata, PHASE)?;
+        Self::ALL.into_iter().find(|phase| *phase as i64 == value)
+    }
+
+    pub fn of_inputs(inputs: &[CommittedInput]) -> Option<Self> {
+        let committed = inputs.iter().filter_map(|input| input.committed.as_ref());
+        committed.filter_map(|(_, metadata)| Self::of_offset(metadata)).max()
+    }
+
+    /// Returns the metadata with which an input starts a move. Its records from `limit` on have the new partitioning.
+    pub fn request(metadata: &str, topic: &str, limit: i64) -> String {
+        let mut metadata = CommittedMetadata::decode(metadata);
+        let entries = &mut metadata.processors;
+        entries.retain(|(name, _)| name != KEYS_CHECKED && !name.starts_with(PHASE));
+        entries.extend([(PHASE.to_owned(), Self::Drain as i64), (limit_name(topic), limit)]);
+        entries.sort();
+        metadata.encode()
+    }
+}
+
+fn value_in(metadata: &str, name: &str) -> Option<i64> {
+    CommittedMetadata::value_of(&CommittedMetadata::decode(metadata).processors, name)
+}
+
+/// Returns whether the task that committed this offset metadata had checked all its stored keys.
+pub fn has_checked_keys(metadata: &str) -> bool {
+    value_in(metadata, KEYS_CHECKED).is_some()
+}
+
+/// The move that a task takes part in, if any.
+#[derive(Default)]
+pub(super) struct Moving {
+    phase: Option<MovePhase>,
+    /// Records that are not in the task's stores are being written to its changelogs, so their positions are no checkpoints.
+    pub(super) shares_changelogs: bool,
+}
+
+impl Moving {
+    /// Sets the limits of the inputs.
+    pub(super) fn resume(phase: Option<MovePhase>, inputs: &mut [Input]) -> Self {
+        for input in inputs.iter_mut().filter(|_| phase == Some(MovePhase::Drain)) {
+            let metadata = input.committed.as_ref().map_or("", |(_, metadata)| metadata);
+            // Source topics wait for the end of the move.
+            let limit = value_in(metadata, &limit_name(&input.partition.topic));
+            input.limit = limit.or(input.position);
+            if let Some(limit) = input.limit.filter(|limit| input.position >= Some(*limit)) {
+                input.reached_end(limit);
+            }
+        }
+        Self {
+            phase,
+            shares_changelogs: matches!(phase, Some(MovePhase::Send | MovePhase::Sent)),
+        }
+    }
+}
+
+impl Input {
+    pub(super) fn has_fetched_to_limit(&self) -> bool {
+        self.limit.is_some_and(|limit| self.end >= Some(limit))
+    }
+
+    /// Buffers the records below the limit.
+    pub(super) fn add_below(&mut self, limit: i64, records: Box<dyn RecordBatch>) {
+        let len = (0..records.len())
+            .take_while(|n| records.get(*n).offset < limit)
+            .count();
+        let is_complete = len < records.len();
+        self.add(Box::new(FirstRecords { records, len }));
+        if is_complete {
+            self.reached_end(limit);
+        }
+    }
+}
+
+struct FirstRecords {
+    records: Box<dyn RecordBatch>,
+    len: usize,
+}
+
+impl RecordBatch for FirstRecords {
+    fn len(&self) -> usize {
+        self.len
+    }
+
+    fn get(&self, index: usize) -> RawRecord<'_> {
+        self.records.get(index)
+    }
+}
+
+impl Task {
+    pub fn move_phase(&self) -> Option<MovePhase> {
+        self.moving.phase
+    }
+
+    /// Sets the phase for the next commit. `None` ends the move.
+    pub fn set_move_phase(&mut self, phase: Option<MovePhase>) {
+        self.moving.phase = phase;
+        self.moving.shares_changelogs |= phase == Some(MovePhase::Send);
+        self.require_commit();
+    }
+
+    /// Returns whether all records from before the move have been processed.
+    pub fn is_drained(&self) -> bool {
+        let is_done = |input: &Input| input.position >= input.limit;
+        self.inputs.iter().all(is_done) && !self.graph.is_emitting()
+    }
+
+    /// Returns the values for the metadata of a commit.
+    pub(super) fn move_metadata(&self) -> Vec<(String, i64)> {
+        let phase = self.moving.phase;
+        let inputs = self.inputs.iter().filter(|_| phase == Some(MovePhase::Drain));
+        let limits = inputs.filter_map(|input| Some((limit_name(&input.partition.topic), input.limit?)));
+        limits
+            .chain(phase.map(|phase| (PHASE.to_owned(), phase as i64)))
+            .collect()
+    }
+}
+
+/// Writes to any partition of a changelog, without delay and without regard to a store.
+pub struct ChangelogWriter {
+    output: Rc<Output>,
+    topic: Arc<str>,
+    partition: Cell<i32>,
+    resolved: Cell<Option<Resolved>>,
+}
+
+impl ChangelogWriter {
+    pub fn new(output: Rc<Output>, changelog: TopicPartition) -> Self {
+        Self {
+            output,
+            topic: changelog.topic,
+            partition: Cell::new(changelog.partition),
+            resolved: Cell::new(None),
+        }
+    }
+
+    /// Selects the partition of the next records.
+    pub fn to(&self, partition: i32) -> &Self {
+        self.partition.set(partition);
+        self
+    }
+}
+
+impl ChangeLogger for ChangelogWriter {
+    fn log(
+        &self,
+        _: StoreIndex,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: Option<i64>,
+        headers: Option<&Headers>,
+    ) -> Result<(), StateError> {
+        let sent = self.output.resolve(&self.resolved, &self.topic).and_then(|topic| {
+            let record = ProducerRecord {
+                topic: topic.handle,
+                partition: self.partition.get(),
+                key: Some(key),
+                value,
+                timestamp,
+                headers: headers.filter(|headers| !headers.is_empty()),
+            };
+            self.output.send(&self.topic, &record)
+        });
+        sent.map_err(|error| super::collector::log_error(&self.topic, error))
+    }
+}

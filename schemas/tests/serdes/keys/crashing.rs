@@ -1,0 +1,136 @@
+//! A cluster whose producers stop for good after some requests, as those of a killed process do.
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use millstream::cluster::{
+    Admin, ClassicMember, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, GroupAdmin, GroupClient,
+    GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, Result, Sent, Step, TopicHandle, Waker,
+    memory::MemoryCluster,
+};
+
+/// Counts records and commits.
+#[derive(Default)]
+pub(super) struct Fuse {
+    pub(super) left: AtomicI64,
+    /// Whether it counts. The first row that is sent to another partition of `counts` sets this.
+    pub(super) is_lit: AtomicBool,
+    /// Unless it is 0, it blows as soon as a task of the clicks has committed this phase of its move.
+    pub(super) phase: AtomicI64,
+}
+
+impl Fuse {
+    pub(super) fn has_blown(&self) -> bool {
+        self.left.load(SeqCst) < 0
+    }
+
+    fn spend(&self, requests: i64) -> Result<()> {
+        self.left
+            .fetch_sub(requests * i64::from(self.is_lit.load(SeqCst)), SeqCst);
+        match self.has_blown() {
+            true => Err(ClusterError::new(ErrorClass::Fatal, 0, "crashed")),
+            false => Ok(()),
+        }
+    }
+}
+
+pub(super) struct Crashing(pub(super) MemoryCluster, pub(super) Arc<Fuse>);
+
+impl Cluster for Crashing {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
+        Ok(Box::new(CrashingProducer {
+            inner: self.0.producer(config, waker)?,
+            fuse: self.1.clone(),
+            cluster: self.0.clone(),
+            counts: None,
+        }))
+    }
+    fn group(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn GroupClient>> {
+        self.0.group(client_id, group_id, waker)
+    }
+    fn classic_member(&self, client_id: &str, group_id: &str, waker: Arc<dyn Waker>) -> Result<Box<dyn ClassicMember>> {
+        self.0.classic_member(client_id, group_id, waker)
+    }
+    fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
+        self.0.admin(client_id)
+    }
+    fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
+        self.0.group_admin(client_id)
+    }
+}
+
+struct CrashingProducer {
+    inner: Box<dyn Producer>,
+    fuse: Arc<Fuse>,
+    cluster: MemoryCluster,
+    counts: Option<TopicHandle>,
+}
+
+impl CrashingProducer {
+    fn has_reached(&self, phase: i64) -> bool {
+        let entry = [&b"millstream-move"[..], &phase.to_be_bytes()].concat();
+        let mut offsets = self.cluster.committed_offsets("keys").into_iter();
+        offsets.any(|offset| {
+            let metadata = STANDARD.decode(offset.metadata).unwrap();
+            &*offset.partition.topic == "keys-clicks-repartition"
+                && metadata.windows(entry.len()).any(|bytes| bytes == entry)
+        })
+    }
+}
+
+impl Producer for CrashingProducer {
+    fn topic(&mut self, name: &str) -> Result<TopicHandle> {
+        let handle = self.inner.topic(name)?;
+        self.counts = self.counts.or((name == "keys-counts-changelog").then_some(handle));
+        Ok(handle)
+    }
+    fn partition_count(&mut self, topic: TopicHandle) -> Result<i32> {
+        self.inner.partition_count(topic)
+    }
+    fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
+        let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
+        self.fuse
+            .is_lit
+            .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);
+        if let Err(crash) = self.fuse.spend(1) {
+            // The records before this one have reached the brokers.
+            while matches!(self.inner.poll_flush(), Ok(Step::Pending)) {}
+            return Err(crash);
+        }
+        self.inner.send(record)
+    }
+    fn serve(&mut self) -> Result<()> {
+        let phase = self.fuse.phase.load(SeqCst);
+        if phase > 0 && self.has_reached(phase) {
+            self.fuse.left.store(-1, SeqCst);
+        }
+        self.fuse.spend(0).and_then(|()| self.inner.serve())
+    }
+    fn poll_init_transactions(&mut self) -> Result<Step<()>> {
+        self.inner.poll_init_transactions()
+    }
+    fn begin_transaction(&mut self) -> Result<()> {
+        self.inner.begin_transaction()
+    }
+    fn poll_flush(&mut self) -> Result<Step<()>> {
+        self.fuse.spend(0).and_then(|()| self.inner.poll_flush())
+    }
+    fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
+        self.fuse.spend(0)?;
+        let step = self.inner.poll_commit(offsets, group)?;
+        // A crash here leaves the local state behind the commit.
+        self.fuse.spend(i64::from(matches!(step, Step::Done(()))))?;
+        Ok(step)
+    }
+    fn poll_abort(&mut self) -> Result<Step<()>> {
+        self.inner.poll_abort()
+    }
+    fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
+        self.inner.take_acknowledged(f);
+    }
+}

@@ -1,0 +1,436 @@
+//! Rows follow their keys to other partitions, and the results equal those of an application whose encoding never changed.
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Arc, atomic::Ordering::SeqCst},
+};
+
+use millstream::prelude::*;
+use tempfile::TempDir;
+
+use super::{
+    crashing::{Crashing, Fuse},
+    recording::{Format, Key, Snapshot, copy, report},
+    repartitioned::{IDS, Input, before_upgrade, instance, new_cluster, settle, topology},
+};
+use crate::support::Outcome;
+
+const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
+const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
+
+/// The sorted values of each kind of result and key.
+type Results = BTreeMap<String, Vec<String>>;
+
+/// What the previous version has left.
+pub(super) struct Previous {
+    pub(super) format: Format,
+    pub(super) snapshot: Snapshot,
+    state: TempDir,
+}
+
+impl Previous {
+    /// It repartitioned the JSON keys of another producer.
+    pub(super) fn release() -> Outcome<Self> {
+        let (folder, state) = (
+            Path::new("tests/files/keys-cd8736c/repartitioned"),
+            tempfile::tempdir()?,
+        );
+        copy(&folder.join("state"), state.path());
+        let [(_, format), _] = Format::all();
+        let snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
+        Ok(Self {
+            format,
+            snapshot,
+            state,
+        })
+    }
+
+    /// It had another Avro schema.
+    async fn schema() -> Outcome<Self> {
+        let ([_, (_, format)], state) = (Format::all(), tempfile::tempdir()?);
+        let snapshot = before_upgrade(&format, &format.serde(1), state.path()).await;
+        Ok(Self {
+            format,
+            snapshot,
+            state,
+        })
+    }
+
+    pub(super) fn directory(&self, with_state: bool) -> Outcome<TempDir> {
+        let dir = tempfile::tempdir()?;
+        if with_state {
+            copy(self.state.path(), dir.path());
+            std::fs::remove_file(dir.path().join("keys/kafka-streams-process-metadata"))?;
+        }
+        Ok(dir)
+    }
+
+    fn topology(&self) -> Topology {
+        topology(&self.format.serde(0))
+    }
+
+    /// Returns the results of both versions, after further input in a third encoding.
+    async fn finish(&self, app: &KafkaStreams, cluster: &MemoryCluster) -> Outcome<Results> {
+        app.until_running(seconds(120)).await?;
+        let input = Input {
+            cluster,
+            format: &self.format,
+            encoding: 2,
+        };
+        last_part(&input, app).await;
+        let text = |bytes: &Option<Vec<u8>>| String::from_utf8(bytes.clone().unwrap()).unwrap();
+        let earlier = self.snapshot.topics["out"].partitions[0].iter();
+        let earlier = earlier.map(|(key, value, ..)| (text(key), text(value)));
+        Ok(sorted(earlier.chain(cluster.read("out", StringSerde, StringSerde)?)))
+    }
+
+    /// Returns the results of an application that has always had the current encoding.
+    async fn expected(&self) -> Outcome<Results> {
+        let (cluster, dir) = (new_cluster(), tempfile::tempdir()?);
+        let app = instance(dir.path()).start_on(cluster.clone(), self.topology()).await?;
+        let input = Input {
+            cluster: &cluster,
+            format: &self.format,
+            encoding: 0,
+        };
+        input.first_part(&app).await;
+        input.second_part(&app).await;
+        last_part(&input, &app).await;
+        app.close(CloseOptions::default()).await?;
+        let results = sorted(cluster.read("out", StringSerde, StringSerde)?);
+        assert_eq!(
+            results.len(),
+            12 * IDS.count(),
+            "every operator has results for every key"
+        );
+        Ok(results)
+    }
+}
+
+async fn last_part(input: &Input<'_>, app: &KafkaStreams) {
+    settle(app).await;
+    input.rename_customer("Cat");
+    input.send("visits", IDS, "visit", 26);
+    input.send("clicks", IDS, "c26", 26);
+    settle(app).await;
+    input.send("views", IDS.step_by(3), "v27", 27);
+    settle(app).await;
+    // Closes all earlier windows and releases all buffers.
+    input.send("clicks", IDS, "c2000", 2_000);
+    settle(app).await;
+}
+
+fn sorted(records: impl IntoIterator<Item = (String, String)>) -> Results {
+    let mut results = Results::new();
+    for (key, value) in records {
+        results.entry(key).or_default().push(value);
+    }
+    // Whether the last click precedes the release of its key's update depends on the other keys of the partition.
+    results
+        .iter_mut()
+        .filter(|(key, _)| key.starts_with("held"))
+        .for_each(|(_, values)| {
+            values.iter_mut().for_each(String::clear);
+        });
+    results.values_mut().for_each(|values| values.sort());
+    results
+}
+
+#[track_caller]
+fn assert_same(found: &Results, expected: &Results, case: &str) {
+    let keys = expected
+        .keys()
+        .chain(found.keys().filter(|key| !expected.contains_key(*key)));
+    let differing = keys.filter(|key| found.get(*key) != expected.get(*key));
+    let list: Vec<_> = differing
+        .map(|key| format!("{key}: {:?} instead of {:?}", found.get(key), expected.get(key)))
+        .collect();
+    assert!(list.is_empty(), "{case}:\n{}", list.join("\n"));
+}
+
+async fn upgrades(previous: Previous) -> Outcome {
+    let expected = previous.expected().await?;
+    for guarantee in GUARANTEES {
+        for with_state in [true, false] {
+            let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(with_state)?);
+            let builder = instance(dir.path()).processing_guarantee(guarantee);
+            let app = builder.start_on(cluster.clone(), previous.topology()).await?;
+            let case = format!("{guarantee:?}, local state: {with_state}");
+            assert_same(&previous.finish(&app, &cluster).await?, &expected, &case);
+            app.close(CloseOptions::default()).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn rows_that_the_release_placed_by_a_foreign_encoding_move() -> Outcome {
+    upgrades(Previous::release()?).await
+}
+
+#[tokio::test]
+async fn rows_move_after_a_change_of_the_key_schema() -> Outcome {
+    upgrades(Previous::schema().await?).await
+}
+
+#[tokio::test]
+async fn instances_that_start_together_share_the_move_and_their_standbys_take_over() -> Outcome {
+    let previous = Previous::release()?;
+    let expected = previous.expected().await?;
+    for (guarantee, protocol) in GUARANTEES.into_iter().flat_map(|g| PROTOCOLS.map(|p| (g, p))) {
+        let cluster = previous.snapshot.cluster();
+        let dirs = [
+            previous.directory(true)?,
+            previous.directory(true)?,
+            previous.directory(false)?,
+        ];
+        let start = |n: usize| {
+            let builder = instance(dirs[n].path()).processing_guarantee(guarantee);
+            let builder = builder.group_protocol(protocol).stream_threads(2).standby_replicas(1);
+            builder.start_on(cluster.clone(), previous.topology())
+        };
+        let (first, second, third) = tokio::try_join!(start(0), start(1), start(2))?;
+        for app in [&first, &second, &third] {
+            app.until_running(seconds(120)).await?;
+        }
+        settle(&first).await;
+        first.close(CloseOptions::default()).await?;
+        third.close(CloseOptions::default()).await?;
+        let case = format!("{guarantee:?}, {protocol:?}");
+        assert_same(&previous.finish(&second, &cluster).await?, &expected, &case);
+        second.close(CloseOptions::default()).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
+    let previous = Previous::release()?;
+    let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
+    let input = Input {
+        cluster: &cluster,
+        format: &previous.format,
+        encoding: 2,
+    };
+    input.send("visits", IDS, "visit", 26);
+    input.rename_customer("Cat");
+    // With a thread for each task, upstream tasks do not wait.
+    let builder = instance(dir.path()).stream_threads(8);
+    let app = builder.start_on(cluster.clone(), previous.topology()).await?;
+    app.until_running(seconds(120)).await?;
+    settle(&app).await;
+    let results = sorted(cluster.read("out", StringSerde, StringSerde)?);
+    for id in IDS {
+        assert_eq!(results[&format!("visit {id}")], ["2"]);
+        assert_eq!(results[&format!("order {id}")], ["Some(AnnBea)", "Some(AnnBeaCat)"]);
+    }
+    Ok(app.close(CloseOptions::default()).await?)
+}
+
+/// Runs an instance until all rows have moved, or returns true if it crashes before.
+async fn crashes(
+    builder: KafkaStreamsBuilder,
+    previous: &Previous,
+    cluster: &MemoryCluster,
+    fuse: &Arc<Fuse>,
+) -> Outcome<bool> {
+    let outcome = match builder
+        .start_on(Crashing(cluster.clone(), fuse.clone()), previous.topology())
+        .await
+    {
+        Ok(app) => app
+            .until_running(seconds(120))
+            .await
+            .and(app.close(CloseOptions::default()).await),
+        Err(error) => Err(error),
+    };
+    Ok(fuse.has_blown() || outcome.map(|()| false)?)
+}
+
+#[tokio::test]
+async fn a_move_resumes_after_a_crash_in_each_phase() -> Outcome {
+    let previous = Previous::release()?;
+    let expected = previous.expected().await?;
+    for guarantee in GUARANTEES {
+        let (cluster, fuse, dir) = (
+            previous.snapshot.cluster(),
+            Arc::new(Fuse::default()),
+            previous.directory(true)?,
+        );
+        let builder = || instance(dir.path()).processing_guarantee(guarantee);
+        for phase in 1..=6 {
+            fuse.left.store(0, SeqCst);
+            fuse.phase.store(phase, SeqCst);
+            assert!(crashes(builder(), &previous, &cluster, &fuse).await?, "phase {phase}");
+        }
+        let app = builder().start_on(cluster.clone(), previous.topology()).await?;
+        assert_same(
+            &previous.finish(&app, &cluster).await?,
+            &expected,
+            &format!("{guarantee:?}"),
+        );
+        app.close(CloseOptions::default()).await?;
+    }
+    Ok(())
+}
+
+/// Each run gets a little further before it crashes. The runs alternate between three state directories.
+async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtocol) -> Outcome {
+    let previous = Previous::release()?;
+    let (cluster, fuse) = (previous.snapshot.cluster(), Arc::new(Fuse::default()));
+    let dirs = [
+        previous.directory(true)?,
+        previous.directory(true)?,
+        previous.directory(false)?,
+    ];
+    // Without transactions, a crash repeats the processing of input, so only the move itself can be compared.
+    fuse.is_lit.store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
+    let builder = |run: usize| {
+        let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
+        builder.group_protocol(protocol).instance_name("only")
+    };
+    let mut run = 0;
+    loop {
+        fuse.left.store(1 + 9 * i64::try_from(run)?, SeqCst);
+        if !crashes(builder(run), &previous, &cluster, &fuse).await? {
+            break;
+        }
+        run += 1;
+    }
+    assert!(run > 15, "only {run} crashes");
+    let app = builder(run + 1).start_on(cluster.clone(), previous.topology()).await?;
+    let mut found = previous.finish(&app, &cluster).await?;
+    if guarantee == ProcessingGuarantee::AtLeastOnce {
+        // The sub-topology of the orders may still have been processing its backlog.
+        found
+            .iter_mut()
+            .filter(|(key, _)| key.starts_with("order"))
+            .for_each(|(_, values)| values.dedup());
+    }
+    assert_same(&found, &previous.expected().await?, "after crashes");
+    Ok(app.close(CloseOptions::default()).await?)
+}
+
+#[tokio::test]
+async fn a_move_resumes_after_crashes_under_exactly_once() -> Outcome {
+    survives_crashes(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams).await
+}
+
+#[tokio::test]
+async fn a_move_resumes_after_crashes_under_at_least_once() -> Outcome {
+    survives_crashes(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic).await
+}
+
+#[tokio::test]
+async fn a_later_start_moves_nothing_and_another_schema_moves_the_rows_again() -> Outcome {
+    let previous = Previous::schema().await?;
+    let (cluster, dir, other) = (
+        previous.snapshot.cluster(),
+        previous.directory(true)?,
+        tempfile::tempdir()?,
+    );
+    let start =
+        |dir: &Path, encoding| instance(dir).start_on(cluster.clone(), topology(&previous.format.serde(encoding)));
+    let first = start(dir.path(), 2).await?;
+    first.until_running(seconds(120)).await?;
+    settle(&first).await;
+    // A move would have to wait for the first instance to stop.
+    start(other.path(), 2).await?.close(CloseOptions::default()).await?;
+    first.close(CloseOptions::default()).await?;
+    cluster.clean_logs();
+    let app = start(dir.path(), 0).await?;
+    assert_same(
+        &previous.finish(&app, &cluster).await?,
+        &previous.expected().await?,
+        "second move",
+    );
+    let counts = app.local(&app.store::<Key, i64>("counts")?)?;
+    assert_eq!(counts.all().count(), IDS.count());
+    Ok(app.close(CloseOptions::default()).await?)
+}
+
+/// Keeps the value and the headers of each click in a store with duplicates, and reports all that its key has had.
+struct Remember;
+
+impl Processor<Key, String, Key, String> for Remember {
+    fn process(
+        &mut self,
+        ctx: &ProcessorContext<'_, Key, String>,
+        record: Record<'_, Key, String>,
+    ) -> Result<(), BoxError> {
+        let store = ctx.store::<TimestampedWindowStoreWithHeaders<Key, String>>("clicks")?;
+        let headers = Headers::new();
+        headers.add("click", Some(record.value.as_bytes()));
+        store.put(
+            record.key,
+            record.value,
+            record.timestamp,
+            record.timestamp + 1,
+            &headers,
+        )?;
+        let mut all = Vec::new();
+        for row in store.fetch(record.key, 0, i64::MAX, false)? {
+            let (_, row) = row?;
+            let header = row.headers.last("click").map(|header| header.value);
+            all.push(format!("{} {} {header:?}", row.value, row.timestamp));
+        }
+        all.sort();
+        Ok(ctx.forward(record.with_value(&all.join(",")))?)
+    }
+}
+
+fn with_deadlines(keys: &SharedSerde<Key>) -> Topology {
+    let builder = StreamsBuilder::new();
+    builder.default_serde(keys.clone());
+    let clicks = builder
+        .stream(Consumed::<Key, String>::topic("clicks").with(keys.clone(), StringSerde))
+        .repartition_with(Repartitioned::named("clicks"));
+    let quiet = clicks.process_keyed("quiet", |count: &mut i64, event, out| match event {
+        KeyedEvent::Record(_) => {
+            *count += 1;
+            out.timer_in(&format!("after {count}"), seconds(100));
+        }
+        KeyedEvent::Timer(_) => out.emit(*count),
+    });
+    report("timer", &quiet);
+    let expiring = Materialized::named("expiring").ttl(seconds(100));
+    report("ttl", &clicks.to_table_with(expiring).to_stream());
+    let store = Store::<Key, String>::window_with_headers("clicks", hours(1), seconds(1), true);
+    report(
+        "all",
+        &clicks.process_with(|| Remember, Processing::new().with_store(store)),
+    );
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn timers_expiry_times_duplicates_and_headers_move_with_their_rows() -> Outcome {
+    let [_, (_, format)] = Format::all();
+    let mut runs = Vec::new();
+    for encodings in [[0, 0], [1, 0]] {
+        let (cluster, dir) = (new_cluster(), tempfile::tempdir()?);
+        for (encoding, clicks) in encodings
+            .into_iter()
+            .zip([[("a", 0), ("b", 0)], [("c", 1), ("d", 500)]])
+        {
+            let topology = with_deadlines(&format.serde(encoding));
+            let app = instance(dir.path()).start_on(cluster.clone(), topology).await?;
+            let (cluster, format) = (&cluster, &format);
+            for (value, second) in clicks {
+                Input {
+                    cluster,
+                    format,
+                    encoding,
+                }
+                .send("clicks", IDS, value, second);
+            }
+            settle(&app).await;
+            app.close(CloseOptions::default()).await?;
+        }
+        runs.push(sorted(cluster.read("out", StringSerde, StringSerde)?));
+    }
+    assert_eq!(runs[0]["timer 0"], ["3"; 3]);
+    assert_eq!(runs[0]["ttl 0"][0], "None");
+    assert_same(&runs[1], &runs[0], "new schema");
+    Ok(())
+}

@@ -1,0 +1,223 @@
+//! An application with every kind of store behind a repartition topic, and its state before an upgrade.
+//!
+//! `files/keys-cd8736c/repartitioned/` is never changed. It was written by calling [`record`] in a checkout of that commit.
+use std::{fs, path::Path};
+
+use millstream::{KafkaStreamsBuilder, cluster::memory::MemoryCluster, partition_of, prelude::*};
+
+use super::recording::{Format, Key, Snapshot, T0, append, application, copy, report};
+
+pub(super) const PARTITIONS: i32 = 3;
+pub(super) const IDS: std::ops::Range<i64> = 0..12;
+const SOURCES: [&str; 7] = ["clicks", "views", "names", "prices", "visits", "orders", "customers"];
+
+/// Counts the records of each key. It reads its whole store at the start, as a processor with a cache does.
+pub(super) struct Count(pub(super) &'static str);
+
+impl Processor<Key, String, Key, i64> for Count {
+    fn init(&mut self, ctx: &ProcessorContext<'_, Key, i64>) -> Result<(), BoxError> {
+        let store = ctx.store::<KeyValueStore<Key, i64>>(self.0)?;
+        store.all().collect::<Result<Vec<_>, _>>()?;
+        Ok(())
+    }
+
+    fn process(
+        &mut self,
+        ctx: &ProcessorContext<'_, Key, i64>,
+        record: Record<'_, Key, String>,
+    ) -> Result<(), BoxError> {
+        let store = ctx.store::<KeyValueStore<Key, i64>>(self.0)?;
+        let count = store.get(record.key)?.unwrap_or(0) + 1;
+        store.put(record.key, &count)?;
+        Ok(ctx.forward(record.with_value(&count))?)
+    }
+}
+
+fn report_windows(label: &'static str, table: &KTable<Windowed<Key>, i64>) {
+    let describe = move |key: &Windowed<Key>, count: &Option<i64>| {
+        let value = format!("{} {count:?}", key.window.start - T0);
+        (format!("{label} {}", key.key.id), value)
+    };
+    table.to_stream().map(describe).to("out");
+}
+
+fn aggregate(clicks: &KStream<Key, String>) {
+    let grouped = clicks.group_by_key();
+    let counts = grouped.count_with("counts");
+    report("count", &counts.to_stream());
+    let held = Suppressed::until_time_limit(seconds(1_000), BufferConfig::unbounded()).named("held");
+    report("held", &counts.suppress(held).to_stream());
+    let recent = grouped.count_with(Materialized::named("recent").lru(7));
+    report("recent", &recent.to_stream());
+    let kept = |name: &str| Materialized::named(name).retention(hours(1));
+    let windows = || grouped.windowed_by(TimeWindows::of(seconds(10)));
+    let closed = windows().emit(EmitStrategy::OnWindowClose).count_with(kept("closed"));
+    report_windows("closed", &closed);
+    let until_closed = Suppressed::until_window_closes(BufferConfig::unbounded()).named("suppressed");
+    report_windows("suppressed", &windows().count_with("windows").suppress(until_closed));
+    let sessions = grouped.windowed_by(SessionWindows::of(seconds(10)));
+    let sessions = sessions.emit(EmitStrategy::OnWindowClose).count_with(kept("sessions"));
+    report_windows("session", &sessions);
+}
+
+/// Has three sub-topologies with rows to move: those of the clicks, the visits and the orders.
+pub(super) fn topology(keys: &SharedSerde<Key>) -> Topology {
+    let builder = StreamsBuilder::new();
+    let by_key = |topic: &str| {
+        let stream = builder.stream(Consumed::<Key, String>::topic(topic).with(keys.clone(), StringSerde));
+        stream.repartition_with(Repartitioned::named(topic))
+    };
+    let clicks = by_key("clicks");
+    aggregate(&clicks);
+    let names = by_key("names").to_table_with("names");
+    report("name", &clicks.join(&names, |_, name| name.clone()));
+    let prices = by_key("prices").to_table_with(Materialized::named("prices").versioned(hours(1)));
+    let waiting = Joined::named("priced").grace(seconds(100));
+    let priced = clicks.join_with(&prices, |_, click, price| format!("{click} {price}"), waiting);
+    report("price", &priced);
+    let window = JoinWindows::of(seconds(5)).grace(seconds(5));
+    let viewed = clicks.left_join_stream(&by_key("views"), |click, view| format!("{click} {view:?}"), window);
+    report("view", &viewed);
+    report("first", &clicks.deduplicate(|key, _| key.id, hours(1)));
+
+    let store = Store::<Key, i64>::key_value("visits").with(keys.clone(), I64Serde);
+    let visits = by_key("visits").process_with(|| Count("visits"), Processing::new().with_store(store));
+    report("visit", &visits);
+
+    let customers = builder.table::<String, String>("customers");
+    let orders = by_key("orders").to_table_with("orders");
+    let joined = orders.join_on(&customers, |customer| customer.clone(), |_, name| name.clone());
+    let names = joined.to_stream().map_values(|name| name.clone().unwrap_or_default());
+    let history = |all: String, name: &String| if all.ends_with(name) { all } else { all + name };
+    report("order", &names.group_by_key().reduce(history).to_stream());
+    builder.build().unwrap()
+}
+
+/// Without caches, every update is a result.
+pub(super) fn instance(dir: &Path) -> KafkaStreamsBuilder {
+    let builder = application(dir).record_cache_bytes(0);
+    builder.processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+}
+
+/// A producer. It writes to one partition, so that no record overtakes another.
+pub(super) struct Input<'a> {
+    pub(super) cluster: &'a MemoryCluster,
+    pub(super) format: &'a Format,
+    pub(super) encoding: usize,
+}
+
+impl Input<'_> {
+    pub(super) fn send(&self, topic: &str, ids: impl Iterator<Item = i64>, value: &str, second: i64) {
+        let row = |id| {
+            let key = self.format.key(id, self.encoding);
+            (Some(key), Some(value.into()), T0 + second * 1_000, Vec::new())
+        };
+        append(self.cluster, topic, 0, &ids.map(row).collect::<Vec<_>>());
+    }
+
+    pub(super) fn rename_customer(&self, name: &str) {
+        let row = (Some(b"c".into()), Some(name.into()), T0, Vec::new());
+        append(self.cluster, "customers", partition_of(b"c", PARTITIONS), &[row]);
+    }
+
+    pub(super) async fn first_part(&self, app: &KafkaStreams) {
+        self.rename_customer("Ann");
+        self.send("names", IDS, "name", -50);
+        for (price, second) in [("old", -30), ("current", -10), ("new", 3)] {
+            self.send("prices", IDS, price, second);
+        }
+        self.send("views", IDS.step_by(2), "v1", 1);
+        settle(app).await;
+        self.send("orders", IDS, "c", 0);
+        self.send("visits", IDS, "visit", 0);
+        self.send("clicks", IDS, "c0", 0);
+        settle(app).await;
+    }
+
+    /// Closes the first windows only in the first of the previous partitions.
+    pub(super) async fn second_part(&self, app: &KafkaStreams) {
+        let ahead = || IDS.filter(|id| is_ahead(self.format, *id));
+        self.rename_customer("Bea");
+        self.send("clicks", IDS, "c6", 6);
+        settle(app).await;
+        self.send("views", ahead().step_by(2), "v24", 24);
+        settle(app).await;
+        self.send("clicks", ahead(), "c25", 25);
+        settle(app).await;
+    }
+}
+
+pub(super) async fn settle(app: &KafkaStreams) {
+    app.until_caught_up(seconds(120)).await.unwrap();
+}
+
+fn is_ahead(format: &Format, id: i64) -> bool {
+    partition_of(&format.key(id, 1), PARTITIONS) == 0
+}
+
+pub(super) fn new_cluster() -> MemoryCluster {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&SOURCES, PARTITIONS).unwrap();
+    cluster.create_topics(&["out"], 1).unwrap();
+    cluster
+}
+
+/// Runs a version that partitions by encoding 1, and returns what it leaves if it stops with a backlog.
+///
+/// The first task of the clicks has processed the second part of the input, and the others have not. Responses of the
+/// foreign-key join are also unread. Tasks are independent, so this is assembled from the state after each part.
+pub(super) async fn before_upgrade(format: &Format, keys: &SharedSerde<Key>, state: &Path) -> Snapshot {
+    let (cluster, dir) = (new_cluster(), tempfile::tempdir().unwrap());
+    let input = Input {
+        cluster: &cluster,
+        format,
+        encoding: 1,
+    };
+    let start = || instance(dir.path()).start_on(cluster.clone(), topology(keys));
+    let app = start().await.unwrap();
+    input.first_part(&app).await;
+    app.close(CloseOptions::default()).await.unwrap();
+    copy(dir.path(), state);
+    let first = Snapshot::of(&cluster);
+    let app = start().await.unwrap();
+    input.second_part(&app).await;
+    app.close(CloseOptions::default()).await.unwrap();
+    let mut mixed = Snapshot::of(&cluster);
+
+    let is_behind = |topic: &str, partition| match topic {
+        _ if SOURCES.contains(&topic) || topic.contains("customers") || topic.contains("REGISTRATION") => false,
+        _ => partition > 0 || topic.contains("RESPONSE") || topic.contains("REDUCE"),
+    };
+    mixed
+        .committed
+        .retain(|(topic, partition, ..)| !is_behind(topic, *partition));
+    let behind = first
+        .committed
+        .iter()
+        .filter(|(topic, partition, ..)| is_behind(topic, *partition));
+    mixed.committed.extend(behind.cloned());
+    for (name, topic) in mixed.topics.iter_mut().filter(|(name, _)| name.ends_with("-changelog")) {
+        for (partition, (rows, earlier)) in (0..).zip(topic.partitions.iter_mut().zip(&first.topics[name].partitions)) {
+            if is_behind(name, partition) {
+                rows.clone_from(earlier);
+            }
+        }
+    }
+    let results = &mut mixed.topics.get_mut("out").unwrap().partitions[0];
+    let later = results.split_off(first.topics["out"].partitions[0].len());
+    results.extend(later.into_iter().filter(|(key, ..)| {
+        let (label, id) = std::str::from_utf8(key.as_ref().unwrap())
+            .unwrap()
+            .split_once(' ')
+            .unwrap();
+        label != "order" && is_ahead(format, id.parse().unwrap())
+    }));
+    mixed
+}
+
+#[expect(dead_code, reason = "only a checkout of the earlier release calls it")]
+pub(super) async fn record(folder: &Path) {
+    let [(_, json), _] = Format::all();
+    let snapshot = before_upgrade(&json, &json.serde(0), &folder.join("state")).await;
+    fs::write(folder.join("topics.json"), serde_json::to_vec(&snapshot).unwrap()).unwrap();
+}

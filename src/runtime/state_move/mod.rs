@@ -1,0 +1,235 @@
+//! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets.
+//!
+//! The request precedes the first record with the new partitioning and has the end offsets of the repartition topics, so tasks
+//! can tell the records before the move from those after it. Brokers accept it only while the group has no members. Everything
+//! that can prevent a move is checked before. The tasks then [move the rows](crate::restore::Mover).
+
+mod reader;
+mod survey;
+
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use reader::{Offsets, REQUEST_LIMIT, Reader};
+use survey::Survey;
+
+use super::{startup::Startup, updater::soft};
+use crate::{
+    cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
+    config::StreamsConfig,
+    dsl::{
+        engine::{Subtopology, TopicRef, Topology},
+        topology::StoreKeys,
+    },
+    error::{Error, ErrorKind, Result},
+    restore::keys::{check_placement, keyed_stores},
+    state::StateEngine,
+    task::{MovePhase, has_checked_keys, task_name},
+};
+
+const BACKOFF: Duration = Duration::from_millis(500);
+
+/// Returns once no rows need to move, or the tasks will move them.
+pub(crate) fn prepare(
+    steps: &Startup<'_>,
+    (cluster, admin): (&dyn Cluster, &mut dyn Admin),
+    topology: &Topology,
+    config: &StreamsConfig,
+    engine: &StateEngine,
+) -> Result<()> {
+    // Its tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
+    if topology.event_time().ordering_slack().is_some() {
+        return Ok(());
+    }
+    let reader = Reader {
+        steps,
+        cluster,
+        admin,
+        config,
+    };
+    let mut request = Request {
+        reader,
+        topology,
+        engine,
+        met_members: false,
+        has_unchecked_keys: false,
+    };
+    let mut failed_at = None;
+    steps.repeat(|now| {
+        let error = match request.attempt() {
+            Err(error) if error.kind() == ErrorKind::Retry => error,
+            other => return other.map(|()| None),
+        };
+        // A killed instance remains a member until its session times out.
+        let session = request.met_members.then(|| config.group.session_timeout());
+        let limit = config.startup_timeout + session.unwrap_or_default();
+        if failed_at.is_none() {
+            tracing::warn!("waiting up to {limit:?}: {}", error.message());
+        }
+        if now.elapsed < *failed_at.get_or_insert(steps.clock.now().elapsed) + limit {
+            return Ok(Some(BACKOFF));
+        }
+        if request.met_members {
+            let error = Error::new(ErrorKind::TopologyChanged, error.message().to_owned());
+            return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
+        }
+        let message = format!("the partitions of stored keys cannot be checked: {}", error.message());
+        if !request.has_unchecked_keys {
+            // An ordinary restart must not depend on every changelog partition. Tasks check their own rows anyway.
+            tracing::warn!("{message}");
+            return Ok(None);
+        }
+        Err(Error::new(ErrorKind::BrokerUnavailable, message).caused_by(error))
+    })
+}
+
+struct Request<'a> {
+    reader: Reader<'a>,
+    topology: &'a Topology,
+    engine: &'a StateEngine,
+    met_members: bool,
+    has_unchecked_keys: bool,
+}
+
+impl Request<'_> {
+    fn attempt(&mut self) -> Result<()> {
+        let (mut seen, mut topics) = (Offsets::new(), Vec::new());
+        for part in self.topology.subtopologies() {
+            if let Some(mut committed) = self.examine(part)? {
+                seen.append(&mut committed);
+                topics.extend(self.repartition_inputs(part));
+            }
+        }
+        if topics.is_empty() {
+            return Ok(());
+        }
+        self.commit(&topics, &seen)
+    }
+
+    fn repartition_inputs(&self, part: &Subtopology) -> Vec<String> {
+        let internal = part.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_)));
+        internal
+            .map(|t| t.full_name(&self.reader.config.application_id))
+            .collect()
+    }
+
+    /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
+    fn examine(&mut self, part: &Subtopology) -> Result<Option<Offsets>> {
+        let (config, inputs) = (self.reader.config, self.repartition_inputs(part));
+        let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
+        for store in &part.stores {
+            let keys = keyed_stores(self.topology, &config.application_id, [&store.spec]).pop();
+            match (keys.filter(|keys| keys.repartition_topic().is_some()), &store.changelog) {
+                (Some(keys), Some(changelog)) => stores.push((keys, changelog.full_name(&config.application_id))),
+                (keys, _) => unlogged.extend(keys.filter(|keys| keys.spec.is_on_disk())),
+            }
+        }
+        if stores.is_empty() {
+            return Ok(None);
+        }
+        let partitions = self.reader.admin.partitions(&inputs, REQUEST_LIMIT).map_err(soft)?;
+        let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
+            return Ok(None);
+        };
+        let committed = self.reader.committed(partitions.clone(), false)?;
+        let phases = committed.values().filter_map(|o| MovePhase::of_offset(&o.metadata));
+        let phases: Vec<_> = phases.collect();
+        if phases.len() == partitions.len() || phases.iter().any(|phase| *phase >= MovePhase::Send) {
+            return Ok(None);
+        }
+        self.has_unchecked_keys |= committed.values().any(|o| !has_checked_keys(&o.metadata));
+        let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
+        let topics: Vec<String> = inputs.into_iter().chain(changelogs).collect();
+        let bounds = self.reader.bounds(&topics, config.isolation())?;
+        let survey = Survey {
+            topology: self.topology,
+            part,
+            stores: &stores,
+            bounds: &bounds,
+            committed: &committed,
+        };
+        let findings = survey.take(&mut self.reader)?;
+        // Tasks report unreadable keys. Phases in only some offsets mean that an earlier version has overwritten the others.
+        if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
+            return Ok(None);
+        }
+        self.check_obstacles(part, &findings.changed)?;
+        (0..count).try_for_each(|partition| self.check_unlogged(part, (partition, count), &unlogged))?;
+        for store in findings.unrouted {
+            tracing::warn!(
+                store,
+                "records move to other partitions, but the rows of this store stay, because its keys have another type"
+            );
+        }
+        Ok(Some(committed))
+    }
+
+    fn check_obstacles(&self, part: &Subtopology, changed: &BTreeSet<String>) -> Result<()> {
+        for topic in changed {
+            if let Some(why) = self
+                .topology
+                .move_obstacle(part, topic, &self.reader.config.application_id)
+            {
+                let message = format!("the key encoding of {topic} has changed, and its rows cannot move: {why}");
+                return Err(Error::new(ErrorKind::TopologyChanged, message).advised(
+                    "nothing was changed; return to the previous key encoding, keep the previous partitions with \
+                     Repartitioned::partitioner, or reset the application; see docs/keys.md",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the state directory has rows that a move would lose.
+    fn check_unlogged(&self, part: &Subtopology, placement: (i32, i32), stores: &[StoreKeys]) -> Result<()> {
+        if stores.is_empty() {
+            return Ok(());
+        }
+        let name = task_name(TaskId {
+            subtopology: part.id,
+            partition: placement.0,
+        });
+        let specs: Vec<_> = part.stores.iter().map(|store| store.spec.clone()).collect();
+        let database = super::updater::open_database(self.engine, &name, &specs)?;
+        check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
+    }
+
+    /// Commits the request, unless the offsets differ from those that the decision was based on.
+    fn commit(&mut self, topics: &[String], seen: &Offsets) -> Result<()> {
+        let Some(mut groups) = self.reader.cluster.group_admin(&self.reader.client_id())? else {
+            return Ok(());
+        };
+        let bounds = self.reader.bounds(topics, Isolation::ReadUncommitted)?;
+        let request = |(partition, range): (&TopicPartition, &Range<i64>)| {
+            let committed = seen.get(partition);
+            let metadata = committed.map_or("", |offset| &offset.metadata);
+            OffsetToCommit {
+                partition: partition.clone(),
+                offset: committed.map_or(range.start, |offset| offset.offset),
+                metadata: MovePhase::request(metadata, &partition.topic, range.end),
+            }
+        };
+        let offsets: Vec<_> = bounds.iter().map(request).collect();
+        let group = &self.reader.config.application_id;
+        let current = self.reader.committed(bounds.into_keys().collect(), true);
+        if current.is_ok_and(|current| current == *seen) {
+            match groups.commit(group, &offsets, REQUEST_LIMIT) {
+                Err(error) if error.class == ErrorClass::Migrated => {}
+                Err(error) => return Err(soft(error)),
+                Ok(()) => {
+                    tracing::info!(
+                        ?topics,
+                        "the key encoding has changed; rows will move between partitions"
+                    );
+                    return Ok(());
+                }
+            }
+        }
+        self.met_members = true;
+        let message = format!(
+            "the key encoding of {} has changed, so rows must move between partitions, but other instances of {group} are \
+             still running, or were killed less than a session timeout ago",
+            topics.join(", ")
+        );
+        Err(Error::new(ErrorKind::Retry, message))
+    }
+}

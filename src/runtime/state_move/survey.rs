@@ -1,0 +1,211 @@
+//! Finds the repartition topics of a sub-topology whose keys now lead to other partitions than their rows.
+//!
+//! A partition whose task has never checked its keys is read in full. Of the others, the last records are enough, because a
+//! new schema changes every key.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use super::reader::{Offsets, Reader};
+use crate::{
+    cluster::TopicPartition,
+    dsl::{
+        engine::{Subtopology, TopicRef, Topology, murmur2},
+        topology::{KeyRoute, StoreKeys},
+    },
+    error::Result,
+    restore::{Finding, PlacementScan},
+    task::{has_checked_keys, partition_of},
+};
+
+const SAMPLE_RECORDS: i64 = 64;
+const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
+/// Bounds the memory of full scans.
+const SCANS_AT_ONCE: usize = 16;
+
+/// A changelog partition, with the store's keys.
+type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
+
+pub(super) struct Survey<'a> {
+    pub(super) topology: &'a Topology,
+    pub(super) part: &'a Subtopology,
+    /// The logged stores that have a route, each with its changelog.
+    pub(super) stores: &'a [(StoreKeys, String)],
+    /// Those of the inputs and the changelogs.
+    pub(super) bounds: &'a BTreeMap<TopicPartition, Range<i64>>,
+    pub(super) committed: &'a Offsets,
+}
+
+#[derive(Default)]
+pub(super) struct Findings {
+    /// The repartition topics whose partitioning has changed.
+    pub(super) changed: BTreeSet<String>,
+    /// The stores with rows whose keys have another type than the keys of the records.
+    pub(super) unrouted: BTreeSet<String>,
+    pub(super) has_unreadable_keys: bool,
+    /// By repartition topic: the partition and key hash of rows that may be misplaced, or `None` for rows of unknown keys.
+    doubts: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
+}
+
+impl Findings {
+    fn add(&mut self, scan: &PlacementScan) {
+        let Some(topic) = scan.keys.repartition_topic() else {
+            return;
+        };
+        let (mut doubts, mut is_changed, mut is_unrouted) = (BTreeSet::new(), false, false);
+        for finding in scan.findings() {
+            match finding {
+                Finding::Misplaced => is_changed = true,
+                Finding::MaybeMisplaced(hash) => doubts.extend([Some((scan.partition, hash))]),
+                Finding::Shared => doubts.extend([None]),
+                Finding::Unrouted => is_unrouted = true,
+                Finding::Unreadable => self.has_unreadable_keys = true,
+                Finding::Outdated => {}
+            }
+        }
+        self.changed.extend(is_changed.then(|| topic.clone()));
+        self.unrouted
+            .extend(is_unrouted.then(|| scan.keys.spec.name.to_string()));
+        if !doubts.is_empty() {
+            self.doubts.entry(topic.clone()).or_default().append(&mut doubts);
+        }
+    }
+}
+
+impl Survey<'_> {
+    pub(super) fn take(&self, reader: &mut Reader<'_>) -> Result<Findings> {
+        let mut findings = Findings::default();
+        let routes = self.topology.input_routes(self.part, &reader.config.application_id);
+        let mut changelogs: Vec<Changelog<'_>> = Vec::new();
+        for (keys, topic) in self.stores {
+            changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
+        }
+        let (sampled, mut suspects): (Vec<_>, Vec<_>) = changelogs
+            .into_iter()
+            .partition(|(_, (partition, _))| self.is_checked(partition.partition));
+        let samples = self.scan(reader, &sampled, SAMPLE_RECORDS)?;
+        let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
+        suspects.extend(changed.map(|(changelog, _)| changelog));
+        for changelogs in suspects.chunks(SCANS_AT_ONCE) {
+            // One misplaced row is enough for each topic.
+            let is_open =
+                |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
+            let changelogs: Vec<_> = changelogs.iter().filter(is_open).cloned().collect();
+            for scan in self.scan(reader, &changelogs, i64::MAX)? {
+                findings.add(&scan);
+            }
+        }
+        for (input, route) in &routes {
+            if !findings.changed.contains(&route.topic)
+                && (self.has_misplaced_records(reader, input, route)?
+                    || self.confirms_doubts(reader, route, &findings)?)
+            {
+                findings.changed.insert(route.topic.clone());
+            }
+        }
+        Ok(findings)
+    }
+
+    fn partitions(&self, topic: &str) -> impl Iterator<Item = (TopicPartition, Range<i64>)> + use<'_> {
+        let all = TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX);
+        self.bounds
+            .range(all)
+            .map(|(partition, range)| (partition.clone(), range.clone()))
+    }
+
+    fn count(&self, topic: &str) -> i32 {
+        self.partitions(topic).last().map_or(1, |(last, _)| last.partition + 1)
+    }
+
+    fn is_checked(&self, partition: i32) -> bool {
+        let mut offsets = self.committed.values().filter(|o| o.partition.partition == partition);
+        offsets.any(|offset| has_checked_keys(&offset.metadata))
+    }
+
+    /// Reads up to `last` records at the end of each changelog.
+    fn scan(&self, reader: &Reader<'_>, changelogs: &[Changelog<'_>], last: i64) -> Result<Vec<PlacementScan>> {
+        let (mut scans, mut ranges) = (Vec::new(), Vec::new());
+        for (keys, (partition, range)) in changelogs {
+            let count = keys.repartition_topic().map_or(1, |topic| self.count(topic));
+            scans.push(PlacementScan::new((*keys).clone(), partition.partition, count));
+            ranges.push((partition.clone(), range.start.max(range.end - last)..range.end));
+        }
+        reader.read(&ranges, |index, record| scans[index].add(record))?;
+        Ok(scans)
+    }
+
+    /// Returns whether unread records of a repartition topic are in another partition than later ones with their keys.
+    fn has_misplaced_records(&self, reader: &Reader<'_>, input: &str, route: &KeyRoute) -> Result<bool> {
+        let unread = |(partition, range): (TopicPartition, Range<i64>)| {
+            let start = self.committed.get(&partition).map_or(0, |o| o.offset).max(range.start);
+            let end = match self.is_checked(partition.partition) {
+                true => range.end.min(start + SAMPLE_RECORDS),
+                false => range.end,
+            };
+            (partition, start..end)
+        };
+        let ranges: Vec<_> = self.partitions(input).map(unread).collect();
+        let (count, mut is_misplaced) = (self.count(input), false);
+        reader.read(&ranges, |index, record| {
+            let bytes = record.key.and_then(|key| partition_key(route, key));
+            is_misplaced |= bytes.is_some_and(|bytes| partition_of(&bytes, count) != ranges[index].0.partition);
+            Ok(())
+        })?;
+        Ok(is_misplaced)
+    }
+
+    /// Returns whether a custom store has a row exactly where the original bytes of a recent input key lead.
+    ///
+    /// Its keys always had the application's encoding, and need not be those of its records, so they prove nothing alone.
+    fn confirms_doubts(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
+        let Some(doubts) = findings.doubts.get(&route.topic) else {
+            return Ok(false);
+        };
+        let bounds = reader.bounds(
+            &self.upstream_topics(&reader.config.application_id),
+            reader.config.isolation(),
+        )?;
+        let committed = reader.committed(bounds.keys().cloned().collect(), false)?;
+        let processed = |(partition, range): (TopicPartition, Range<i64>)| {
+            let end = committed.get(&partition)?.offset.min(range.end);
+            Some((partition, range.start.max(end - SOURCE_SAMPLE_RECORDS)..end))
+        };
+        let ranges: Vec<_> = bounds.into_iter().filter_map(processed).collect();
+        let (count, mut is_confirmed) = (self.count(&route.topic), false);
+        reader.read(&ranges, |_, record| {
+            if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
+                let before = partition_of(key, count);
+                let has_row = doubts.contains(&None) || doubts.contains(&Some((before, murmur2(&bytes))));
+                is_confirmed |= has_row && before != partition_of(&bytes, count);
+            }
+            Ok(())
+        })?;
+        Ok(is_confirmed)
+    }
+
+    /// Returns the source topics whose records can reach the sub-topology.
+    fn upstream_topics(&self, application_id: &str) -> Vec<String> {
+        let (mut topics, mut next): (Vec<&TopicRef>, _) = (self.part.sources.iter().collect(), 0);
+        while let Some(topic) = topics.get(next).copied() {
+            let writers = self.topology.subtopologies().iter().filter(|s| s.sinks.contains(topic));
+            for source in writers.flat_map(|writer| &writer.sources) {
+                if !topics.contains(&source) {
+                    topics.push(source);
+                }
+            }
+            next += 1;
+        }
+        let external = topics
+            .into_iter()
+            .filter(|topic| matches!(topic, TopicRef::External(_)));
+        external.map(|topic| topic.full_name(application_id)).collect()
+    }
+}
+
+/// The key can be of another type, or one that a task would pass to the deserialization handler.
+fn partition_key(route: &KeyRoute, key: &[u8]) -> Option<Vec<u8>> {
+    catch_unwind(AssertUnwindSafe(|| route.partition_key(key))).ok()?.ok()?
+}

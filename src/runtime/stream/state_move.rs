@@ -1,0 +1,127 @@
+//! Connects the [`Mover`] of a task to its stream thread, and fetches the offsets that show the progress of other tasks.
+
+use std::time::Duration;
+
+use super::{BACKOFF, StreamThread};
+use crate::{
+    clock::Now,
+    cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
+    dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
+    error::{Error, ErrorKind, Result},
+    restore::{Mover, MovingStore},
+    runtime::updater::OpenedTask,
+    state::StoreIndex,
+    task::{CommittedInput, MovePhase, Task, task_name},
+};
+
+/// The committed offsets of the sub-topologies whose tasks wait for each other.
+#[derive(Default)]
+pub(super) struct Peers {
+    request: Option<(RequestId, Vec<TopicPartition>)>,
+    ask_at: Duration,
+    /// The partitions of the last request, and its response.
+    known: (Vec<TopicPartition>, Vec<OffsetToCommit>),
+}
+
+impl Peers {
+    /// Returns the offset metadata of these partitions, if it has been fetched.
+    pub(super) fn metadata(&self, partitions: &[TopicPartition]) -> Option<Vec<String>> {
+        let (asked, offsets) = &self.known;
+        let of = |partition: &TopicPartition| {
+            asked.binary_search(partition).ok()?;
+            let found = offsets.binary_search_by(|offset| offset.partition.cmp(partition));
+            Some(found.map_or(String::new(), |index| offsets[index].metadata.clone()))
+        };
+        partitions.iter().map(of).collect()
+    }
+}
+
+impl StreamThread {
+    /// Builds the operators of a task. While its stores can have staged keys, no processor may read them.
+    pub(super) fn build_graph(
+        &self,
+        id: TaskId,
+        inputs: &[CommittedInput],
+        environment: TaskEnvironment,
+    ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
+        match MovePhase::of_inputs(inputs) >= Some(MovePhase::Send) {
+            true => self.cx.topology.build_dormant(id.subtopology, environment),
+            false => self.cx.topology.build_task(id.subtopology, environment),
+        }
+    }
+
+    /// Empties the stores that cannot take part in a move, because their rows would be in the wrong partition.
+    pub(super) fn discard_unlogged(&self, id: TaskId, task: &mut OpenedTask) -> Result<()> {
+        let is_merging = MovePhase::of_inputs(&task.inputs) == Some(MovePhase::Merge);
+        let stores = self
+            .subtopology(id)
+            .filter(|_| is_merging)
+            .map_or(&[][..], |s| &s.stores);
+        for (index, store) in (0..).zip(stores).filter(|(_, store)| !store.spec.logging) {
+            let keys = self.cx.topology.store_keys(&store.spec, &self.cx.config.application_id);
+            if keys.is_some_and(|keys| keys.repartition_topic().is_some()) {
+                let (name, store) = (task_name(id), &*store.spec.name);
+                tracing::warn!(
+                    task = name,
+                    store,
+                    "the store has no changelog, so it is empty after the move"
+                );
+                let failed = |cause| Error::new(ErrorKind::State, "the store cannot be emptied").caused_by(cause);
+                task.database.wipe(StoreIndex(index)).map_err(failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the mover of a task that was just built, and the input partitions of all tasks that it waits for.
+    pub(super) fn mover_of(&mut self, task: &Task) -> Option<(Mover, Vec<TopicPartition>)> {
+        task.move_phase()?;
+        // Earlier responses may be from an earlier move.
+        if let Some((request, _)) = std::mem::take(&mut self.peers).request {
+            self.offsets.cancel(request);
+        }
+        let (part, application_id) = (self.subtopology(task.id())?, &self.cx.config.application_id);
+        let count = |topic: &String| self.cx.views.partitions(std::slice::from_ref(topic));
+        let stores = part.stores.iter().filter_map(|store| {
+            let keys = self.cx.topology.store_keys(&store.spec, application_id)?;
+            let partitions = count(keys.repartition_topic()?)?;
+            let changelog = store.changelog.as_ref()?.full_name(application_id);
+            let changelog = TopicPartition::new(changelog, task.id().partition);
+            let rows = task.graph().state().rekeying(&store.spec.name)?;
+            Some(MovingStore::new(keys, rows, self.output.clone(), changelog, partitions))
+        });
+        let mut inputs = Vec::new();
+        for topic in part.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_))) {
+            let topic = topic.full_name(application_id);
+            inputs.extend((0..count(&topic).unwrap_or(0)).map(|n| TopicPartition::new(topic.as_str(), n)));
+        }
+        Some((Mover::new(stores.collect()), inputs))
+    }
+
+    /// Handles the last response, and asks for the offsets of `wanted` again. Returns whether there was a response.
+    pub(super) fn watch_peers(&mut self, mut wanted: Vec<TopicPartition>, now: Now) -> Result<bool> {
+        if let Some((request, asked)) = self.peers.request.take() {
+            match self.offsets.response(request) {
+                None => self.peers.request = Some((request, asked)),
+                Some(Ok(GroupResponse::FetchOffsets(mut offsets))) => {
+                    offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
+                    self.peers.known = (asked, offsets);
+                    return Ok(true);
+                }
+                Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
+                Some(_) => tracing::debug!("could not read the progress of other tasks; retrying"),
+            }
+        } else if !wanted.is_empty() && now.elapsed >= self.peers.ask_at {
+            wanted.sort();
+            wanted.dedup();
+            let request = self.offsets.send(GroupRequest::FetchOffsets {
+                identity: None,
+                partitions: wanted.clone(),
+                require_stable: false,
+            });
+            (self.peers.request, self.peers.ask_at) = (Some((request, wanted)), now.elapsed + BACKOFF);
+            self.offsets.pump();
+        }
+        Ok(false)
+    }
+}

@@ -1,0 +1,87 @@
+//! Follows a changelog to find out which of its rows a restoration would keep, without storing them.
+use std::collections::BTreeMap;
+
+use rustc_hash::FxHashMap;
+
+use super::rekey::Rekeying;
+use crate::{
+    ChangelogRecord, StoreKind,
+    format::{keys::hash_of, suffix_bytes},
+    rows::segments::Segments,
+};
+
+/// Bounds the memory. Beyond it, the oldest rows are forgotten.
+const MAX_ROWS: usize = 250_000;
+
+struct Row<T> {
+    offset: i64,
+    time: i64,
+    note: Option<T>,
+}
+
+/// The notes that a caller has attached to rows, for as long as these are not deleted, expired or evicted.
+pub struct LiveRows<T> {
+    kind: StoreKind,
+    rows: FxHashMap<u64, Row<T>>,
+    by_offset: BTreeMap<i64, u64>,
+    observed: i64,
+}
+
+impl<T> LiveRows<T> {
+    /// Starts without rows.
+    pub fn new(kind: StoreKind) -> Self {
+        Self {
+            kind,
+            rows: FxHashMap::default(),
+            by_offset: BTreeMap::new(),
+            observed: -1,
+        }
+    }
+
+    /// Returns the part of a changelog key that the owner of the store supplied.
+    pub fn key_in<'a>(&self, logged: &'a [u8]) -> &'a [u8] {
+        &logged[..logged.len().saturating_sub(suffix_bytes(&self.kind))]
+    }
+
+    /// Applies a record. `current` is its [key](Self::key_in) in the current encoding.
+    pub fn apply(&mut self, record: &ChangelogRecord<'_>, current: &[u8], note: Option<T>) {
+        let time = Segments::of(&self.kind).and_then(|segments| segments.time_of(record.key));
+        let time = time.unwrap_or(-1);
+        let id = match Rekeying::has_duplicates(&self.kind) {
+            // Restoration converts these keys, so a row and its tombstone can have different encodings.
+            true => hash_of(&[current, &record.key[self.key_in(record.key).len()..]].concat()),
+            false => hash_of(record.key),
+        };
+        if let Some(row) = self.rows.remove(&id) {
+            self.by_offset.remove(&row.offset);
+        }
+        if super::rewind::is_marker(record) {
+            self.observed = time;
+        }
+        if record.value.is_none() {
+            return;
+        }
+        self.observed = self.observed.max(time);
+        let capacity = match self.kind {
+            StoreKind::Lru { max_entries, .. } => max_entries,
+            _ if note.is_some() => MAX_ROWS,
+            _ => return,
+        };
+        let offset = record.offset;
+        self.rows.insert(id, Row { offset, time, note });
+        self.by_offset.insert(offset, id);
+        if self.rows.len() > capacity
+            && let Some((_, eldest)) = self.by_offset.pop_first()
+        {
+            self.rows.remove(&eldest);
+        }
+    }
+
+    /// Returns the notes of the remaining rows, in the order of the changelog.
+    pub fn notes(&self) -> impl Iterator<Item = &T> {
+        let segments = Segments::of(&self.kind);
+        let is_alive = move |row: &&Row<T>| segments.is_none_or(|s| s.id(row.time) >= s.first_alive(self.observed));
+        let rows = self.by_offset.values().filter_map(|id| self.rows.get(id));
+        rows.filter(is_alive).filter_map(|row| row.note.as_ref())
+    }
+}

@@ -1,0 +1,93 @@
+//! Writes the changelog records that take a row to another partition.
+//!
+//! The destination may have a row with the same key, or get one from a third partition. So a row arrives under a *staged*
+//! key, which names its origin, and [`Rekeying::move_row`] merges it later. Rows that never replace each other get another
+//! sequence number instead. In both cases, sending a row twice writes the same record twice.
+use super::{
+    rekey::{Rekeying, StoredKey},
+    suppress, versioned,
+};
+use crate::{ChangeLogger, Headers, Result, StoreKind};
+
+/// The end of a staged key, after the four bytes of its origin. It is long and random, so that no ordinary key ends with it.
+const STAGED: &[u8] = b"\0staged:d41f6a09b7e3";
+/// The key of the reload marker, a tombstone for a window at time zero that does not exist.
+const RELOAD: &[u8] = b"\xff\0millstream-reload\0\0\0\0\0\0\0\0\0\0\0\0\0";
+
+/// Returns the key that a staged key stands for, or `None` for an ordinary key.
+pub fn unstaged(key: &[u8]) -> Option<&[u8]> {
+    let (key, _origin) = key.strip_suffix(STAGED)?.split_last_chunk::<4>()?;
+    Some(key)
+}
+
+/// Whether a changelog record says that the store must be restored from the beginning.
+pub fn is_reload_marker(key: &[u8]) -> bool {
+    key == RELOAD
+}
+
+impl Rekeying {
+    /// Whether such a store keeps several rows per key and window.
+    pub fn has_duplicates(kind: &StoreKind) -> bool {
+        matches!(
+            kind,
+            StoreKind::Window {
+                retain_duplicates: true,
+                ..
+            }
+        )
+    }
+
+    /// Makes every copy of a store with duplicates restore itself anew. Rows that a task wrote are packed and can have other
+    /// sequence numbers than their changelog records, so a tombstone would not find them.
+    ///
+    /// # Errors
+    /// Fails if the changelog cannot be written.
+    pub fn log_reload(&self, changelog: &dyn ChangeLogger) -> Result<()> {
+        if !Self::has_duplicates(&self.core.spec.kind) {
+            return Ok(());
+        }
+        changelog.log(self.core.index, RELOAD, None, None, None)
+    }
+
+    /// Writes a row to the changelog of another partition. Without an `origin`, it replaces a row with the same key.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read or the changelog cannot be written.
+    pub fn log_copy(&self, row: &StoredKey, origin: Option<i32>, changelog: &dyn ChangeLogger) -> Result<()> {
+        let (core, kind) = (&self.core, &self.core.spec.kind);
+        let Some(mut entry) = self.read(row, &row.key)? else {
+            return Ok(());
+        };
+        let key = match origin {
+            Some(origin) if Self::has_duplicates(kind) || *kind == StoreKind::RecordBuffer => {
+                let mut key = row.logged_key(&row.key);
+                let number = key.last_chunk_mut().ok_or_else(|| core.malformed())?;
+                *number = (i32::from_be_bytes(*number).wrapping_add((origin + 1) << 20) & i32::MAX).to_be_bytes();
+                key
+            }
+            Some(origin) => row.logged_key(&[&row.key[..], &origin.to_be_bytes(), STAGED].concat()),
+            None => row.logged_key(&row.key),
+        };
+        let headers = match (kind, &mut entry.value) {
+            (StoreKind::Versioned { .. }, _) => {
+                return versioned::rekey::log_copy(core, (&row.key, &key), &entry, changelog);
+            }
+            (StoreKind::Suppress, _) => suppress::rekey::headers(),
+            (_, Some(value)) => core.take_headers(value)?,
+            (_, None) => Headers::new(),
+        };
+        let timestamp = Some(entry.timestamp).filter(|time| *time >= 0 && kind.is_timestamped());
+        changelog.log(core.index, &key, entry.value.as_deref(), timestamp, Some(&headers))
+    }
+
+    /// Writes the tombstone of a row to its changelog. The store follows when it is restored.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read or the changelog cannot be written.
+    pub fn log_removal(&self, row: &StoredKey, changelog: &dyn ChangeLogger) -> Result<()> {
+        match self.core.spec.kind {
+            StoreKind::Versioned { .. } => versioned::rekey::log_removal(&self.core, &row.key, changelog),
+            _ => changelog.log(self.core.index, &row.logged_key(&row.key), None, None, None),
+        }
+    }
+}
