@@ -42,6 +42,8 @@ pub(super) struct Pending {
     downstream: Vec<u32>,
     /// With the input partitions of all tasks that take part.
     mover: Option<(Mover, Vec<TopicPartition>)>,
+    /// Only the marker shows that such rows were copied, so without it every start would request another move.
+    has_shared_rows: bool,
     /// Whether the task processes the input from before a move.
     pub(super) is_draining: bool,
 }
@@ -69,6 +71,9 @@ impl Pending {
             Stage::Unmark | Stage::Check if !self.migration.check()? => Stage::Check,
             Stage::Unmark | Stage::Check if !self.migration.is_needed() => {
                 task.keys_checked = true;
+                if self.has_shared_rows {
+                    task.require_commit();
+                }
                 checked
             }
             Stage::Unmark | Stage::Check | Stage::Move => {
@@ -112,6 +117,8 @@ impl StreamThread {
             let count = self.cx.views.partitions(&[topic.to_owned()]);
             Some((id.partition, count.filter(|_| mover.is_none())?))
         };
+        let mut shared = stores.iter().filter(|keys| keys.is_shared);
+        let has_shared_rows = shared.any(|keys| keys.repartition_topic().is_some());
         let migration = KeyMigration::new(task.graph().state(), stores, placement);
         self.key_migrations.insert(
             id,
@@ -121,6 +128,7 @@ impl StreamThread {
                 view,
                 downstream,
                 mover,
+                has_shared_rows,
                 is_draining: false,
             },
         );

@@ -37,7 +37,7 @@ impl Rekeying {
         )
     }
 
-    /// Makes every copy of a store with duplicates restore itself anew. Rows that a task wrote are packed and can have other
+    /// Makes every copy of a store with duplicates restore from the beginning. Rows that a task wrote are packed and can have other
     /// sequence numbers than their changelog records, so a tombstone would not find them.
     ///
     /// # Errors

@@ -204,6 +204,22 @@ async fn instances_that_start_together_share_the_move_and_their_standbys_take_ov
 }
 
 #[tokio::test]
+async fn an_instance_joins_an_idle_application_after_its_move() -> Outcome {
+    let previous = Previous::release()?;
+    let (cluster, dirs) = (
+        previous.snapshot.cluster(),
+        [tempfile::tempdir()?, tempfile::tempdir()?],
+    );
+    let start = |n: usize| instance(dirs[n].path()).start_on(cluster.clone(), previous.topology());
+    let first = start(0).await?;
+    first.until_running(seconds(120)).await?;
+    let second = start(1).await?;
+    second.until_running(seconds(120)).await?;
+    second.close(CloseOptions::default()).await?;
+    Ok(first.close(CloseOptions::default()).await?)
+}
+
+#[tokio::test]
 async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
     let previous = Previous::release()?;
     let (cluster, dir) = (previous.snapshot.cluster(), previous.directory(true)?);
