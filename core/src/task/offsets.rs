@@ -1,7 +1,7 @@
 //! Chooses the offsets that a task commits, and their metadata.
 
 use super::{
-    Lineage, LogPosition, Task,
+    Lineage, LogPosition, MovePhase, Task,
     input::Input,
     metadata::{OffsetMetadata, Operators, Work},
 };
@@ -62,13 +62,16 @@ impl Task {
             partition_time: Some(input.partition_time),
             table: input.table,
             work,
+            keys_checked: self.keys_checked,
+            move_phase: self.move_phase(),
+            move_limit: input.limit.filter(|_| self.move_phase() == Some(MovePhase::Drain)),
             ..OffsetMetadata::default()
         };
         input.order.describe(&mut metadata);
-        if carriers.0 == Some(n) {
+        // The other tasks of a move read the clocks from the repartition topics.
+        if carriers.0 == Some(n) || self.move_phase().is_some() {
             metadata.operators = Operators {
                 clocks: super::clocks::save(&self.graph),
-                keys_checked: self.keys_checked,
                 named: self.graph.processor_metadata(),
             };
         }

@@ -9,6 +9,7 @@ use super::{
     input::{Absence, Input, InputProgress},
     logged::LoggedStore,
     metadata::Operators,
+    moving::{MovePhase, Moving},
     order::{TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
@@ -63,6 +64,7 @@ pub struct Task {
     pub(super) order: Option<Box<TaskOrder>>,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
+    pub(super) moving: Moving,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
@@ -99,6 +101,7 @@ impl Task {
             input.by_pattern = topic.is_some_and(TopicRef::is_pattern);
             input
         };
+        let phase = MovePhase::of_inputs(&parts.inputs);
         let mut inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
         let (mut operators, processors) = (Operators::default(), parts.graph.processor_metadata());
         for input in &mut inputs {
@@ -111,6 +114,8 @@ impl Task {
             id: parts.id,
             name: task_name(parts.id).into(),
             graph: parts.graph,
+            moving: Moving::resume(phase, &mut inputs),
+            keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             inputs,
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
@@ -118,7 +123,6 @@ impl Task {
             clock_log,
             heads: Heads::default(),
             order: None,
-            keys_checked: operators.keys_checked,
             source_changelogs: parts.source_changelogs,
             logged: parts.logged,
             max_task_idle: parts.max_task_idle,
@@ -164,7 +168,7 @@ impl Task {
     pub fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
-            .filter(|i| i.has_room(limit))
+            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit())
             .map(|i| &i.partition)
     }
 
@@ -215,6 +219,10 @@ impl Task {
         let Some(input) = self.inputs.get_mut(input) else {
             return Ok(None);
         };
+        if let Some(limit) = input.limit {
+            input.add_below(limit, records);
+            return Ok(None);
+        }
         let misplaced = self.placement.check(&self.graph, input.source, &*records);
         input
             .receive(records, &self.graph)

@@ -22,6 +22,7 @@ pub(crate) mod heap;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
+mod partitioning;
 pub(crate) mod poll;
 mod punctuation;
 mod raw;
@@ -64,6 +65,7 @@ pub use self::{
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
+    partitioning::{murmur2, partition_of_hash},
     poll::Holding,
     raw::Upcoming,
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},

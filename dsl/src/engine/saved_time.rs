@@ -1,5 +1,5 @@
 //! Exports and restores a task's clocks, so that closed windows stay closed, and rewinds them.
-use super::{ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
+use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
 /// What an operator with a clock needs after a restart.
 #[doc(hidden)]
@@ -104,6 +104,28 @@ impl TaskGraph {
             .set(self.timed.iter().any(TimedNode::awaits_time_hook));
         self.context.time.advanced.set(advanced);
         self.set_stream_time(advanced.unwrap_or(-1));
+    }
+
+    /// Advances each of the [`saved_clocks`](Self::saved_clocks) to a newest timestamp and a time, and emits what falls due.
+    /// Returns false if `has_time` interrupted it.
+    #[doc(hidden)]
+    pub fn advance_clocks(
+        &self,
+        clocks: &[[i64; 2]],
+        has_time: &mut dyn FnMut() -> bool,
+    ) -> Result<bool, Box<ProcessError>> {
+        // One clock at a time, so that the results of an operator are not late for the next.
+        for (node, [newest, now]) in self.timed.iter().zip(clocks) {
+            self.flush_caches()?;
+            let clock = node.operator.clock();
+            clock.newest.update(|known| known.max(*newest));
+            clock.advance(*now);
+            self.advance_time(&[], 0, has_time)?;
+            if self.is_emitting() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns whether results are due, and the first stage with an open window (`u32::MAX`: none). None: no operator has a clock.

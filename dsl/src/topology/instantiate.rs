@@ -16,7 +16,7 @@ use super::{
     node::{Node, NodeKind},
 };
 
-pub(super) fn build_task(
+pub(super) fn assemble_task(
     topology: &Topology,
     subtopology: u32,
     environment: TaskEnvironment,
@@ -28,7 +28,7 @@ pub(super) fn build_task(
         let message = format!("there is no sub-topology {subtopology}");
         return Err(ProcessError::new(ProcessErrorKind::Other, &node, message));
     };
-    build(
+    assemble(
         data,
         &part.nodes,
         part.sources.clone(),
@@ -52,13 +52,13 @@ pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Re
         .collect();
     sources.extend(global_sources(data));
     let all: Vec<usize> = (0..data.nodes.len()).collect();
-    build(data, &all, sources, sinks, environment, false)
+    assemble(data, &all, sources, sinks, environment, false).and_then(initialize)
 }
 
 pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
     let members: Vec<usize> = data.globals.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
-    build(data, &members, global_sources(data), Vec::new(), environment, false)
+    assemble(data, &members, global_sources(data), Vec::new(), environment, false).and_then(initialize)
 }
 
 fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
@@ -74,7 +74,12 @@ fn has_one_node(data: &TopologyData, store: &Arc<str>) -> bool {
     data.nodes.iter().filter(|node| node.stores.contains(store)).count() == 1
 }
 
-pub(super) fn build(
+pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessError>> {
+    graph.hooks.init.drain(..).try_for_each(|init| init(&graph.context))?;
+    Ok(graph)
+}
+
+pub(super) fn assemble(
     data: &TopologyData,
     members: &[usize],
     source_topics: Vec<TopicRef>,
@@ -131,10 +136,8 @@ pub(super) fn build(
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
     let holders = super::holding::holder_nodes(&data.nodes, &context, &hooks, &timed);
     let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
-    let mut all = in_order(hooks);
     let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
     let entries = entries.collect();
-    all.init.drain(..).try_for_each(|init| init(&context))?;
     Ok(TaskGraph {
         last_source: Default::default(),
         _deadlines: deadlines,
@@ -142,7 +145,7 @@ pub(super) fn build(
         source_topics,
         sink_topics,
         entries,
-        hooks: all,
+        hooks: in_order(hooks),
         backfill: Backfill {
             parts,
             ..Backfill::default()

@@ -30,6 +30,7 @@ pub(crate) mod node;
 mod optimize;
 mod ordering;
 mod origin;
+mod routes;
 mod serdes;
 mod source_table;
 mod speed_dependence;
@@ -60,6 +61,8 @@ pub use node::{SinkTarget, SourceTopics};
 #[doc(hidden)]
 pub use ordering::{Lane, OrderPlan, Writer};
 pub use origin::StoreOrigin;
+#[doc(hidden)]
+pub use routes::KeyRoute;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
 pub(crate) use store::StoreBuilder;
@@ -334,7 +337,7 @@ impl Topology {
     }
     /// Builds the operators of one task.
     pub fn build_task(&self, subtopology: u32, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_task(self, subtopology, environment, false)
+        instantiate::assemble_task(self, subtopology, environment, false).and_then(instantiate::initialize)
     }
     /// Like [`build_task`](Self::build_task), for a task that only runs its back-fill.
     #[doc(hidden)]
@@ -343,7 +346,18 @@ impl Topology {
         subtopology: u32,
         environment: TaskEnvironment,
     ) -> Result<TaskGraph, Box<ProcessError>> {
-        instantiate::build_task(self, subtopology, environment, true)
+        instantiate::assemble_task(self, subtopology, environment, true).and_then(instantiate::initialize)
+    }
+    /// Like [`build_task`](Self::build_task), for a task that takes no input. Its processors are not initialized.
+    #[doc(hidden)]
+    pub fn build_dormant(
+        &self,
+        subtopology: u32,
+        environment: TaskEnvironment,
+    ) -> Result<TaskGraph, Box<ProcessError>> {
+        let mut graph = instantiate::assemble_task(self, subtopology, environment, false)?;
+        graph.hooks.close.clear();
+        Ok(graph)
     }
     /// Builds the operators that the global thread uses to fill the [`global_stores`](Self::global_stores).
     /// `TaskGraph::sources` lists their topics.

@@ -104,6 +104,13 @@ impl StreamThread {
         let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
         let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
         let mut expired = task.graph().expired_results();
+        // A move starts with the old input, and both migrations must precede any input.
+        if task.move_phase().is_some() && (needs_backfill || !expired.is_empty()) {
+            let message = "rows must move between partitions, and the deployment also adds an operator to a table or \
+                shortens a retention";
+            let error = Error::new(ErrorKind::TopologyChanged, message).task(task.name().clone());
+            return Err(error.advised("deploy the new key encoding alone first"));
+        }
         for results in &expired {
             let (task, store) = (&**task.name(), &*results.store);
             tracing::info!(

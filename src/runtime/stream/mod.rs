@@ -15,6 +15,7 @@ mod overlap;
 mod round;
 mod slot;
 mod starts;
+mod state_move;
 mod stop;
 mod time;
 mod work;
@@ -156,6 +157,7 @@ pub(crate) struct StreamThread {
     backfills: backfill::Backfills,
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
     migrations: migration::Migrations,
+    peers: state_move::Peers,
     notes: Notes,
 }
 
@@ -217,6 +219,7 @@ impl StreamThread {
             backfills: backfill::Backfills::default(),
             key_migrations: BTreeMap::new(),
             migrations: migration::Migrations::default(),
+            peers: state_move::Peers::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }

@@ -10,7 +10,7 @@ use super::{
     names::{self, earlier},
     packed,
 };
-use crate::task::{Lineage, Pending, TableMarker, order::Checkpoint};
+use crate::task::{Lineage, MovePhase, Pending, TableMarker, order::Checkpoint};
 
 /// Optional content is stored only while the text stays within this length. All offsets of a commit are written as one
 /// record batch, which brokers limit to 1 MiB.
@@ -38,6 +38,17 @@ impl OffsetMetadata {
         metadata
     }
 
+    /// Adds the request for a move to committed text. Decoding and encoding it would lose what earlier releases wrote.
+    pub(in crate::task) fn request_move(text: &str, limit: i64) -> String {
+        let mut envelope = CommittedMetadata::decode(text);
+        let entries = &mut envelope.processors;
+        entries.retain(|(name, _)| ![names::KEYS_CHECKED, names::MOVE_PHASE, names::MOVE_LIMIT].contains(&&**name));
+        let request = [(names::MOVE_PHASE, MovePhase::Drain as i64), (names::MOVE_LIMIT, limit)];
+        entries.extend(request.map(|(name, value)| (name.to_owned(), value)));
+        entries.sort();
+        envelope.encode()
+    }
+
     fn read(&mut self, name: String, value: i64) {
         match name.as_str() {
             names::SIGNATURE | earlier::SIGNATURE => self.signature = Some(value),
@@ -47,7 +58,9 @@ impl OffsetMetadata {
                     switched: value & 2 != 0,
                 });
             }
-            names::KEYS_CHECKED => self.operators.keys_checked = true,
+            names::KEYS_CHECKED => self.keys_checked = true,
+            names::MOVE_PHASE => self.move_phase = MovePhase::ALL.into_iter().find(|phase| *phase as i64 == value),
+            names::MOVE_LIMIT => self.move_limit = Some(value),
             names::SEEN => self.seen = Some(value),
             names::STAMPED => self.stamped = Some(value),
             names::HELD => {
@@ -125,7 +138,9 @@ impl OffsetMetadata {
         let pending = |pending: Pending| (i64::from(pending.open_stage) << 1) | i64::from(pending.is_due);
         let fixed = [
             (names::TABLE, self.table.map(table)),
-            (names::KEYS_CHECKED, operators.keys_checked.then_some(1)),
+            (names::KEYS_CHECKED, self.keys_checked.then_some(1)),
+            (names::MOVE_PHASE, self.move_phase.map(|phase| phase as i64)),
+            (names::MOVE_LIMIT, self.move_limit),
             (names::SEEN, self.seen),
             (names::STAMPED, self.stamped),
             (names::HELD, work.held.map(held)),

@@ -16,7 +16,7 @@ mod vectors;
 pub(super) use clocks::Clocks;
 pub use envelope::CommittedMetadata;
 
-use super::{Lineage, LogPosition, LoggedStores, Pending, TableMarker, order::Checkpoint};
+use super::{Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker, order::Checkpoint};
 use crate::dsl::engine::TaskGraph;
 
 /// The most bytes of unknown entries that a task commits again.
@@ -37,7 +37,12 @@ pub(super) struct OffsetMetadata {
     pub(super) checkpoint: Option<Checkpoint>,
     /// The same on every input of the task, because readers of any release take an offset without it as unfinished.
     pub(super) work: Work,
-    /// Only on the first input of the task.
+    /// Whether all stored keys of the task are known to have the current encoding.
+    pub(super) keys_checked: bool,
+    pub(super) move_phase: Option<MovePhase>,
+    /// The offset at which the records of the partition start to have the partitioning that rows move to.
+    pub(super) move_limit: Option<i64>,
+    /// Only on the first input of the task, unless rows are moving.
     pub(super) operators: Operators,
     /// The positions of the changelogs, by [store](LogPosition::of_store). Only on the last input of the task.
     pub(super) changelogs: Vec<LogPosition>,
@@ -68,7 +73,6 @@ pub(super) struct Held {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Operators {
     pub(super) clocks: Clocks,
-    pub(super) keys_checked: bool,
     /// The values that Kafka Streams also commits, the marks of migrations, and unknown entries.
     pub(super) named: Vec<(String, i64)>,
 }
@@ -93,7 +97,6 @@ impl Operators {
     /// Combines the values of two inputs. As in Kafka Streams, the higher one is the newer one.
     pub(super) fn merge(&mut self, other: &Self) {
         self.clocks.merge(&other.clocks);
-        self.keys_checked |= other.keys_checked;
         for (name, value) in &other.named {
             match self.named.iter_mut().find(|(known, _)| known == name) {
                 Some((_, known)) => *known = (*known).max(*value),

@@ -76,12 +76,11 @@ prop_compose! {
     fn operators()(
         stream_time in option::of(number()),
         saved in btree_map("[a-z]{1,9}/0", clock(), 0..4),
-        keys_checked in any::<bool>(),
         named in btree_map("[a-z]{1,9}|#future|millstream-future", number(), 0..4),
     ) -> Operators {
         let mut clocks = Clocks::at(stream_time);
         saved.iter().for_each(|(id, clock)| clocks.insert(id, *clock));
-        Operators { clocks, keys_checked, named: named.into_iter().collect() }
+        Operators { clocks, named: named.into_iter().collect() }
     }
 }
 
@@ -93,6 +92,7 @@ prop_compose! {
         (seen, stamped, signature) in any::<(Option<i64>, Option<i64>, Option<i64>)>(),
         checkpoint in option::of((vec(0..0x80_u8, 60), number(), option::of((number(), number())))),
         work in work(),
+        (keys_checked, phase, move_limit) in (any::<bool>(), 0..7_usize, option::of(number())),
         operators in operators(),
         changelogs in vec(log(), 0..12),
     ) -> OffsetMetadata {
@@ -108,6 +108,9 @@ prop_compose! {
                 Some(checkpoint)
             }),
             work,
+            keys_checked,
+            move_phase: crate::task::MovePhase::ALL.get(phase).copied(),
+            move_limit,
             operators,
             changelogs,
             signature,

@@ -143,7 +143,7 @@ fn the_names_of_clocks_never_change() {
         .clocks
         .insert("foobar", SavedClock { now: 8, ..UNKNOWN });
     metadata.operators.clocks.stream_time = Some(4);
-    (metadata.operators.keys_checked, metadata.work.rewound) = (true, Some(6));
+    (metadata.keys_checked, metadata.work.rewound) = (true, Some(6));
     let expected = [
         ("#b85f9ffe8", 7),
         ("#nbf9cf968", 8),

@@ -24,7 +24,8 @@ use plan::{CLOSING_KEY, Plan, Promise};
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
 
-pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "session expired"];
+/// Only events that every mode has: without fencing, no session may expire while its instance runs.
+pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
 /// What is simulated and checked. Each mode has its own range of seeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
