@@ -5,7 +5,7 @@ use std::process::Command;
 
 use clap::Args;
 
-use super::figures::median;
+use super::statistics::median;
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, captured, cargo, quietly, runnable};
 use crate::{paths, rocksdb};
