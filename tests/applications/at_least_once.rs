@@ -177,7 +177,7 @@ async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
                 let valid = input.try_map_values(move |n| if *n > 0 || is_fixed { Ok(*n) } else { Err("negative") });
                 let sold = valid.to_table_with(Materialized::named("sold").caching(is_fixed));
                 // This cache keeps the table's changes from being logged before a commit.
-                sold.to_stream().group_by_key().count_with("updates");
+                let _ = sold.to_stream().group_by_key().count_with("updates");
                 let best = operator(&sold).top_n("best", 9, |_, _| "all".to_owned(), |n| *n);
                 let lengths = best
                     .to_stream()
