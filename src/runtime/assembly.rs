@@ -517,7 +517,7 @@ impl ThreadMaker {
         static MEMBERS: AtomicU64 = AtomicU64::new(1);
         let b = &self.b;
         let member = MEMBERS.fetch_add(1, Relaxed);
-        let (to_thread, news) = channel();
+        let (to_thread, from_control) = channel();
         let shared = Arc::new(MemberShared::default());
         let config = MemberConfig {
             group_id: b.config.application_id.clone(),
@@ -540,7 +540,7 @@ impl ThreadMaker {
         })));
         MemberLink {
             member,
-            events: news,
+            events: from_control,
             control: self.control.clone(),
             shared,
         }

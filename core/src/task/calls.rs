@@ -52,14 +52,14 @@ impl Task {
         (records > 0).then_some(Held { records, subtopology })
     }
 
-    /// Starts calls and forwards their results while `goes_on` returns true. Returns whether any work was done.
-    pub fn poll(&mut self, mut goes_on: impl FnMut(&TaskGraph) -> bool) -> Result<bool> {
+    /// Starts calls and forwards their results while `should_continue` returns true. Returns whether any work was done.
+    pub fn poll(&mut self, mut should_continue: impl FnMut(&TaskGraph) -> bool) -> Result<bool> {
         if !self.graph.has_async() {
             return Ok(false);
         }
         let worked = self
             .graph
-            .poll(&mut || goes_on(&self.graph))
+            .poll(&mut || should_continue(&self.graph))
             .map_err(|e| self.failure(*e))?;
         self.dirty |= worked;
         Ok(worked)

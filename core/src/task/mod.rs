@@ -27,7 +27,7 @@ mod output;
 mod partitioner;
 mod placement;
 mod readiness;
-mod refusals;
+mod rejections;
 mod retention;
 mod size_limits;
 mod table_marker;

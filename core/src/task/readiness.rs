@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(
             readiness(&mut i, Some(5 * MS), 3 * MS),
             Readiness::At(6 * MS),
-            "the wait does not start anew"
+            "the wait does not restart"
         );
         assert_eq!(readiness(&mut i, Some(5 * MS), 6 * MS), Readiness::Ready);
         i[1].add(Box::new(One));

@@ -280,23 +280,23 @@ impl Task {
         }
     }
 
-    /// Processes up to `max` records, stopping early if `goes_on` returns false after one of them.
+    /// Processes up to `max` records, stopping early if `should_continue` returns false after one of them.
     ///
     /// Returns the number processed, and when to call again even if no record arrives.
     pub fn process(
         &mut self,
         max: usize,
         now: Duration,
-        mut goes_on: impl FnMut(&TaskGraph) -> bool,
+        mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
         if self.graph.is_emitting() || self.graph.is_full() {
             return Ok((0, None));
         }
-        let mut goes_on = |graph: &TaskGraph| goes_on(graph) && !graph.is_emitting();
+        let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();
         // Two instances of the loops, so that only tasks with async operators check their limits after each record.
         match self.graph.has_async() {
-            true => self.process_while(max, now, |graph| goes_on(graph) && !graph.is_full()),
-            false => self.process_while(max, now, goes_on),
+            true => self.process_while(max, now, |graph| should_continue(graph) && !graph.is_full()),
+            false => self.process_while(max, now, should_continue),
         }
     }
 
@@ -304,25 +304,25 @@ impl Task {
         &mut self,
         max: usize,
         now: Duration,
-        goes_on: impl FnMut(&TaskGraph) -> bool,
+        should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
         match self.inputs.len() {
             0 => Ok((0, None)),
-            _ if self.order.is_some() => self.process_in_order(max, goes_on).map(|n| (n, None)),
-            1 if self.inputs[0].pacing.until.is_none() => self.process_single(max, goes_on).map(|n| (n, None)),
-            _ => self.process_by_time(max, now, goes_on),
+            _ if self.order.is_some() => self.process_in_order(max, should_continue).map(|n| (n, None)),
+            1 if self.inputs[0].pacing.until.is_none() => self.process_single(max, should_continue).map(|n| (n, None)),
+            _ => self.process_by_time(max, now, should_continue),
         }
     }
 
     /// The fast path for a single input, which needs no record selection.
-    fn process_single(&mut self, max: usize, mut goes_on: impl FnMut(&TaskGraph) -> bool) -> Result<usize> {
+    fn process_single(&mut self, max: usize, mut should_continue: impl FnMut(&TaskGraph) -> bool) -> Result<usize> {
         let mut done = 0;
         while done < max {
             if !step(&mut self.inputs, 0, &self.graph, &self.name)? {
                 break;
             }
             done += 1;
-            if !goes_on(&self.graph) {
+            if !should_continue(&self.graph) {
                 break;
             }
         }
@@ -334,7 +334,7 @@ impl Task {
         &mut self,
         max: usize,
         now: Duration,
-        mut goes_on: impl FnMut(&TaskGraph) -> bool,
+        mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
         let mut done = 0;
         match readiness(&mut self.inputs, self.max_task_idle, now) {
@@ -355,7 +355,7 @@ impl Task {
             self.dirty = true;
             done += usize::from(step(&mut self.inputs, n, &self.graph, &self.name)?);
             self.offer(n)?;
-            if !goes_on(&self.graph) {
+            if !should_continue(&self.graph) {
                 break;
             }
             // An input is drained, so check again whether the others may continue without it.

@@ -216,12 +216,12 @@ impl ClosedWindows {
         }
         // After an error the rows are fetched again.
         let mut fetched = self.fetched.take();
-        let mut goes_on = true;
-        while goes_on && next.get() <= to {
+        let mut should_continue = true;
+        while should_continue && next.get() <= to {
             if let Some(row) = fetched.pop_front() {
                 cx.deferred(&row.key, || rows.emit(cx, &row, headers))?;
                 count.set(count.get() + 1);
-                goes_on = has_time();
+                should_continue = has_time();
             } else {
                 fetched = self.fetch(cx, rows, to)?;
             }

@@ -196,7 +196,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             return Err(error);
         }
         if record.timestamp < self.due() || !self.keep(cx, record)? {
-            return self.join.answer(cx, record);
+            return self.join.join_record(cx, record);
         }
         self.clock.observe(record.timestamp);
         if self.clock.is_scheduled() {
@@ -253,7 +253,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             key_bytes: self.waiting.key.has_unique_encoding().then_some(row.key),
             is_copy: true,
         };
-        cx.with_buffered(row.context, row.key, || self.join.answer(cx, &record))
+        cx.with_buffered(row.context, row.key, || self.join.join_record(cx, &record))
     }
 }
 

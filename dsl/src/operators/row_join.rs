@@ -71,7 +71,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
             .map(Some)
     }
     /// Joins a record with a non-null value, and forwards the result.
-    pub(super) fn answer(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
+    pub(super) fn join_record(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
         match self.join(cx, record)? {
             Some(result) => self.children.forward(cx, record.with_value(&result)),
             None => Ok(()),
@@ -85,7 +85,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> Receiver<K, V> for RowJoin<K, V, VT, VR,
             cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         }
-        self.answer(cx, &record)
+        self.join_record(cx, &record)
             .or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
 

@@ -179,10 +179,10 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             ),
         )
     }
-    fn evict(&self, cx: &TaskContext, go_on: impl Fn(i64, BufferTotals) -> bool) -> ProcessResult {
+    fn evict(&self, cx: &TaskContext, should_continue: impl Fn(i64, BufferTotals) -> bool) -> ProcessResult {
         let result = self
             .buffer
-            .evict_while(go_on, |row| self.emit(cx, &row).map_err(Failed::Taker));
+            .evict_while(should_continue, |row| self.emit(cx, &row).map_err(Failed::Taker));
         result.map_err(|failed| failed.in_node(&self.node))
     }
     fn emit(&self, cx: &TaskContext, row: &Evicted<'_>) -> ProcessResult {
@@ -225,17 +225,20 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
             .map_or(0, |time| time.saturating_add(self.rule.wait_ms))
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        let (due, goes_on) = (self.clock.now().saturating_sub(self.rule.wait_ms), Cell::new(true));
+        let (due, should_continue) = (self.clock.now().saturating_sub(self.rule.wait_ms), Cell::new(true));
         let result = self.buffer.evict_while(
-            |time, _| time <= due && goes_on.get(),
+            |time, _| time <= due && should_continue.get(),
             |row| {
                 self.emit(cx, &row)
-                    .map(|()| goes_on.set(has_time()))
+                    .map(|()| should_continue.set(has_time()))
                     .map_err(Failed::Taker)
             },
         );
-        self.released_at
-            .set(if goes_on.get() { self.clock.now() } else { i64::MIN });
+        self.released_at.set(if should_continue.get() {
+            self.clock.now()
+        } else {
+            i64::MIN
+        });
         result.map_err(|failed| failed.in_node(&self.node))
     }
 }

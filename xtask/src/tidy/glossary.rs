@@ -8,7 +8,7 @@ use super::Finding;
 use super::files::File;
 
 /// Terms, separated by commas, and their replacement. Plurals match too.
-const TERMS: [(&str, &str); 22] = [
+const TERMS: [(&str, &str); 24] = [
     ("somebody,nobody,anybody,everybody,whoever,whomever", "the actor's name"),
     ("anew", "again, recreate or restart"),
     ("lie in,lies in", "is stored in"),
@@ -34,6 +34,8 @@ const TERMS: [(&str, &str); 22] = [
     ("hear,heard", "receive"),
     ("figures", "metrics or results"),
     ("rights", "ACLs"),
+    ("go on,goes on,went on", "continue"),
+    ("refusal", "rejection"),
 ];
 
 /// Parts of released messages, simulator event names and example output that programs may compare.

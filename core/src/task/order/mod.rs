@@ -1,7 +1,7 @@
 //! Ordered repartition: a task processes its inputs in stamp order and reports its progress to downstream readers.
 
+mod blocked;
 mod checkpoint;
-mod holdup;
 mod input;
 mod lane;
 mod merge;
@@ -17,9 +17,9 @@ mod tests;
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
+pub use blocked::BlockedTask;
 pub(super) use checkpoint::Checkpoint;
 pub use checkpoint::{has_checkpoint, processed_below, time_seen};
-pub use holdup::BlockedTask;
 pub(super) use input::InputOrder;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use stamp::is_marker;
@@ -150,7 +150,7 @@ impl Task {
     pub(super) fn process_in_order(
         &mut self,
         max: usize,
-        mut goes_on: impl FnMut(&TaskGraph) -> bool,
+        mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<usize> {
         let Some(order) = &mut self.order else { return Ok(0) };
         let mut done = 0;
@@ -166,10 +166,10 @@ impl Task {
                 if let Some(limit) = limit {
                     let has_run = self
                         .graph
-                        .run_due(Some(lane.number), limit, &mut || goes_on(&self.graph));
+                        .run_due(Some(lane.number), limit, &mut || should_continue(&self.graph));
                     if has_run.map_err(|e| failure(*e, &self.name))? {
                         self.dirty = true;
-                        match goes_on(&self.graph) {
+                        match should_continue(&self.graph) {
                             true => continue,
                             false => break 'lanes,
                         }
@@ -185,7 +185,7 @@ impl Task {
                 order.collector.stamper.current.set((lane.number, stamp));
                 self.dirty = true;
                 done += usize::from(lane::process(input, stamp, order.slack_ms, &self.graph, &self.name)?);
-                if !goes_on(&self.graph) {
+                if !should_continue(&self.graph) {
                     break 'lanes;
                 }
             }

@@ -24,7 +24,7 @@ use crate::{
     state::{Admission, StoreIndex},
 };
 
-use super::refusals::{Refusals, Verdict};
+use super::rejections::{Rejections, Verdict};
 
 /// The maximum number of 1 ms waits for the response to a record that is sent alone.
 const LONGEST_WAIT_ALONE: u32 = 120_000;
@@ -61,7 +61,7 @@ pub struct Output {
     sent: Cell<u64>,
     dead_letter_topic: Option<Arc<str>>,
     dead_letters: Cell<u64>,
-    refusals: Refusals,
+    rejections: Rejections,
     limits: RefCell<SizeLimits>,
     counts: Arc<KnownCounts>,
     /// By the full name of each repartition topic whose reader waits for this thread's records.
@@ -95,7 +95,7 @@ impl Output {
             sent: Cell::new(0),
             dead_letter_topic: None,
             dead_letters: Cell::new(0),
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             limits: RefCell::new(limits),
             counts: Arc::default(),
             written: FxHashMap::default(),
@@ -203,8 +203,8 @@ impl Output {
 
     /// Fails with `Refused` if the record is too large. Returns whether it was already sent as a probe.
     pub(super) fn admit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
-        if !self.refusals.is_empty()
-            && let Verdict::Refused(error) = self.refusals.look_up(topic, record)
+        if !self.rejections.is_empty()
+            && let Verdict::Refused(error) = self.rejections.look_up(topic, record)
         {
             return Err(error);
         }
@@ -226,17 +226,17 @@ impl Output {
             return Ok(());
         }
         self.ensure_begun()?;
-        if self.refusals.is_empty() {
+        if self.rejections.is_empty() {
             return self.queue(record);
         }
-        match self.refusals.look_up(topic, record) {
+        match self.rejections.look_up(topic, record) {
             Verdict::Fine => self.queue(record),
             Verdict::Refused(error) => Err(error),
             Verdict::Suspect => {
                 self.drain()?;
                 self.queue(record)?;
                 self.drain()?;
-                self.refusals.acquit(topic, record);
+                self.rejections.acquit(topic, record);
                 Ok(())
             }
         }
@@ -295,7 +295,7 @@ impl Output {
         }
         let too_large = refused.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
         if too_large.is_some_and(|record| self.limits.borrow_mut().learn(&record.partition.topic))
-            || self.refusals.learn(refused)
+            || self.rejections.learn(refused)
         {
             tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
             error.class = ErrorClass::AbortTransaction;
@@ -306,7 +306,7 @@ impl Output {
 
     /// Returns whether the broker has rejected a record's timestamp since the last commit.
     pub fn has_rejected_timestamp(&self) -> bool {
-        self.invalid_timestamp.get() && !self.refusals.is_empty()
+        self.invalid_timestamp.get() && !self.rejections.is_empty()
     }
 
     /// Returns the error that made the producer unusable, if any.
@@ -347,7 +347,7 @@ impl Output {
     /// Returns whether tasks may release held changelog records outside a commit. It does so at most every 250 ms, because
     /// waiting for acknowledgements cuts batches short.
     pub fn accepts_changes(&self, now: Duration) -> bool {
-        let is_due = now >= self.next_release.get() && self.released.borrow().is_empty() && self.refusals.is_empty();
+        let is_due = now >= self.next_release.get() && self.released.borrow().is_empty() && self.rejections.is_empty();
         if is_due {
             self.next_release.set(now + Duration::from_millis(250));
         }
@@ -383,7 +383,7 @@ impl Output {
             if super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))? {
                 return self.poll_flush();
             }
-            self.refusals.forget();
+            self.rejections.forget();
             self.limits.borrow_mut().committed();
         }
         Ok(step)
@@ -395,7 +395,7 @@ impl Output {
         }
         let step = self.noting(self.with(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
-            self.refusals.forget();
+            self.rejections.forget();
             self.limits.borrow_mut().committed();
             self.in_transaction.set(false);
         }

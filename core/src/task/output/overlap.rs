@@ -71,7 +71,7 @@ impl Output {
 
     /// Returns whether records may be held: rejected ones must be recognised while their input is processed.
     pub fn can_overlap(&self) -> bool {
-        self.refusals.is_empty()
+        self.rejections.is_empty()
     }
 
     pub fn held_bytes(&self) -> usize {

@@ -1,6 +1,6 @@
 //! Tests the decoders on arbitrary bytes, which the internal topics may hold after a reset or a downgrade.
 
-use super::wire::{AnswerSerde, SubscriptionSerde};
+use super::wire::{SubscriptionResponseSerde, SubscriptionSerde};
 use crate::serde::decoders::{decode_everything, survives};
 
 #[test]
@@ -10,5 +10,7 @@ fn subscription_decoder_never_panics() {
 
 #[test]
 fn response_decoder_never_panics() {
-    decode_everything("answer", |bytes| survives(&AnswerSerde, bytes));
+    decode_everything("subscription-response", |bytes| {
+        survives(&SubscriptionResponseSerde, bytes)
+    });
 }

@@ -27,12 +27,12 @@ use crate::{
 };
 
 use super::{
-    answer::{AnswerAll, AnswerNow, Keep},
     keys::{Router, SubscriptionKeys},
     recheck::{Recheck, SubscriptionSink},
     resolve::{Joiner, Resolve},
+    respond::{Keep, RespondAll, RespondNow},
     subscribe::{Extractor, Subscribe},
-    wire::{Answer, AnswerSerde, PrimaryKeySerde, Subscription, SubscriptionSerde, shared},
+    wire::{PrimaryKeySerde, Subscription, SubscriptionResponse, SubscriptionResponseSerde, SubscriptionSerde, shared},
 };
 
 /// The names of all parts except the result, in the order in which they consume indices.
@@ -43,8 +43,8 @@ struct Names {
     registration_source: Arc<str>,
     store: Arc<str>,
     keep: Arc<str>,
-    answer_now: Arc<str>,
-    answer_all: Arc<str>,
+    respond_now: Arc<str>,
+    respond_all: Arc<str>,
     response_topic: Arc<str>,
     response_sink: Arc<str>,
     response_source: Arc<str>,
@@ -65,8 +65,8 @@ impl Names {
             registration_source: name("-subscription-registration-source", "SOURCE"),
             store: name("-subscription-store", "FK-JOIN-SUBSCRIPTION-STATE-STORE"),
             keep: name("-subscription-receive", PROCESSOR),
-            answer_now: name("-subscription-join-foreign", PROCESSOR),
-            answer_all: name("-foreign-join-subscription", PROCESSOR),
+            respond_now: name("-subscription-join-foreign", PROCESSOR),
+            respond_all: name("-foreign-join-subscription", PROCESSOR),
             response_topic: topic(name("-subscription-response", "FK-JOIN-SUBSCRIPTION-RESPONSE")),
             response_sink: name("-subscription-response-sink", "SINK"),
             response_source: name("-subscription-response-source", "SOURCE"),
@@ -114,7 +114,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
         writer.hashed_sources.extend(of_responses);
-        self.write_answers(writer, route);
+        self.write_responders(writer, route);
         self.write_response(writer);
         writer.copartition(&with(primary_sources, &names.response_source));
         self.write_resolve(writer);
@@ -182,7 +182,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
     }
 
-    fn write_answers(&self, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
+    fn write_responders(&self, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
         let names = &self.names;
         let (store, foreign_key) = (names.store.clone(), self.foreign_key.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
@@ -203,31 +203,31 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let named_key = names_key.then(|| self.foreign_key.clone());
         let route = route.map(|route| (route, primary.clone()));
         let first_route = route.clone();
-        let answer_now = factory(move |scope| {
-            Ok(port(AnswerNow {
+        let respond_now = factory(move |scope| {
+            Ok(port(RespondNow {
                 node: scope.name().clone(),
                 foreign: getter(scope)?,
                 value: value.clone(),
                 children: scope.children()?,
                 named_key: named_key.clone(),
                 router: Router::open(scope, first_route.as_ref()),
-                answer: RefCell::default(),
+                response: RefCell::default(),
             }))
         });
-        writer.add_processor(&names.answer_now, std::slice::from_ref(&names.keep), answer_now);
+        writer.add_processor(&names.respond_now, std::slice::from_ref(&names.keep), respond_now);
         let (store, key, value) = (
             names.store.clone(),
             self.foreign_key.clone(),
             self.foreign_value.clone(),
         );
         let versioned = self.foreign_versioned;
-        let answer_all = factory(move |scope| {
+        let respond_all = factory(move |scope| {
             // It has no subscriptions yet when it is new, but the table must have its rows.
             scope.set_table_role(TableRole::Consumer {
                 id: format!("{store}/foreign").into(),
                 is_new: false,
             });
-            Ok(table_port(AnswerAll {
+            Ok(table_port(RespondAll {
                 node: scope.name().clone(),
                 versioned,
                 names_key,
@@ -240,14 +240,18 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             })
             .joining())
         });
-        writer.add_processor(&names.answer_all, std::slice::from_ref(&self.foreign_name), answer_all);
+        writer.add_processor(
+            &names.respond_all,
+            std::slice::from_ref(&self.foreign_name),
+            respond_all,
+        );
         let foreign = Arc::new(self.foreign_key.clone());
         writer.add_store(
             subscription_store(&names.store, SubscriptionKeys { foreign, primary }),
-            &[names.keep.clone(), names.answer_all.clone()],
+            &[names.keep.clone(), names.respond_all.clone()],
         );
         for store in &self.foreign.stores {
-            writer.connect(&names.answer_now, store);
+            writer.connect(&names.respond_now, store);
         }
     }
 
@@ -255,7 +259,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let names = &self.names;
         let sink = sink_factory(SinkOptions {
             key: shared(PrimaryKeySerde(self.key.clone())),
-            value: shared(AnswerSerde),
+            value: shared(SubscriptionResponseSerde),
             reuse_key_bytes: true,
             topic: names.response_topic.clone(),
             topic_fn: None,
@@ -263,29 +267,35 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         });
         let topic = InternalTopic::repartition(&names.response_topic, None);
         let target = SinkTarget::Internal(topic.clone());
-        let parents = [names.answer_now.clone(), names.answer_all.clone()];
+        let parents = [names.respond_now.clone(), names.respond_all.clone()];
         writer.add_sink(&names.response_sink, target, &parents, sink);
-        let source = source_factory(self.key.clone(), shared(AnswerSerde), TimestampExtractor::Record);
+        let source = source_factory(
+            self.key.clone(),
+            shared(SubscriptionResponseSerde),
+            TimestampExtractor::Record,
+        );
         writer.add_source(&names.response_source, SourceTopics::Internal(topic), None, source);
     }
 
     /// Returns the partitioner that routes a response to the subscribing row: by the route of its table, by the
     /// partition in the subscription, or by the user's partitioner.
-    fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, Answer>> {
+    fn response_partitioner(&self) -> Arc<dyn Partitioner<Vec<u8>, SubscriptionResponse>> {
         let Some(choose) = self.joined.partitioner.clone() else {
             // Earlier versions wrote partition -1 outside a record. Such a response is partitioned by its key.
-            return Arc::new(|_: &str, _: &Vec<u8>, answer: &Answer, count: i32| {
-                let hashed = answer.key_hash.map(|hash| partition_of_hash(hash, count));
-                hashed.or(answer.partition.filter(|p| *p >= 0)).map(|p| vec![p])
+            return Arc::new(|_: &str, _: &Vec<u8>, response: &SubscriptionResponse, count: i32| {
+                let hashed = response.key_hash.map(|hash| partition_of_hash(hash, count));
+                hashed.or(response.partition.filter(|p| *p >= 0)).map(|p| vec![p])
             });
         };
         let serde = self.key.clone();
-        Arc::new(move |topic: &str, key: &Vec<u8>, _: &Answer, count: i32| {
-            // An undeserializable key falls back to the default partitioner, and its reader calls the deserialization
-            // handler.
-            let key = read(&*serde, Some(key)).ok()?;
-            choose(topic, &key, count).map(|p| vec![p])
-        })
+        Arc::new(
+            move |topic: &str, key: &Vec<u8>, _: &SubscriptionResponse, count: i32| {
+                // An undeserializable key falls back to the default partitioner, and its reader calls the deserialization
+                // handler.
+                let key = read(&*serde, Some(key)).ok()?;
+                choose(topic, &key, count).map(|p| vec![p])
+            },
+        )
     }
 
     fn write_resolve(&self, writer: &mut TopologyWriter) {

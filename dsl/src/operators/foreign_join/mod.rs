@@ -2,9 +2,8 @@
 //!
 //! The foreign row is partitioned by its own key, so it is usually in another task. A row therefore subscribes to its
 //! foreign key through a topic (`subscribe.rs`). The foreign side stores the subscription, and responds immediately and
-//! whenever the foreign row changes (`answer.rs`). The response returns through a second topic and is joined if the row
+//! whenever the foreign row changes (`respond.rs`). The response returns through a second topic and is joined if the row
 //! is unchanged (`resolve.rs`). `graph.rs` connects the nodes.
-mod answer;
 #[cfg(test)]
 mod decoders;
 mod graph;
@@ -13,6 +12,7 @@ mod keys;
 mod latest;
 mod recheck;
 mod resolve;
+mod respond;
 mod subscribe;
 mod wire;
 

@@ -1,7 +1,7 @@
 //! Keeps an inner join from losing the deletion of a result.
 //!
 //! A response for an outdated row is dropped. If it reported a missing foreign row, no later response may repeat that,
-//! because an inner join usually subscribes with `KeepAndAnswerIfFound`. The primary side therefore rechecks the row's
+//! because an inner join usually subscribes with `KeepAndRespondIfFound`. The primary side therefore rechecks the row's
 //! current foreign key, and the foreign side responds only if the row has no result.
 //!
 //! A recheck is a subscription with a header. It is never stored: it may show a row that is still in the record cache,
@@ -20,7 +20,7 @@ use crate::{
 use super::{
     hash::hash128,
     subscribe::Extractor,
-    wire::{Answer, Instruction, Subscription},
+    wire::{Instruction, Subscription, SubscriptionResponse},
 };
 
 /// Holds the foreign key, and returns with the response.
@@ -56,7 +56,7 @@ impl<K: 'static, V: 'static, KO: 'static> Recheck<K, V, KO> {
         &self,
         cx: &TaskContext,
         primary: &dyn ValueGetter<K, V>,
-        record: &Record<'_, K, Answer>,
+        record: &Record<'_, K, SubscriptionResponse>,
         rechecked: Option<&[u8]>,
     ) -> Result<bool, Box<ProcessError>> {
         let Some((row, _)) = primary.get(cx, record.key, record.key_bytes)? else {
@@ -87,7 +87,7 @@ impl<K: 'static, V: 'static, KO: 'static> Recheck<K, V, KO> {
         write(&*self.value, &row, &mut bytes).map_err(unwritten)?;
         let mut subscription = Subscription {
             hash: Some(hash128(&bytes)),
-            instruction: Instruction::KeepAndAnswer,
+            instruction: Instruction::KeepAndRespond,
             primary_key: record.key_bytes.unwrap_or_default().to_vec(),
             partition: Some(cx.task_partition()),
         };

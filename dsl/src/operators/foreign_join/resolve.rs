@@ -13,7 +13,7 @@ use super::{
     latest::Latest,
     recheck::{Recheck, take_rechecked},
     subscribe::Extractor,
-    wire::{Answer, FOREIGN_KEY_HEADER},
+    wire::{FOREIGN_KEY_HEADER, SubscriptionResponse},
 };
 
 /// Joins a row with the foreign row, if there is one.
@@ -36,7 +36,7 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
 }
 
 impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
-    fn is_superseded(&self, record: &Record<'_, K, Answer>) -> bool {
+    fn is_superseded(&self, record: &Record<'_, K, SubscriptionResponse>) -> bool {
         let mut key = self.buffer.borrow_mut();
         write_key(&*self.key, record.key, &mut key).is_ok() && self.latest.supersedes(&key, record.value.hash)
     }
@@ -65,7 +65,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
     fn resolve(
         &self,
         cx: &TaskContext,
-        record: &Record<'_, K, Answer>,
+        record: &Record<'_, K, SubscriptionResponse>,
     ) -> Result<Option<Option<VR>>, Box<ProcessError>> {
         let named = record.headers.last(FOREIGN_KEY_HEADER);
         if named.is_some() {
@@ -80,7 +80,7 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
                 Some(hash128(&buffer))
             }
         };
-        let Answer {
+        let SubscriptionResponse {
             hash: asked, foreign, ..
         } = record.value;
         let is_valid = match (&row, named) {
@@ -110,8 +110,10 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
     }
 }
 
-impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, Answer> for Resolve<K, V, KO, VO, VR> {
-    fn receive(&self, cx: &TaskContext, record: Record<'_, K, Answer>) -> ProcessResult {
+impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, SubscriptionResponse>
+    for Resolve<K, V, KO, VO, VR>
+{
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, SubscriptionResponse>) -> ProcessResult {
         let rechecked = take_rechecked(record.headers);
         let resolved = match self.resolve(cx, &record) {
             Ok(None) if !self.left && record.value.foreign.is_empty() => {

@@ -120,7 +120,7 @@ fn left_plan<K, V, KO>(change: &Change<'_, K, V>, old: Option<KO>, new: Option<K
     Plan {
         first: old.filter(|_| moved).map(|old| (Some(old), Instruction::Forget)),
         // A row without a foreign key still needs a result or a tombstone.
-        second: Some((new, Instruction::KeepAndAnswer)),
+        second: Some((new, Instruction::KeepAndRespond)),
     }
 }
 
@@ -140,19 +140,19 @@ fn inner_plan<K, V, KO>(
         // The result for the old foreign key may have to be deleted, so always request a response.
         (Some(old), Some(new)) if moved => Plan {
             first: Some((Some(old), Instruction::Forget)),
-            second: Some((Some(new), Instruction::KeepAndAnswer)),
+            second: Some((Some(new), Instruction::KeepAndRespond)),
         },
         (Some(_), Some(new)) => Plan {
             first: None,
-            second: Some((Some(new), Instruction::KeepAndAnswerIfFound)),
+            second: Some((Some(new), Instruction::KeepAndRespondIfFound)),
         },
         (Some(old), None) => Plan {
-            first: Some((Some(old), Instruction::ForgetAndAnswer)),
+            first: Some((Some(old), Instruction::ForgetAndRespond)),
             second: None,
         },
         (None, new) => Plan {
             first: None,
-            second: new.map(|new| (Some(new), Instruction::KeepAndAnswerIfFound)),
+            second: new.map(|new| (Some(new), Instruction::KeepAndRespondIfFound)),
         },
     }
 }

@@ -16,7 +16,7 @@ use super::hash::Hash;
 pub(crate) const FOREIGN_KEY_HEADER: &str = "millstream-foreign-key";
 const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
-const ANSWER_VERSION: u8 = 0;
+const RESPONSE_VERSION: u8 = 0;
 
 /// How the foreign side handles a subscription.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,27 +25,27 @@ pub(super) enum Instruction {
     #[default]
     Forget,
     /// Delete it and respond that there is no row.
-    ForgetAndAnswer,
+    ForgetAndRespond,
     /// Store it and respond, even if there is no foreign row.
-    KeepAndAnswer,
+    KeepAndRespond,
     /// Store it and respond only if there is a foreign row.
-    KeepAndAnswerIfFound,
+    KeepAndRespondIfFound,
 }
 impl Instruction {
     fn byte(self) -> u8 {
         match self {
             Self::Forget => 0,
-            Self::ForgetAndAnswer => 1,
-            Self::KeepAndAnswer => 2,
-            Self::KeepAndAnswerIfFound => 3,
+            Self::ForgetAndRespond => 1,
+            Self::KeepAndRespond => 2,
+            Self::KeepAndRespondIfFound => 3,
         }
     }
     fn of(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::Forget,
-            1 => Self::ForgetAndAnswer,
-            2 => Self::KeepAndAnswer,
-            3 => Self::KeepAndAnswerIfFound,
+            1 => Self::ForgetAndRespond,
+            2 => Self::KeepAndRespond,
+            3 => Self::KeepAndRespondIfFound,
             _ => return None,
         })
     }
@@ -110,7 +110,7 @@ impl Serde<Subscription> for SubscriptionSerde {
 
 /// The response to a subscription, valid while the subscribing row is unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct SubscriptionResponse {
     pub(super) hash: Option<Hash>,
     /// The serialized foreign value. Empty means absent, because Kafka Streams cannot distinguish the two.
     pub(super) foreign: Vec<u8>,
@@ -120,26 +120,26 @@ pub(super) struct Answer {
     pub(super) key_hash: Option<u32>,
 }
 
-pub(super) struct AnswerSerde;
-impl Serde<Answer> for AnswerSerde {
-    fn serialize(&self, answer: &Answer, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        put_version(ANSWER_VERSION, answer.hash.is_some(), out);
-        put_hash(answer.hash.as_ref(), out);
-        out.extend_from_slice(&answer.foreign);
+pub(super) struct SubscriptionResponseSerde;
+impl Serde<SubscriptionResponse> for SubscriptionResponseSerde {
+    fn serialize(&self, response: &SubscriptionResponse, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        put_version(RESPONSE_VERSION, response.hash.is_some(), out);
+        put_hash(response.hash.as_ref(), out);
+        out.extend_from_slice(&response.foreign);
         Ok(())
     }
 
-    fn deserialize(&self, bytes: &[u8]) -> Result<Answer, SerdeError> {
-        let mut answer = Answer::default();
-        self.deserialize_into(bytes, &mut answer)?;
-        Ok(answer)
+    fn deserialize(&self, bytes: &[u8]) -> Result<SubscriptionResponse, SerdeError> {
+        let mut response = SubscriptionResponse::default();
+        self.deserialize_into(bytes, &mut response)?;
+        Ok(response)
     }
 
-    fn deserialize_into(&self, bytes: &[u8], into: &mut Answer) -> Result<(), SerdeError> {
+    fn deserialize_into(&self, bytes: &[u8], into: &mut SubscriptionResponse) -> Result<(), SerdeError> {
         let short = || SerdeError::new("too short for a foreign-key join response");
         let (first, rest) = bytes.split_first().ok_or_else(short)?;
         let version = first & !NO_HASH;
-        if version != ANSWER_VERSION {
+        if version != RESPONSE_VERSION {
             return Err(SerdeError::new(format!("version {version} of a response is not known")));
         }
         let (hash, foreign) = take_hash(*first, rest).ok_or_else(short)?;
@@ -216,7 +216,7 @@ mod tests {
     fn subscription_encoding_matches_kafka_streams() {
         let subscription = Subscription {
             hash: Some([1, 2]),
-            instruction: Instruction::KeepAndAnswerIfFound,
+            instruction: Instruction::KeepAndRespondIfFound,
             primary_key: b"a".to_vec(),
             partition: Some(3),
         };
@@ -229,7 +229,7 @@ mod tests {
     fn a_subscription_of_a_deleted_row_has_no_hash() {
         let subscription = Subscription {
             hash: None,
-            instruction: Instruction::ForgetAndAnswer,
+            instruction: Instruction::ForgetAndRespond,
             primary_key: b"b".to_vec(),
             partition: Some(0),
         };
@@ -250,13 +250,13 @@ mod tests {
     #[test]
     fn response_round_trips() {
         for (hash, foreign) in [(Some([7, 8]), &b"P1"[..]), (None, b""), (Some([0, 0]), b"")] {
-            let answer = Answer {
+            let response = SubscriptionResponse {
                 hash,
                 foreign: foreign.to_vec(),
-                ..Answer::default()
+                ..SubscriptionResponse::default()
             };
-            let bytes = written(&AnswerSerde, &answer);
-            assert_eq!(AnswerSerde.deserialize(&bytes).ok(), Some(answer));
+            let bytes = written(&SubscriptionResponseSerde, &response);
+            assert_eq!(SubscriptionResponseSerde.deserialize(&bytes).ok(), Some(response));
         }
     }
 
@@ -273,7 +273,7 @@ mod tests {
             assert!(SubscriptionSerde.deserialize(bytes).is_err(), "{bytes:?}");
         }
         for bytes in [&b""[..], b"\x01", b"\x00short"] {
-            assert!(AnswerSerde.deserialize(bytes).is_err(), "{bytes:?}");
+            assert!(SubscriptionResponseSerde.deserialize(bytes).is_err(), "{bytes:?}");
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::{
 
 use super::keys::Router;
 use super::recheck::is_recheck;
-use super::wire::{Answer, FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionSerde, put_prefix};
+use super::wire::{FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionResponse, SubscriptionSerde, put_prefix};
 
 /// Stores or deletes a subscription, and forwards it.
 pub(super) struct Keep<KO> {
@@ -62,12 +62,12 @@ impl<KO> Keep<KO> {
             None => row_key.extend_from_slice(primary_key),
         }
         let row = match record.value.instruction {
-            Instruction::Forget | Instruction::ForgetAndAnswer => None,
-            Instruction::KeepAndAnswer if is_recheck(record.headers) => {
+            Instruction::Forget | Instruction::ForgetAndRespond => None,
+            Instruction::KeepAndRespond if is_recheck(record.headers) => {
                 let found = self.store.get(row_key, row).map_err(|e| faults::store(&self.node, e))?;
                 return Ok(found.is_some());
             }
-            Instruction::KeepAndAnswer | Instruction::KeepAndAnswerIfFound => {
+            Instruction::KeepAndRespond | Instruction::KeepAndRespondIfFound => {
                 write(&SubscriptionSerde, record.value, row)
                     .map_err(|e| faults::write("subscription", &self.node, e))?;
                 Some(row.as_slice())
@@ -84,7 +84,7 @@ impl<KO> Keep<KO> {
 impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         match record.key {
-            None if record.value.instruction != Instruction::KeepAndAnswer => {
+            None if record.value.instruction != Instruction::KeepAndRespond => {
                 cx.drop_record(&self.node, DropReason::Null);
                 Ok(())
             }
@@ -94,7 +94,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
                 Ok(true) => self.children.forward(cx, record),
                 Ok(false) => {
                     let without_result = Subscription {
-                        instruction: Instruction::ForgetAndAnswer,
+                        instruction: Instruction::ForgetAndRespond,
                         ..record.value.clone()
                     };
                     self.children.forward(cx, record.with_value(&without_result))
@@ -106,18 +106,18 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
 }
 
 /// Responds to a subscription with the current foreign row.
-pub(super) struct AnswerNow<KO, VO> {
+pub(super) struct RespondNow<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) foreign: Rc<dyn ValueGetter<KO, VO>>,
     pub(super) value: SharedSerde<VO>,
-    pub(super) children: Children<Vec<u8>, Answer>,
+    pub(super) children: Children<Vec<u8>, SubscriptionResponse>,
     /// Present if responses include their foreign key.
     pub(super) named_key: Option<SharedSerde<KO>>,
     pub(super) router: Router,
-    pub(super) answer: RefCell<Answer>,
+    pub(super) response: RefCell<SubscriptionResponse>,
 }
 
-impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
+impl<KO: 'static, VO: 'static> RespondNow<KO, VO> {
     fn headers(&self, record: &Record<'_, Option<KO>, Subscription>) -> Result<Option<Headers>, Box<ProcessError>> {
         let Some(serde) = &self.named_key else { return Ok(None) };
         let mut bytes = Vec::new();
@@ -125,7 +125,7 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         let key = record
             .key
             .as_ref()
-            .filter(|_| record.value.instruction != Instruction::ForgetAndAnswer);
+            .filter(|_| record.value.instruction != Instruction::ForgetAndRespond);
         if let Some(key) = key {
             write_key(&**serde, key, &mut bytes).map_err(|e| faults::write("foreign key", &self.node, e))?;
         }
@@ -137,31 +137,31 @@ impl<KO: 'static, VO: 'static> AnswerNow<KO, VO> {
         &self,
         cx: &TaskContext,
         record: &Record<'_, Option<KO>, Subscription>,
-        answer: &mut Answer,
+        response: &mut SubscriptionResponse,
     ) -> Result<Option<i64>, Box<ProcessError>> {
         let subscription = record.value;
         if subscription.instruction == Instruction::Forget {
             return Ok(None);
         }
-        let is_repeated = subscription.instruction == Instruction::KeepAndAnswer && is_recheck(record.headers);
-        let sends_row = !is_repeated && subscription.instruction != Instruction::ForgetAndAnswer;
+        let is_repeated = subscription.instruction == Instruction::KeepAndRespond && is_recheck(record.headers);
+        let sends_row = !is_repeated && subscription.instruction != Instruction::ForgetAndRespond;
         let found = match record.key {
             None => None,
-            Some(key) if sends_row => self.read(cx, key, record.key_bytes, &mut answer.foreign)?,
+            Some(key) if sends_row => self.read(cx, key, record.key_bytes, &mut response.foreign)?,
             Some(key) => self.foreign.get(cx, key, record.key_bytes)?.map(|(_, time)| time),
         };
-        if found.is_none() && subscription.instruction == Instruction::KeepAndAnswerIfFound {
+        if found.is_none() && subscription.instruction == Instruction::KeepAndRespondIfFound {
             return Ok(None);
         }
         if found.is_some() && is_repeated {
             // The stored subscription has had this response already.
             return Ok(None);
         }
-        answer.hash = subscription.hash;
-        answer.partition = subscription.partition;
-        answer.key_hash = self.router.hash(&self.node, &subscription.primary_key)?;
+        response.hash = subscription.hash;
+        response.partition = subscription.partition;
+        response.key_hash = self.router.hash(&self.node, &subscription.primary_key)?;
         if found.is_none() || !sends_row {
-            answer.foreign.clear();
+            response.foreign.clear();
         }
         Ok(Some(found.map_or(record.timestamp, |time| record.timestamp.max(time))))
     }
@@ -197,10 +197,10 @@ fn put_value<V>(serde: &dyn Serde<V>, value: &V, out: &mut Vec<u8>) -> Result<()
     write(serde, value, out).map(|_| ())
 }
 
-impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<KO, VO> {
+impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondNow<KO, VO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
-        let mut answer = self.answer.take();
-        let prepared = self.prepare(cx, &record, &mut answer);
+        let mut response = self.response.take();
+        let prepared = self.prepare(cx, &record, &mut response);
         let result = match prepared.and_then(|time| Ok((time, self.headers(&record)?))) {
             Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
             Ok((None, _)) => Ok(()),
@@ -208,7 +208,7 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<
                 let key = &record.value.primary_key;
                 let record = Record {
                     key,
-                    value: &answer,
+                    value: &response,
                     timestamp,
                     headers: headers.as_ref().unwrap_or(record.headers),
                     key_bytes: Some(key),
@@ -217,13 +217,13 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for AnswerNow<
                 self.children.forward(cx, record)
             }
         };
-        self.answer.replace(answer);
+        self.response.replace(response);
         result
     }
 }
 
 /// Responds to all subscribers of a changed foreign row, in primary key order.
-pub(super) struct AnswerAll<KO, VO> {
+pub(super) struct RespondAll<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
     /// Whether responses include their foreign key.
@@ -232,7 +232,7 @@ pub(super) struct AnswerAll<KO, VO> {
     pub(super) store: Rc<KeyValueStore>,
     pub(super) key: SharedSerde<KO>,
     pub(super) value: SharedSerde<VO>,
-    pub(super) children: Children<Vec<u8>, Answer>,
+    pub(super) children: Children<Vec<u8>, SubscriptionResponse>,
     pub(super) scratch: RefCell<AllScratch>,
 }
 
@@ -241,30 +241,30 @@ pub(super) struct AllScratch {
     key: Vec<u8>,
     prefix: Vec<u8>,
     subscription: Subscription,
-    answer: Answer,
+    response: SubscriptionResponse,
 }
 
-impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
+impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
     fn prepare(&self, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> Result<(), Box<ProcessError>> {
         let unwritten = |e| faults::write("key", &self.node, e);
         write_key(&*self.key, change.key, &mut scratch.key).map_err(unwritten)?;
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(unwritten)?;
-        scratch.answer.foreign.clear();
+        scratch.response.foreign.clear();
         if let Some(value) = change.new {
-            put_value(&*self.value, value, &mut scratch.answer.foreign)
+            put_value(&*self.value, value, &mut scratch.response.foreign)
                 .map_err(|e| faults::write("value", &self.node, e))?;
         }
         Ok(())
     }
 
-    fn answer(&self, cx: &TaskContext, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> ProcessResult {
+    fn respond(&self, cx: &TaskContext, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> ProcessResult {
         let headers = self
             .names_key
             .then(|| with_foreign_key(change.headers, Some(&scratch.key)));
         let AllScratch {
             prefix,
             subscription,
-            answer,
+            response,
             ..
         } = scratch;
         for row in self.store.prefix(prefix) {
@@ -278,13 +278,13 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
                 )?;
                 continue;
             }
-            answer.hash = subscription.hash;
-            answer.partition = subscription.partition;
+            response.hash = subscription.hash;
+            response.partition = subscription.partition;
             let key = &subscription.primary_key;
-            answer.key_hash = self.router.hash(&self.node, key)?;
+            response.key_hash = self.router.hash(&self.node, key)?;
             let record = Record {
                 key,
-                value: &*answer,
+                value: &*response,
                 timestamp: change.timestamp,
                 headers: headers.as_ref().unwrap_or(change.headers),
                 key_bytes: Some(key),
@@ -296,7 +296,7 @@ impl<KO: 'static, VO: 'static> AnswerAll<KO, VO> {
     }
 }
 
-impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for AnswerAll<KO, VO> {
+impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for RespondAll<KO, VO> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, KO, VO>) -> ProcessResult {
         if self.versioned && !change.is_latest {
             // An out-of-order update: the latest version has already been sent.
@@ -306,7 +306,7 @@ impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for AnswerAll<KO, VO> {
         let mut scratch = self.scratch.take();
         let result = match self.prepare(&change, &mut scratch) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            Ok(()) => self.answer(cx, &change, &mut scratch),
+            Ok(()) => self.respond(cx, &change, &mut scratch),
         };
         self.scratch.replace(scratch);
         result

@@ -16,13 +16,13 @@ use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, Refu
 const MOST: usize = 10_000;
 /// The maximum number of consecutive attempts in which only new records are rejected. Beyond it, the output is assumed
 /// to differ on every attempt, so retrying would never end.
-const MOST_STRANGERS: u32 = 5;
+const MAX_UNMATCHED: u32 = 5;
 
 /// Excludes the partition, because a record without a key may go to another one on the retry.
 type Key = (Arc<str>, RecordPrint);
 
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct Rejections {
     known: RefCell<Known>,
 }
 
@@ -31,7 +31,7 @@ struct Known {
     records: FxHashMap<Key, Refused>,
     /// Whether a remembered record has recurred since the last rejection.
     met: bool,
-    strangers: u32,
+    unmatched: u32,
 }
 
 struct Refused {
@@ -49,7 +49,7 @@ pub(super) enum Verdict {
     Refused(ClusterError),
 }
 
-impl Refusals {
+impl Rejections {
     pub(super) fn is_empty(&self) -> bool {
         self.known.borrow().records.is_empty()
     }
@@ -60,10 +60,10 @@ impl Refusals {
             return false;
         }
         let known = &mut *self.known.borrow_mut();
-        known.strangers = if known.met || known.records.is_empty() {
+        known.unmatched = if known.met || known.records.is_empty() {
             0
         } else {
-            known.strangers + 1
+            known.unmatched + 1
         };
         known.met = false;
         for record in refused {
@@ -73,7 +73,7 @@ impl Refusals {
                 known.records.insert(key, Refused { message, certain });
             }
         }
-        known.strangers < MOST_STRANGERS
+        known.unmatched < MAX_UNMATCHED
     }
 
     pub(super) fn look_up(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Verdict {
@@ -113,7 +113,7 @@ fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> Key {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOST_STRANGERS, Refusals, Verdict};
+    use super::{MAX_UNMATCHED, Rejections, Verdict};
     use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
@@ -133,32 +133,34 @@ mod tests {
 
     #[test]
     fn rejected_record_is_remembered_until_the_next_commit() {
-        let refusals = Refusals::default();
-        assert!(refusals.learn(vec![refused(b"large")]));
+        let rejections = Rejections::default();
+        assert!(rejections.learn(vec![refused(b"large")]));
         let topic = "out".into();
-        assert!(matches!(refusals.look_up(&topic, &record(b"small")), Verdict::Fine));
-        assert!(matches!(refusals.look_up(&topic, &record(b"large")), Verdict::Refused(e) if e.message == "too large"));
-        refusals.forget();
-        assert!(matches!(refusals.look_up(&topic, &record(b"large")), Verdict::Fine));
+        assert!(matches!(rejections.look_up(&topic, &record(b"small")), Verdict::Fine));
+        assert!(
+            matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Refused(e) if e.message == "too large")
+        );
+        rejections.forget();
+        assert!(matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Fine));
     }
 
     #[test]
     fn record_of_a_rejected_batch_is_retried_alone() {
-        let refusals = Refusals::default();
-        assert!(refusals.learn(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
+        let rejections = Rejections::default();
+        assert!(rejections.learn(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
         let topic = "out".into();
-        assert!(matches!(refusals.look_up(&topic, &record(b"a")), Verdict::Suspect));
-        refusals.acquit(&topic, &record(b"a"));
-        assert!(matches!(refusals.look_up(&topic, &record(b"a")), Verdict::Fine));
-        assert!(refusals.learn(vec![refused(b"b")]));
-        assert!(matches!(refusals.look_up(&topic, &record(b"b")), Verdict::Refused(_)));
+        assert!(matches!(rejections.look_up(&topic, &record(b"a")), Verdict::Suspect));
+        rejections.acquit(&topic, &record(b"a"));
+        assert!(matches!(rejections.look_up(&topic, &record(b"a")), Verdict::Fine));
+        assert!(rejections.learn(vec![refused(b"b")]));
+        assert!(matches!(rejections.look_up(&topic, &record(b"b")), Verdict::Refused(_)));
     }
 
     #[test]
     fn retries_stop_if_rejected_records_never_recur() {
-        let refusals = Refusals::default();
-        let goes_on = |n: u32| refusals.learn(vec![refused(&n.to_be_bytes())]);
-        assert!((0..MOST_STRANGERS).all(goes_on));
-        assert!(!goes_on(MOST_STRANGERS));
+        let rejections = Rejections::default();
+        let should_continue = |n: u32| rejections.learn(vec![refused(&n.to_be_bytes())]);
+        assert!((0..MAX_UNMATCHED).all(should_continue));
+        assert!(!should_continue(MAX_UNMATCHED));
     }
 }
