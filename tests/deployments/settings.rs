@@ -238,3 +238,43 @@ async fn another_window_size_is_rejected_or_right() {
     }
     assert_eq!(site.values("out", "ann@0").last(), Some(&9));
 }
+
+/// Final counts per minute go through a repartition topic into final sums per ten minutes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
+    let t = ago(6 * HOUR);
+    let version = |grace| {
+        topology(|builder| {
+            builder.event_time(EventTime::ordered().max_delay(millis(100)));
+            let clicks = builder.stream::<String, i64>("in").group_by_key();
+            let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
+            let counts = windows.emit(EmitStrategy::OnWindowClose).count_with("minutes");
+            let counts = counts.to_stream().map(|_, n| ("all".to_owned(), n.unwrap_or(0)));
+            let windows = counts
+                .group_by_key_with("all")
+                .windowed_by(TimeWindows::of(minutes(10)));
+            publish(
+                &windows
+                    .emit(EmitStrategy::OnWindowClose)
+                    .reduce_with(|a, b| a + b, "sums"),
+                t,
+            );
+        })
+    };
+    for protocol in PROTOCOLS {
+        let site = Site::new(&["in", "out"], 2);
+        site.write("in", (0..30).map(|n| (format!("user {n}"), 1, t + n * MINUTE)));
+        site.run_in(protocol, version(hours(1))).await;
+        let parts = ["grace period", "minutes", "would be late", "KafkaStreams::finish"];
+        site.rejects(protocol, version(minutes(1)), &parts).await;
+        let app = site.app().group_protocol(protocol);
+        let app = app.start_on(site.cluster.clone(), version(hours(1))).await.unwrap();
+        app.finish(site.left()).await.unwrap();
+        site.close(app).await.unwrap();
+        site.run_in(protocol, version(minutes(1))).await;
+        assert_eq!(
+            Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),
+            [10; 3]
+        );
+    }
+}

@@ -3,6 +3,8 @@ use std::{collections::BTreeSet, fmt};
 
 use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
 
+const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version";
+
 /// One difference between two versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
@@ -143,7 +145,6 @@ impl Named<'_> {
                 rejected(risk, format!("its {work} would be lost"), remedy),
             )
         };
-        let finish = "stop the input and call KafkaStreams::finish in the previous version";
         if let Some((kind, work)) = self.kind().and_then(|kind| Some((kind, kind.pending_work()?))) {
             let (risk, drain) = match kind {
                 Kind::HeldRecords => (
@@ -151,14 +152,14 @@ impl Named<'_> {
                     "stop the input and let the previous version catch up",
                 ),
                 Kind::Timers => (Risk::PendingRows, "let the previous version fire or cancel them"),
-                _ => (Risk::PendingRows, finish),
+                _ => (Risk::PendingRows, FINISH),
             };
             return vec![undrained(risk, work, drain)];
         }
         let mut found = Vec::new();
         let emit = self.store.settings.as_ref().and_then(|own| own.get(Setting::Emit));
         if emit == Some(ON_WINDOW_CLOSE) {
-            found.push(undrained(Risk::OpenWindows, "unemitted results", finish));
+            found.push(undrained(Risk::OpenWindows, "unemitted results", FINISH));
         }
         if !added.is_empty() {
             let loss = format!(
@@ -223,7 +224,14 @@ impl Named<'_> {
             (Some(old), Some(new)) => {
                 for (setting, was, is) in differences(old, new) {
                     let (name, effect) = setting.rule();
+                    let is_shorter =
+                        matches!(setting, Setting::Grace | Setting::Delay) && new.ms(setting) < old.ms(setting);
                     let verdict = match effect {
+                        _ if is_shorter && before.delays_other_tasks && self.store.delays_other_tasks => rejected(
+                            Risk::OpenWindows,
+                            "the results that it holds would be late for the operators after a repartition topic",
+                            FINISH,
+                        ),
                         Effect::None => Verdict::Compatible,
                         Effect::Migration(how) => Verdict::Migrated(how),
                         Effect::Conflict => self.conflict(before),

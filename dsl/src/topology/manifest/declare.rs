@@ -6,9 +6,11 @@ use millstream_state::StoreKind;
 use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
-    node::{Node, NodeKind, Role},
+    deadlines::sites,
+    holding::beyond,
+    node::{Node, NodeKind, Role, users},
     ordering::reachable,
-    time_flow::parts,
+    time_flow::{parts, timing},
 };
 
 impl Topology {
@@ -49,21 +51,13 @@ fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &st
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
 }
 
-/// The first user of a store writes it.
 fn owner(nodes: &[Node], store: &StoreBuilder) -> Option<usize> {
-    nodes.iter().position(|node| node.stores.contains(&store.spec.name))
-}
-
-fn read_by(node: &Node) -> Vec<TopicRef> {
-    match &node.kind {
-        NodeKind::Source { topics, .. } => topics.refs(),
-        _ => Vec::new(),
-    }
+    users(nodes, &store.spec.name).next()
 }
 
 /// The parents of a repartition source are the sinks of its topic.
 fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
-    let read = read_by(&nodes[index]);
+    let read = nodes[index].source_topics();
     let writes = |n: &usize| match &nodes[*n].kind {
         NodeKind::Sink { target, .. } => target.topic().is_some_and(|t| is_internal(&t) && read.contains(&t)),
         _ => false,
@@ -79,7 +73,8 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
     let above = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
         parts(nodes, index).flat_map(|part| reachable(part, step)).collect()
     };
-    let topics = |of: &BTreeSet<usize>| -> Vec<TopicRef> { of.iter().flat_map(|n| read_by(&nodes[*n])).collect() };
+    let topics =
+        |of: &BTreeSet<usize>| -> Vec<TopicRef> { of.iter().flat_map(|n| nodes[*n].source_topics()).collect() };
     let in_task = above(&|n| nodes[n].parents.clone());
     let (inputs, upstream) = (topics(&in_task), topics(&above(&|n| parents(nodes, n))));
     let through_tables = above(&|n| match nodes[n].role {
@@ -114,7 +109,16 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
         tables: (data.stores.iter().filter(is_parent))
             .map(|table| table.spec.name.to_string())
             .collect(),
+        delays_other_tasks: delays_other_tasks(data, part, index),
     }
+}
+
+fn delays_other_tasks(data: &TopologyData, part: &Subtopology, index: usize) -> bool {
+    let (nodes, sites) = (&data.nodes, sites(&data.nodes, &data.stores));
+    let (own, others): (Vec<_>, Vec<_>) = beyond(nodes, index).into_iter().partition(|n| part.nodes.contains(n));
+    let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
+    let has_clock = |n: usize| timing(&nodes[n]).is_some() || sites.iter().any(|site| site.owner == n);
+    own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(has_clock)
 }
 
 /// Adds the settings of the store to those of its operator.

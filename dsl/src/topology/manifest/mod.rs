@@ -53,6 +53,8 @@ pub struct Store {
     pub sources: BTreeSet<String>,
     /// The stores of the tables from which it is computed.
     tables: BTreeSet<String>,
+    /// Whether its grace period or delay decides how far an operator of another task stays behind.
+    delays_other_tasks: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,6 +145,7 @@ impl Manifest {
             task_inputs: BTreeSet::new(),
             sources: BTreeSet::new(),
             tables: BTreeSet::new(),
+            delays_other_tasks: false,
         };
         let entry = self.stores.entry(name.to_owned());
         entry.or_insert_with(|| known.unwrap_or_else(unknown));

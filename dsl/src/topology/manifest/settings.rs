@@ -160,6 +160,10 @@ impl Settings {
         self.with(setting, format_args!("{ms} ms"))
     }
 
+    pub(super) fn ms(&self, setting: Setting) -> Option<i64> {
+        self.get(setting)?.strip_suffix(" ms")?.parse().ok()
+    }
+
     pub(super) fn get(&self, setting: Setting) -> Option<&str> {
         self.values.get(&setting).map(String::as_str)
     }
