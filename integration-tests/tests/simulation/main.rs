@@ -287,6 +287,11 @@ fn unordered_combinations_on_one_partition_have_the_final_results_of_the_model()
 }
 
 #[test]
+fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
+    combinations_pass(Mode::Backfill, 50);
+}
+
+#[test]
 fn operators_equal_their_models() {
     // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
     let late_writes = [5_106, 5_764];

@@ -78,7 +78,7 @@ impl Case<'_> {
 
     fn config(&self, draw: &mut Draw) -> StreamsConfig {
         let guarantee = match self.plan.promise {
-            Promise::Ordered | Promise::Unordered => ProcessingGuarantee::ExactlyOnce,
+            Promise::Ordered | Promise::Unordered | Promise::Backfill => ProcessingGuarantee::ExactlyOnce,
             Promise::NoLoss | Promise::Convergence => ProcessingGuarantee::AtLeastOnce,
         };
         StreamsConfig::new("app")
@@ -98,7 +98,7 @@ impl Case<'_> {
     fn faults(&self) -> Faults {
         match self.plan.promise {
             // A clock that jumps forward makes records late.
-            Promise::Ordered | Promise::Unordered => Faults {
+            Promise::Ordered | Promise::Unordered | Promise::Backfill => Faults {
                 clock_jumps: !self.plan.closes_when_idle,
                 ..Faults::all()
             },
@@ -112,14 +112,20 @@ impl Case<'_> {
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         let lasting_ms = pick(draw, &[400, 800, 1_500]);
-        let mut simulator = Simulator::new(
+        let (config, topology) = (
             in_group(self.config(draw), protocol, standbys),
             build::topology(plan, origin)?,
-        )
-        .instances(instances)
-        .standbys(standbys)
-        .faults(self.faults())
-        .lasting(millis(lasting_ms));
+        );
+        let simulator = match plan.earlier_nodes {
+            Some(nodes) => Simulator::new(config, build::earlier_topology(plan, nodes, origin)?)
+                .deploy(millis(lasting_ms / 4 + draw.below(lasting_ms / 2)), topology),
+            None => Simulator::new(config, topology),
+        };
+        let mut simulator = simulator
+            .instances(instances)
+            .standbys(standbys)
+            .faults(self.faults())
+            .lasting(millis(lasting_ms));
         if draw.below(3) == 0 {
             // Slow functions make a task commit between any two steps, and crashes make it resume there.
             simulator = simulator

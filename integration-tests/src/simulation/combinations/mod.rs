@@ -36,11 +36,13 @@ pub enum Mode {
     AtLeastOnce,
     /// No ordering, one partition and sorted input: the final results are the model's.
     Unordered,
+    /// Exactly-once, with table operators that a deployment adds: the final table is the model's.
+    Backfill,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 3] = [Self::Ordered, Self::AtLeastOnce, Self::Unordered];
+    pub const ALL: [Self; 4] = [Self::Ordered, Self::AtLeastOnce, Self::Unordered, Self::Backfill];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
@@ -68,7 +70,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce => &[],
+            Self::AtLeastOnce | Self::Backfill => &[],
             Self::Unordered => &["HeldResultsThrottled"],
         }
     }
@@ -85,6 +87,7 @@ impl Mode {
             Self::Ordered => "ordered combinations",
             Self::AtLeastOnce => "at-least-once combinations",
             Self::Unordered => "unordered combinations",
+            Self::Backfill => "back-filled combinations",
         }
     }
 }
@@ -104,6 +107,7 @@ impl Combination {
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
+            Mode::Backfill => Promise::Backfill,
         };
         // The first draws of neighbouring seeds are correlated.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));

@@ -18,6 +18,8 @@ pub(super) enum Promise {
     NoLoss,
     /// At-least-once with idempotent table operators: the final table is the model's.
     Convergence,
+    /// Exactly-once, with a deployment that adds table operators: the final table is the model's.
+    Backfill,
 }
 
 /// What is defined about the output of a node, from strongest to weakest.
@@ -215,6 +217,8 @@ pub(super) struct Plan {
     pub(super) table_to_topic: bool,
     pub(super) partitions: i32,
     pub(super) nodes: Vec<Node>,
+    /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
+    pub(super) earlier_nodes: Option<usize>,
     /// In offset order.
     pub(super) input: Vec<Input>,
 }
@@ -271,6 +275,9 @@ impl fmt::Display for Plan {
             self.promise, self.ordered, self.closes_when_idle, self.caches, self.table_to_topic, self.partitions
         )?;
         for (n, node) in self.nodes.iter().enumerate() {
+            if self.earlier_nodes == Some(n) {
+                writeln!(f, "  added by a deployment:")?;
+            }
             writeln!(f, "  node {n}: {:?} of {:?}, hold {}", node.op, node.inputs, node.hold)?;
         }
         for &Input {

@@ -60,7 +60,8 @@ impl TableKey for Windowed<i64> {
     }
 }
 
-pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
+/// Adds the first `nodes` of a plan to a new builder.
+fn define(plan: &Plan, nodes: usize, origin: i64) -> Result<(StreamsBuilder, Vec<Built>), String> {
     let builder = StreamsBuilder::new();
     if plan.ordered {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
@@ -70,7 +71,7 @@ pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
         });
     }
     let mut built = Vec::new();
-    for node in &plan.nodes {
+    for node in &plan.nodes[..nodes] {
         let site = Site {
             plan,
             builder: &builder,
@@ -84,6 +85,16 @@ pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
                 .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?,
         );
     }
+    Ok((builder, built))
+}
+
+pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result<Topology, String> {
+    let (builder, _) = define(plan, nodes, origin)?;
+    builder.build().map_err(|error| error.to_string())
+}
+
+pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
+    let (builder, built) = define(plan, plan.nodes.len(), origin)?;
     match built.last().ok_or("the plan is empty")? {
         Built::Stream(stream) => stream.to(OUTPUT),
         Built::Table(table) if plan.table_to_topic => table.to_stream().to(OUTPUT),

@@ -20,6 +20,9 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
             continue;
         }
         let mut plan = generator.plan;
+        if promise == Promise::Backfill {
+            plan.earlier_nodes = Some(1 + draw.below(plan.nodes.len() as u64 - 1) as usize);
+        }
         for _ in 0..3 {
             plan.input = input::records(draw, &plan);
             if let Some(results) = results(&plan).filter(|results| !results.output.is_empty()) {
@@ -53,6 +56,9 @@ fn is_reported(plan: &Plan) -> bool {
 
 /// Returns the model's results, if they are promised.
 pub(super) fn results(plan: &Plan) -> Option<Results> {
+    if !rules::forwards_all_rows(plan, plan.nodes.len() - 1) {
+        return None;
+    }
     // Only strict order under exactly-once defines which records are late.
     model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0)
 }
@@ -75,11 +81,12 @@ impl<'a> Generator<'a> {
             caches: draw.below(2) == 0,
             table_to_topic: draw.below(4) == 0,
             // Without ordering, a closing record advances only the time of its own partition.
-            partitions: match ordered || promise == Promise::Convergence {
+            partitions: match ordered || matches!(promise, Promise::Convergence | Promise::Backfill) {
                 true => pick(draw, &[1, 2, 2, 2, 3]),
                 false => 1,
             },
             nodes: Vec::new(),
+            earlier_nodes: None,
             input: Vec::new(),
         };
         Self { draw, plan, depth: 0 }
@@ -105,7 +112,8 @@ impl<'a> Generator<'a> {
     }
 
     fn source(&mut self) -> Option<usize> {
-        if self.plan.promise == Promise::Convergence || (self.plan.promise != Promise::NoLoss && self.one_in(8)) {
+        let has_only_tables = matches!(self.plan.promise, Promise::Convergence | Promise::Backfill);
+        if has_only_tables || (self.plan.promise != Promise::NoLoss && self.one_in(8)) {
             let ttl = self.pick(&[None, None, Some(50), Some(200)]);
             return self.add(Op::SourceTable { ttl }, &[]);
         }

@@ -41,6 +41,9 @@ pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     let defined = match plan.promise {
         Promise::NoLoss => keeps_ids(plan, op, inputs).then_some(Defined::Ids)?,
         Promise::Convergence => is_idempotent(plan, op).then_some(Defined::LastValues)?,
+        Promise::Backfill => {
+            (is_idempotent(plan, op) || matches!(op, Op::Regroup { .. })).then_some(Defined::LastValues)?
+        }
         _ if input == Defined::LastValues || matches!(op, Op::ForeignKey { .. }) => {
             converges(op).then_some(Defined::LastValues)?
         }
@@ -173,6 +176,13 @@ fn is_idempotent(plan: &Plan, op: Op) -> bool {
         Op::TableJoin(_) => plan.ordered || !plan.caches,
         _ => converges(op),
     }
+}
+
+/// Returns whether a node forwards all rows of its table, and not only the updates after the deployment.
+pub(super) fn forwards_all_rows(plan: &Plan, n: usize) -> bool {
+    let is_new = |n: &usize| plan.earlier_nodes.is_none_or(|earlier| *n >= earlier);
+    let is_view = |n: usize| matches!(plan.nodes[n].op, Op::TableFilter { .. } | Op::TableMap { .. });
+    ancestors(plan, n).take_while(is_new).any(|n| !is_view(n))
 }
 
 fn is_stateless(plan: &Plan, n: usize) -> bool {
