@@ -23,6 +23,8 @@ pub(super) const PAGE_KEYS: usize = 256;
 const SAMPLE_KEYS: usize = 16;
 /// The note that lists the stores whose local rows have all been checked.
 const CHECKED: &str = "keys-checked";
+/// Part of the key of every tombstone that is a marker instead of the deletion of a row.
+const MARKER: &[u8] = b"millstream-";
 /// The start time and the sequence number at the end of a window store's changelog key.
 const WINDOW_SUFFIX_BYTES: usize = 12;
 
@@ -292,7 +294,9 @@ pub fn migrate_unlogged(
 pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>) -> Result<Box<dyn RecordBatch>> {
     let convert = |index| {
         let record = records.get(index);
-        let Some(logged) = record.key else {
+        // A lenient serde could read the key of a marker, which must stay as it is.
+        let is_marker = |key: &[u8]| record.value.is_none() && key.windows(MARKER.len()).any(|part| part == MARKER);
+        let Some(logged) = record.key.filter(|key| !is_marker(key)) else {
             return Ok(None);
         };
         let (key, suffix) = logged.split_at(logged.len().saturating_sub(WINDOW_SUFFIX_BYTES));
