@@ -240,7 +240,11 @@ fn simulator_accepts_old_timestamps() {
         .topic("counts", 2)
         .timed_records("lines", StringSerde, StringSerde, lines);
     let mut compacted = 0;
-    for seed in 0..20 {
+    for seed in 0..200 {
+        // Compaction is a rare fault, and any change of the requests at start-up moves it to other seeds.
+        if seed >= 20 && compacted > 0 {
+            break;
+        }
         let run = simulator.run(seed).unwrap();
         compacted += run.happened().get("topics compacted").copied().unwrap_or(0);
         let counts = run.read("counts", StringSerde, I64Serde).unwrap();

@@ -97,7 +97,9 @@ impl TaskGraph {
         }
         for node in &self.timed {
             let now = node.operator.clock().now();
-            let grace = node.operator.grace().filter(|_| now >= 0);
+            // An emit position that has caught up implies the mark, and the metadata has no room for both.
+            let is_implied = node.operator.emitted().is_some_and(|emitted| emitted.next.get() > 0) && !node.is_due();
+            let grace = node.operator.grace().filter(|_| now >= 0 && !is_implied);
             saved.extend(grace.map(|grace| (Mark::Closed.name(&node.id), grace.closed(now))));
         }
         saved

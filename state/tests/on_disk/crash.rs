@@ -45,11 +45,7 @@ fn only_committed_rows_survive_a_crash() {
     let this = std::env::current_exe().unwrap();
     for last in [1, 2, 7, 40, 41, 300] {
         let status = Command::new(&this)
-            .args([
-                "--exact",
-                "crash::what_was_committed_is_there_and_nothing_else",
-                "--nocapture",
-            ])
+            .args(["--exact", "crash::only_committed_rows_survive_a_crash", "--nocapture"])
             .env(CHILD, format!("{last} {}", dir.path().display()))
             .output()
             .unwrap()
