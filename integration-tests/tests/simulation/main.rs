@@ -288,7 +288,7 @@ fn unordered_combinations_on_one_partition_have_the_final_results_of_the_model()
 
 #[test]
 fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
-    combinations_pass(Mode::Backfill, 50);
+    combinations_pass(Mode::Backfill, 350);
 }
 
 #[test]
