@@ -11,9 +11,11 @@ use super::{
 };
 use crate::{
     clock::Now,
+    cluster::TaskId,
     cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
     dsl::{engine::Topology, topology::manifest::Manifest},
     error::{Error, Result},
+    hosting::views::Role,
     metrics::{MetricsSnapshot, counters::Metrics},
     queries::Queries,
     runtime::{
@@ -130,6 +132,13 @@ impl Instance {
 
     pub(super) fn is_running(&self) -> bool {
         matches!(&self.life, Life::Up(m) if m.assembly.b.state.state() == State::Running)
+    }
+
+    /// Returns whether it has opened the stores of an active task.
+    pub(super) fn has_active(&self, task: TaskId) -> bool {
+        let Life::Up(running) = &self.life else { return false };
+        let rows = running.assembly.b.views.of(task);
+        rows.is_some_and(|rows| matches!(rows.role, Role::Active(_)))
     }
 
     /// Returns whether the instance resumes from a pause longer than its session timeout.

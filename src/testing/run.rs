@@ -24,10 +24,11 @@ use super::{
 };
 use crate::{
     cluster::{
-        Cluster,
+        Cluster, TaskId,
         memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind},
     },
     dsl::engine::Topology,
+    task::task_name,
 };
 
 const MS: u64 = 1_000;
@@ -177,6 +178,11 @@ impl<'a> Simulation<'a> {
             if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_in_flight() {
                 left = Some("a produce request has not arrived".into());
             }
+            if left.is_none() && !sim.plan.earlier.is_empty() {
+                left = sim
+                    .unopened_task()?
+                    .map(|task| format!("task {} is not running", task_name(task)));
+            }
             let is_idle = left.is_none() && sim.feed.next_us() == u64::MAX;
             let is_idle = is_idle && sim.instances.iter().all(Instance::is_running);
             Ok(is_idle && sim.now() >= *idle_since.get_or_insert(sim.now()) + micros(sim.plan.settling))
@@ -212,6 +218,31 @@ impl<'a> Simulation<'a> {
                 .insert("result compared with the test driver", compared);
         }
         Ok((records, recovery_ms))
+    }
+
+    /// Returns a task with stores that no instance has opened. It may have a migration to do, which no offset shows.
+    fn unopened_task(&mut self) -> Step<Option<TaskId>> {
+        let stateful = self
+            .plan
+            .topology
+            .subtopologies()
+            .iter()
+            .filter(|part| !part.stores.is_empty());
+        for part in stateful {
+            for source in part.sources.iter().filter(|source| !source.is_pattern()) {
+                for input in self
+                    .checker
+                    .partitions(&source.full_name(&self.plan.config.application_id))?
+                {
+                    let (subtopology, partition) = (part.id, input.partition);
+                    let task = TaskId { subtopology, partition };
+                    if !self.instances.iter().any(|instance| instance.has_active(task)) {
+                        return Ok(Some(task));
+                    }
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Stops all instances, and starts them with another topology once the group is empty.
