@@ -177,7 +177,8 @@ fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Resu
     for obstacle in obstacles.map_err(|error| not_built(*error, task.name().clone()))? {
         let error = Error::new(ErrorKind::TopologyChanged, obstacle.message)
             .operator(obstacle.node)
-            .task(task.name().clone());
+            .task(task.name().clone())
+            .advised("apply this remedy, or start the previous version again");
         if cx.config.topology_changes != TopologyChanges::Always {
             return Err(error);
         }

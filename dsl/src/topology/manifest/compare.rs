@@ -3,7 +3,8 @@ use std::{collections::BTreeSet, fmt};
 
 use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
 
-const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version";
+const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version (it closes all windows, so further \
+    records are late until event time has advanced by the longest window and its grace period)";
 
 /// One difference between two versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -209,7 +210,9 @@ impl Named<'_> {
             // It is filled again at every start.
             None => return Verdict::Compatible,
         };
-        let remedy = format!("to start empty, {rename}; to rebuild the state from the input, run `millstream reset`");
+        let remedy = format!(
+            "to start empty and discard any unemitted results, {rename}; to rebuild the state from the input, run `millstream reset`"
+        );
         rejected(Risk::Conflict, "the stored rows would give wrong results", remedy)
     }
 
@@ -230,13 +233,17 @@ impl Named<'_> {
                         _ if is_shorter && before.delays_other_tasks && self.store.delays_other_tasks => rejected(
                             Risk::OpenWindows,
                             "the results that it holds would be late for the operators after a repartition topic",
-                            FINISH,
+                            format!("keep the value, rebuild the state with `millstream reset`, or {FINISH}"),
                         ),
                         Effect::None => Verdict::Compatible,
                         Effect::Migration(how) => Verdict::Migrated(how),
                         Effect::Conflict => self.conflict(before),
                     };
                     found.push((sentence(name, was, is), verdict));
+                    // The remedy would be the same, and a new size of tumbling windows is also a new advance.
+                    if matches!(effect, Effect::Conflict) {
+                        break;
+                    }
                 }
             }
             // The cleanup policy is all that reveals the type of an unknown store.
