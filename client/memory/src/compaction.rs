@@ -13,7 +13,8 @@ use crate::{
 /// transactions and `read_committed` readers are unaffected.
 pub(crate) fn clean(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     if config.compact {
-        compact(log, config.delete_retention_ms, now_ms);
+        let end = cleanable_end(log, config.min_compaction_lag_ms, now_ms);
+        compact(log, end, config.delete_retention_ms, now_ms);
     }
     if config.delete {
         retain(log, config, now_ms);
@@ -48,11 +49,22 @@ fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     }
 }
 
-/// Keeps the last record of each key. Removes aborted records, and tombstones and markers after `delete.retention.ms`.
-fn compact(log: &mut PartitionLog, delete_retention_ms: i64, now_ms: i64) {
+/// Returns the offset of the first batch that is in an open transaction or within `min.compaction.lag.ms`.
+fn cleanable_end(log: &PartitionLog, lag_ms: i64, now_ms: i64) -> i64 {
     let stable_end = log.end_offset(Isolation::ReadCommitted);
+    let mut batches = log
+        .entries
+        .iter()
+        .filter(|entry| lag_ms > 0 && entry.kind != Kind::Marker);
+    let recent = batches.find(|entry| now_ms.saturating_sub(entry.batch.max_timestamp()) < lag_ms);
+    recent.map_or(stable_end, |entry| entry.base_offset.min(stable_end))
+}
+
+/// Keeps the last record of each key below `end`. Removes aborted records, and tombstones and markers after
+/// `delete.retention.ms`.
+fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i64) {
     let mut last: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();
-    for entry in log.entries.iter().take_while(|e| e.last_offset < stable_end) {
+    for entry in log.entries.iter().take_while(|e| e.last_offset < end) {
         if entry.kind == Kind::Stable {
             for index in 0..entry.batch.len() {
                 if let Some(key) = entry.batch.key(index) {
@@ -61,7 +73,7 @@ fn compact(log: &mut PartitionLog, delete_retention_ms: i64, now_ms: i64) {
             }
         }
     }
-    for entry in log.entries.iter_mut().take_while(|e| e.last_offset < stable_end) {
+    for entry in log.entries.iter_mut().take_while(|e| e.last_offset < end) {
         let cleaned_at_ms = *entry.cleaned_at_ms.get_or_insert(now_ms);
         let expired = now_ms.saturating_sub(cleaned_at_ms) >= delete_retention_ms && cleaned_at_ms != now_ms;
         let (batch, base) = (&entry.batch, entry.base_offset);
@@ -78,7 +90,7 @@ fn compact(log: &mut PartitionLog, delete_retention_ms: i64, now_ms: i64) {
         let expired_marker = e.kind == Kind::Marker
             && e.cleaned_at_ms
                 .is_some_and(|at| at != now_ms && now_ms.saturating_sub(at) >= delete_retention_ms);
-        e.last_offset >= stable_end || (e.kind == Kind::Marker && !expired_marker) || e.batch.len() > 0
+        e.last_offset >= end || (e.kind == Kind::Marker && !expired_marker) || e.batch.len() > 0
     });
     log.recount();
 }

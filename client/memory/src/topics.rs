@@ -56,6 +56,8 @@ pub(crate) struct TopicConfig {
     pub(crate) retention_bytes: i64,
     /// How long tombstones stay after the first compaction.
     pub(crate) delete_retention_ms: i64,
+    /// How long after its timestamp a record is not compacted.
+    pub(crate) min_compaction_lag_ms: i64,
     /// The maximum record size, or `i64::MAX` if it is not set.
     pub(crate) max_message_bytes: i64,
 }
@@ -85,6 +87,7 @@ impl TopicConfig {
             retention_ms: number(&raw, "retention.ms", 7 * 24 * 3_600_000)?,
             retention_bytes: number(&raw, "retention.bytes", -1)?,
             delete_retention_ms: number(&raw, "delete.retention.ms", 24 * 3_600_000)?,
+            min_compaction_lag_ms: number(&raw, "min.compaction.lag.ms", 0)?,
             max_message_bytes: number(&raw, "max.message.bytes", i64::MAX)?,
             raw,
         })

@@ -34,6 +34,21 @@ fn compaction_keeps_the_last_record_of_each_key_with_its_offset() {
 }
 
 #[test]
+fn records_within_the_minimum_compaction_lag_are_kept() {
+    let world = World::with_topic(1, &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "1000")]);
+    let mut producer = world.producer(None);
+    for (value, age_ms) in [("1", 2_000), ("2", 1_000), ("3", 999), ("4", 0)] {
+        send(&mut *producer, "a", Some(value), 1_000_000 - age_ms);
+        producer.serve().unwrap();
+    }
+    world.cluster.clean_logs();
+    assert_eq!(seen(&world).iter().map(|row| row.0).collect::<Vec<_>>(), [1, 2, 3]);
+    world.clock.advance(1_000);
+    world.cluster.clean_logs();
+    assert_eq!(seen(&world), [row(3, "a", Some("4"))]);
+}
+
+#[test]
 fn tombstone_is_removed_after_delete_retention() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact"), ("delete.retention.ms", "1000")]);
     let mut producer = world.producer(None);
