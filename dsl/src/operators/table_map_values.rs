@@ -308,9 +308,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
             let (old_from_update, make) = (plan.is_none(), make.clone());
             let factory = factory(move |scope| {
-                let mapping = make(scope)?;
                 scope.set_table_role(TableRole::Derived);
+                // First, because a transformer flushes all connected stores without forwarding, including this one.
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
+                let mapping = make(scope)?;
                 Ok(table_port(TableMapValues {
                     mapping,
                     output,
