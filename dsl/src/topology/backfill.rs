@@ -252,11 +252,13 @@ impl Topology {
             ids.iter().for_each(|id| marks.set(Mark::Filled, id, mark));
             graph.backfill.jobs.borrow_mut().extend(job);
         }
-        if !marks.has(Mark::Filled)
-            && parts
-                .iter()
-                .any(|part| part.rows.is_some() || part.role == TableRole::Source)
-        {
+        // Final results are never back-filled, and their emit position leaves no room for a mark.
+        let is_table = |part: &TablePart| match part.role {
+            TableRole::Source => true,
+            TableRole::Final => false,
+            _ => part.rows.is_some(),
+        };
+        if !marks.has(Mark::Filled) && parts.iter().any(is_table) {
             marks.set(Mark::Filled, "", DONE);
         }
         Ok(planner.obstacles)
