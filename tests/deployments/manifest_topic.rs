@@ -99,8 +99,8 @@ async fn the_stored_format_is_stable() {
         r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
         r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
         r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
-        r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[]}},"#,
-        r#""repartition_topics":[],"retired":{}}}"#,
+        r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
+        r#""delays_other_tasks":false}},"repartition_topics":[],"retired":{}}}"#,
     );
     assert_eq!(manifests(&site)[0].1, expected);
 }

@@ -268,7 +268,9 @@ fn a_topology_that_fails_ends_the_run() {
 
 fn combinations_pass(mode: Mode, seeds: u64) {
     let tally = run_without_failure(mode.first_seed()..mode.first_seed() + seeds);
-    assert!(tally.compared > 10 * seeds, "only {} results", tally.compared);
+    // A final table has only a few rows.
+    let per_seed = if mode == Mode::Backfill { 1 } else { 10 };
+    assert!(tally.compared > per_seed * seeds, "only {} results", tally.compared);
 }
 
 #[test]
