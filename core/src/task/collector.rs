@@ -290,7 +290,7 @@ impl TaskCollector {
         Ok(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn changelog_record<'a>(
         &self,
         (store, target): (StoreIndex, &Target),

@@ -52,7 +52,7 @@ pub(super) struct HeldRecords {
 }
 
 impl HeldRecords {
-    #[inline]
+    #[inline(always)]
     pub(super) fn push(&mut self, record: &ProducerRecord<'_>) {
         let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
         let Chunk { bytes, records } = &self.last;

@@ -221,6 +221,7 @@ impl Output {
     }
 
     /// Sends a record. An error of class `Refused` affects only this record.
+    #[inline(always)]
     pub(super) fn send(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         if self.overlap.is_holding() && self.hold(record)? {
             return Ok(());
@@ -229,6 +230,11 @@ impl Output {
         if self.rejections.is_empty() {
             return self.queue(record);
         }
+        self.send_after_rejection(topic, record)
+    }
+
+    #[cold]
+    fn send_after_rejection(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         match self.rejections.look_up(topic, record) {
             Verdict::Fine => self.queue(record),
             Verdict::Refused(error) => Err(error),
@@ -262,6 +268,7 @@ impl Output {
         self.noting(Err(stopped("the thread stops while it waits for the producer")))
     }
 
+    #[inline(always)]
     fn queue(&self, record: &ProducerRecord<'_>) -> Result<()> {
         loop {
             match self.with(|p| p.send(record)) {
@@ -269,14 +276,17 @@ impl Output {
                     self.sent.set(self.sent.get() + 1);
                     return Ok(());
                 }
-                // Buffer space is freed only when delivery reports are polled.
-                Ok(Sent::Full) => {
-                    self.noting(self.with(|p| p.serve()))?;
-                    self.wait()?;
-                }
+                Ok(Sent::Full) => self.wait_for_space()?,
                 Err(error) => return self.noting(Err(error)),
             }
         }
+    }
+
+    /// Buffer space is freed only when delivery reports are polled.
+    #[cold]
+    fn wait_for_space(&self) -> Result<()> {
+        self.noting(self.with(|p| p.serve()))?;
+        self.wait()
     }
 
     /// Records the first fatal producer error, which is the cause of any later failure.
