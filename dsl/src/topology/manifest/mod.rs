@@ -1,4 +1,4 @@
-//! The manifest: what the stored data of an application depends on. Start-up and `millstream topology diff` [`compare`] two.
+//! The manifest: what the stored data of an application depends on. Start-up and `millstream topology diff` compare two.
 mod compare;
 mod declare;
 mod settings;
