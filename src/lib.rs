@@ -70,6 +70,7 @@ pub mod http;
 mod manual;
 pub mod metrics;
 pub mod queries;
+pub mod replay;
 mod runtime;
 mod streams;
 pub mod testing;

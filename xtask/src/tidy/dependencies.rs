@@ -6,7 +6,7 @@ use crate::run::{Result, cargo, output};
 
 /// The workspace crates that each crate may depend on. An unlisted crate may depend on any library, and nothing may
 /// depend on it.
-const ALLOWED: [(&str, &[&str]); 14] = [
+const ALLOWED: [(&str, &[&str]); 15] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
     ("millstream-kafka", &["millstream-record", "millstream-cluster"]),
@@ -34,6 +34,7 @@ const ALLOWED: [(&str, &[&str]); 14] = [
         ],
     ),
     ("millstream-cli", &["millstream"]),
+    ("millstream-files", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-examples-common", &["millstream"]),
     (
@@ -44,7 +45,13 @@ const ALLOWED: [(&str, &[&str]); 14] = [
     ("xtask", &[]),
 ];
 /// The libraries, which unlisted crates may depend on.
-const LIBRARY: [&str; 4] = ["millstream-state", "millstream-dsl", "millstream", "millstream-schemas"];
+const LIBRARY: [&str; 5] = [
+    "millstream-state",
+    "millstream-dsl",
+    "millstream",
+    "millstream-files",
+    "millstream-schemas",
+];
 /// The applications under test and the test broker.
 const SUBJECTS: [&str; 6] = [
     "millstream-cli",

@@ -1,0 +1,109 @@
+//! The interface between a replay or a warm start and its files.
+use crate::{
+    dsl::prelude::Headers,
+    error::{Error, Result},
+};
+
+/// One record of an [`Input`] or an [`Output`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Row<K, V> {
+    /// The key.
+    pub key: Option<K>,
+    /// The value, or `None` for a tombstone.
+    pub value: Option<V>,
+    /// Milliseconds since the epoch.
+    pub timestamp: i64,
+    /// The partition. If an input gives none, the key selects it.
+    pub partition: Option<i32>,
+    /// The headers.
+    pub headers: Headers,
+}
+
+impl<K, V> Row<K, V> {
+    /// Creates a row without a partition or headers.
+    pub fn new(key: Option<K>, value: Option<V>, timestamp: i64) -> Self {
+        Self {
+            key,
+            value,
+            timestamp,
+            partition: None,
+            headers: Headers::new(),
+        }
+    }
+}
+
+/// How the rows of an [`Input`] are ordered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RowOrder {
+    /// The rows are in time order. One that is not is an error.
+    #[default]
+    Sorted,
+    /// The rows are sorted by time before they are processed. Rows with equal times keep their order.
+    Sort,
+    /// The rows are processed as they come, so some may be late.
+    Arrival,
+}
+
+/// Why an [`Input`] returned no row.
+#[derive(Debug)]
+pub enum InputError {
+    /// One row is unreadable, and the next call continues after it. The error names the file, line and column.
+    BadRow(Error),
+    /// The input cannot continue.
+    Fatal(Error),
+}
+
+/// A finite sequence of rows, which is the same each time it is read.
+pub trait Input: Send + 'static {
+    /// The type of the keys.
+    type Key: 'static;
+    /// The type of the values.
+    type Value: 'static;
+
+    /// Returns the next row, or `None` at the end.
+    ///
+    /// # Errors
+    /// See [`InputError`].
+    fn next_row(&mut self) -> Result<Option<Row<Self::Key, Self::Value>>, InputError>;
+
+    /// Describes where the last row came from, such as `payments.csv, line 7`.
+    fn position(&self) -> String;
+
+    /// Returns the share of the input that has been read, from 0 to 1, if it is known.
+    fn progress(&self) -> Option<f64> {
+        None
+    }
+
+    /// Returns how the rows are ordered.
+    fn order(&self) -> RowOrder {
+        RowOrder::Sorted
+    }
+}
+
+/// A destination of rows. If it is dropped before [`commit`](Self::commit), it must leave nothing that looks complete.
+pub trait Output: Send + 'static {
+    /// The type of the keys.
+    type Key: 'static;
+    /// The type of the values.
+    type Value: 'static;
+
+    /// Writes one row. Returns `false` if the output leaves it out on purpose.
+    ///
+    /// # Errors
+    /// Any error ends the replay.
+    fn write(&mut self, row: Row<Self::Key, Self::Value>) -> Result<bool>;
+
+    /// Makes the rows durable, after the last one.
+    ///
+    /// # Errors
+    /// Any error ends the replay.
+    fn flush(&mut self) -> Result<()>;
+
+    /// Makes the result visible, after every output has been flushed.
+    ///
+    /// # Errors
+    /// Any error ends the replay.
+    fn commit(&mut self) -> Result<()>;
+}
