@@ -108,7 +108,7 @@ impl KafkaStreamsBuilder {
         output_topics::request(&topology, admin.as_mut());
         let mut deployment = Deployment::new(&topology, &config, cluster.clone());
         steps.deploy(&mut deployment, cluster.as_ref(), admin.as_mut(), &config)?;
-        state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), &topology, &config, &engine)?;
+        let topology = state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(
             cluster.clone(),

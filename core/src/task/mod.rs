@@ -46,7 +46,7 @@ pub use lifecycle::Phase;
 pub use lineage::{Lineage, LogId, LogPosition};
 pub use logged::{LoggedStore, LoggedStores};
 pub use metadata::CommittedMetadata;
-pub use moving::{ChangelogWriter, MovePhase, has_checked_keys};
+pub use moving::{ChangelogWriter, MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks};
 pub use output::{Output, ProducerFactory};
 pub use partitioner::Sticky;
 pub use partitioner::partition_of;

@@ -58,6 +58,19 @@ pub fn has_checked_keys(metadata: &str) -> bool {
     OffsetMetadata::decode(metadata).keys_checked
 }
 
+/// Returns whether this is the metadata of a task that has processed records with a release that did not check stored keys.
+pub fn predates_key_checks(metadata: &str) -> bool {
+    let metadata = OffsetMetadata::decode(metadata);
+    let has_processed = metadata.partition_time.is_some_and(|time| time >= 0);
+    // Later releases are unchecked during a migration, but record the identity of the log.
+    has_processed && !metadata.keys_checked && metadata.lineages().next().is_none()
+}
+
+/// Returns whether this is the metadata of a task whose repartition topics are partitioned by the key bytes of the input records.
+pub fn is_partitioned_by_input(metadata: &str) -> bool {
+    OffsetMetadata::decode(metadata).by_input
+}
+
 /// The move that a task takes part in, if any.
 #[derive(Default)]
 pub(super) struct Moving {

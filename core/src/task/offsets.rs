@@ -63,6 +63,7 @@ impl Task {
             table: input.table,
             work,
             keys_checked: self.keys_checked,
+            by_input: self.by_input,
             move_phase: self.move_phase(),
             move_limit: input.limit.filter(|_| self.move_phase() == Some(MovePhase::Drain)),
             ..OffsetMetadata::default()

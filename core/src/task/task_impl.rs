@@ -64,6 +64,8 @@ pub struct Task {
     pub(super) order: Option<Box<TaskOrder>>,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
+    /// Whether its repartition topics are partitioned by the key bytes of the input records. Committed with the offsets.
+    pub by_input: bool,
     pub(super) moving: Moving,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
@@ -115,6 +117,7 @@ impl Task {
             name: task_name(parts.id).into(),
             graph: parts.graph,
             moving: Moving::resume(phase, &mut inputs),
+            by_input: false,
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             inputs,
             logs: TaskLogs::default(),

@@ -348,6 +348,11 @@ impl TaskContext {
         }
     }
 
+    /// Returns the key bytes of the current source record, if source records are kept.
+    pub(crate) fn source_key(&self) -> Option<Vec<u8>> {
+        self.source.borrow().as_ref()?.key.clone()
+    }
+
     fn keep_source(&self, raw: &RawRecord<'_>) {
         let mut source = self.source.borrow_mut();
         // Reuse the last record's buffers, unless a cached update still shares them.

@@ -170,6 +170,8 @@ pub struct NodeScope<'a> {
     pub(crate) sink: Option<SinkIndex>,
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
+    /// The repartition topics that are partitioned by the key bytes of the input records.
+    pub(crate) by_input: &'a [Arc<str>],
     pub(crate) hooks: &'a mut Hooks,
     /// The stores that the node may use.
     pub(crate) reachable: &'a [ReachableStore<'a>],

@@ -182,6 +182,9 @@ fn write_topic<K: 'static, V: 'static>(
         let (key, value) = (plan.key.clone(), plan.value.clone());
         if plan.partitioner.is_none() {
             writer.partitioned_by(source, &topic, &key);
+            if plan.reuse_key_bytes && !key.has_unique_encoding() {
+                writer.passes_keys(&names.sink, &topic.name);
+            }
         }
         let factory = if plan.lend_key_bytes {
             source_factory(key, value, TimestampExtractor::Record)

@@ -9,7 +9,7 @@ use crate::{
         ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
-    serde::{SerdeContext, SerdeError, SharedSerde, write_at},
+    serde::{SerdeContext, SerdeError, SharedSerde, read_at, write_at, write_key},
 };
 
 use super::factory;
@@ -132,6 +132,8 @@ struct Sink<K, V> {
     /// The full name of a fixed topic.
     topic: Arc<str>,
     options: SinkOptions<K, V>,
+    /// Whether the key bytes of the source record select the partition.
+    by_input: bool,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
 }
@@ -147,6 +149,7 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
                 reuse_key_bytes: options.reuse_key_bytes && options.key.has_unique_encoding(),
                 ..options.clone()
             },
+            by_input: scope.by_input.contains(&options.topic),
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))
@@ -173,6 +176,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
             }
         };
         let topic = chosen.as_deref().unwrap_or(&self.topic);
+        let input_key = self.by_input.then(|| self.input_key(cx, &record)).flatten();
         let mut key_buffer = self.key_buffer.borrow_mut();
         let mut value_buffer = self.value_buffer.borrow_mut();
         let key = match record.key_bytes {
@@ -199,6 +203,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                 Err(error) => return self.not_serialized(cx, "value", error, &record),
             },
         };
+        let key = (key, input_key.as_deref().or(key));
         match (&chosen, self.index) {
             (Some(topic), _) if topic.is_empty() => {
                 let what = "the topic that was chosen for the record has no name";
@@ -217,6 +222,26 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
 }
 
 impl<K, V> Sink<K, V> {
+    /// Returns the bytes that the key had in the source record, unless an operator has changed it.
+    #[cold]
+    fn input_key(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Option<Vec<u8>> {
+        let (bytes, topic, serde) = (cx.source_key()?, cx.topic()?, &*self.options.key);
+        let is_unchanged = || {
+            let (mut input, mut before, mut now) = (None, Vec::new(), Vec::new());
+            read_at(
+                serde,
+                Some(&bytes),
+                &SerdeContext::key(&topic, record.headers),
+                &mut input,
+            )
+            .ok()?;
+            write_key(serde, input.as_ref()?, &mut before).ok()?;
+            write_key(serde, record.key, &mut now).ok()?;
+            Some(before == now)
+        };
+        cx.call(&self.name, is_unchanged).ok()??.then_some(bytes)
+    }
+
     /// Serializes a key or value. A serde is user code, so its panic becomes an error.
     fn write<T>(
         &self,
@@ -251,7 +276,7 @@ impl<K, V> Sink<K, V> {
         cx: &TaskContext,
         topic: SinkTopic<'_>,
         name: &str,
-        key: Option<&[u8]>,
+        (key, hashed): (Option<&[u8]>, Option<&[u8]>),
         value: Option<&[u8]>,
         record: &Record<'_, K, V>,
     ) -> ProcessResult {
@@ -274,7 +299,7 @@ impl<K, V> Sink<K, V> {
             let sent = cx.collector().send(OutgoingRecord {
                 topic,
                 partition,
-                partition_key: key.and_then(|key| self.options.key.partition_bytes(key)),
+                partition_key: hashed.map(|key| self.options.key.partition_bytes(key).unwrap_or(key)),
                 key,
                 value,
                 timestamp: record.timestamp,

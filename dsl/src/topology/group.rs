@@ -34,6 +34,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     }
     Topology {
         merges: Arc::default(),
+        by_input: Vec::new(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),
@@ -42,6 +43,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
+            passing_sinks: writer.passing_sinks,
             stores: writer.stores,
             warnings: writer.warnings,
             global_stores_built: writer.global_stores,

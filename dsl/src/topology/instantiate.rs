@@ -19,7 +19,7 @@ use super::{
 pub(super) fn assemble_task(
     topology: &Topology,
     subtopology: u32,
-    environment: TaskEnvironment,
+    mut environment: TaskEnvironment,
     is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
@@ -28,8 +28,11 @@ pub(super) fn assemble_task(
         let message = format!("there is no sub-topology {subtopology}");
         return Err(ProcessError::new(ProcessErrorKind::Other, &node, message));
     };
+    if part.sinks.iter().any(|sink| topology.is_partitioned_by_input(sink)) {
+        Arc::make_mut(&mut environment.handlers).keep_source_bytes = true;
+    }
     assemble(
-        data,
+        topology,
         &part.nodes,
         part.sources.clone(),
         part.sinks.clone(),
@@ -52,13 +55,13 @@ pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Re
         .collect();
     sources.extend(global_sources(data));
     let all: Vec<usize> = (0..data.nodes.len()).collect();
-    assemble(data, &all, sources, sinks, environment, false).and_then(initialize)
+    assemble(topology, &all, sources, sinks, environment, false).and_then(initialize)
 }
 
 pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
     let members: Vec<usize> = data.globals.iter().flat_map(|(_, nodes)| nodes.clone()).collect();
-    assemble(data, &members, global_sources(data), Vec::new(), environment, false).and_then(initialize)
+    assemble(topology, &members, global_sources(data), Vec::new(), environment, false).and_then(initialize)
 }
 
 fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
@@ -80,14 +83,14 @@ pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessE
 }
 
 pub(super) fn assemble(
-    data: &TopologyData,
+    topology: &Topology,
     members: &[usize],
     source_topics: Vec<TopicRef>,
     sink_topics: Vec<TopicRef>,
     environment: TaskEnvironment,
     is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
-    let application_id = environment.application_id.clone();
+    let (data, application_id) = (&*topology.inner, environment.application_id.clone());
     let context = new_context(data, environment);
     let deadlines = super::deadlines::open(data, members, &context);
     let mut hooks: Vec<Hooks> = data.nodes.iter().map(|_| Hooks::default()).collect();
@@ -111,6 +114,7 @@ pub(super) fn assemble(
             is_backfilling,
             sink: sink_index(&node.kind, &sink_topics),
             sink_topic: sink_topic(&node.kind, &application_id),
+            by_input: &topology.by_input,
             hooks: node_hooks,
             reachable: &reachable(data, &node.stores),
         };

@@ -9,7 +9,7 @@ use millstream_state::StoreSpec;
 
 use super::{
     StoreBuilder, Topology,
-    node::Node,
+    node::{Node, users},
     routes::{KeyRoute, Route},
 };
 use crate::serde::{SerdeError, SharedSerde, write, write_key};
@@ -200,16 +200,17 @@ impl Topology {
     /// The first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
     pub(super) fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
         let nodes = &self.inner.nodes;
-        let mut pending: Vec<usize> = nodes
-            .iter()
-            .position(|node| node.stores.contains(store))
-            .into_iter()
-            .collect();
-        let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+        let writer = users(nodes, store).take(1);
+        writer.flat_map(|n| self.ancestors(n)).map(|n| &nodes[n]).collect()
+    }
+
+    /// Returns a node and all its ancestors in its task.
+    pub(super) fn ancestors(&self, node: usize) -> Vec<usize> {
+        let (mut pending, mut seen, mut found) = (vec![node], BTreeSet::new(), Vec::new());
         while let Some(index) = pending.pop() {
-            if let Some(node) = nodes.get(index).filter(|_| seen.insert(index)) {
+            if let Some(node) = self.inner.nodes.get(index).filter(|_| seen.insert(index)) {
                 pending.extend(&node.parents);
-                found.push(node);
+                found.push(index);
             }
         }
         found

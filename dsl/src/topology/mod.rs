@@ -17,6 +17,7 @@ pub(crate) mod global_joins;
 mod graph_node;
 mod group;
 mod holding;
+mod input_partitioning;
 mod instantiate;
 mod internal;
 pub(crate) mod java_hash;
@@ -112,6 +113,8 @@ pub(crate) struct TopologyData {
     pub(crate) order_plan: OrderPlan,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
+    /// The sinks that pass on keys unchanged, each with its repartition topic.
+    pub(crate) passing_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 
@@ -121,6 +124,8 @@ pub struct Topology {
     pub(crate) inner: Arc<TopologyData>,
     /// The functions given to `merge_equal_keys`, by store.
     merges: Arc<HashMap<Arc<str>, keys::Merge>>,
+    /// The repartition topics that are partitioned by the key bytes of the input records.
+    by_input: Vec<Arc<str>>,
 }
 const _: () = {
     const fn shared<T: Send + Sync>() {}

@@ -34,8 +34,10 @@ pub struct KeyRoute {
 }
 
 impl KeyRoute {
-    pub(crate) fn of(route: &AnySerde, application_id: &str) -> Option<Self> {
-        let known = route.downcast_ref::<Route>()?;
+    /// A topic in `by_input` has no route, because a key does not show which bytes its producer wrote.
+    pub(crate) fn of(route: &AnySerde, application_id: &str, by_input: &[Arc<str>]) -> Option<Self> {
+        let known = route.downcast_ref::<Route>();
+        let known = known.filter(|route| !by_input.contains(&route.topic.name))?;
         Some(Self {
             topic: known.topic.full_name(application_id),
             codec: known.codec.clone(),
@@ -114,7 +116,7 @@ impl Topology {
         let name = topics.refs().first().map(|topic| topic.full_name(application_id));
         Some((
             name.unwrap_or_default(),
-            route.and_then(|route| KeyRoute::of(route, application_id)),
+            route.and_then(|route| KeyRoute::of(route, application_id, &self.by_input)),
         ))
     }
 

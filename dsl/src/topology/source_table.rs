@@ -37,7 +37,7 @@ impl Topology {
         let index = |name: &Arc<str>| self.inner.nodes.iter().position(|node| node.name == *name);
         let members: Vec<usize> = source.nodes.iter().filter_map(index).collect();
         let topics = vec![TopicRef::External(source.topic.clone())];
-        let graph = instantiate::assemble(&self.inner, &members, topics, Vec::new(), environment, false)?;
+        let graph = instantiate::assemble(self, &members, topics, Vec::new(), environment, false)?;
         let graph = instantiate::initialize(graph)?;
         // Rows expire in the running task, which forwards their deletion.
         graph.context.deadlines.clear();

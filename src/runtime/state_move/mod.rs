@@ -4,6 +4,7 @@
 //! can tell the records before the move from those after it. Brokers accept it only while the group has no members. Everything
 //! that can prevent a move is checked before. The tasks then [move the rows](crate::restore::Mover).
 
+mod input_partitioning;
 mod reader;
 mod survey;
 
@@ -28,18 +29,14 @@ use crate::{
 
 const BACKOFF: Duration = Duration::from_millis(500);
 
-/// Returns once no rows need to move, or the tasks will move them.
+/// Returns the topology to run, once no rows need to move or the tasks will move them.
 pub(crate) fn prepare(
     steps: &Startup<'_>,
     (cluster, admin): (&dyn Cluster, &mut dyn Admin),
-    topology: &Topology,
+    topology: Topology,
     config: &StreamsConfig,
     engine: &StateEngine,
-) -> Result<()> {
-    // Its tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
-    if topology.event_time().ordering_slack().is_some() {
-        return Ok(());
-    }
+) -> Result<Topology> {
     let reader = Reader {
         steps,
         cluster,
@@ -51,7 +48,7 @@ pub(crate) fn prepare(
         topology,
         engine,
         met_members: false,
-        has_unchecked_keys: false,
+        needs_answer: false,
     };
     let mut failed_at = None;
     steps.repeat(|now| {
@@ -73,27 +70,34 @@ pub(crate) fn prepare(
             return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
         }
         let message = format!("the partitions of stored keys cannot be checked: {}", error.message());
-        if !request.has_unchecked_keys {
+        if !request.needs_answer {
             // An ordinary restart must not depend on every changelog partition. Tasks check their own rows anyway.
             tracing::warn!("{message}");
             return Ok(None);
         }
         Err(Error::new(ErrorKind::BrokerUnavailable, message).caused_by(error))
-    })
+    })?;
+    Ok(request.topology)
 }
 
 struct Request<'a> {
     reader: Reader<'a>,
-    topology: &'a Topology,
+    topology: Topology,
     engine: &'a StateEngine,
     met_members: bool,
-    has_unchecked_keys: bool,
+    /// Whether the instance must not start without the result.
+    needs_answer: bool,
 }
 
 impl Request<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
-        for part in self.topology.subtopologies() {
+        for part in self.topology.clone().subtopologies() {
+            self.keep_partitions(part)?;
+            // Ordered tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
+            if self.topology.event_time().ordering_slack().is_some() {
+                continue;
+            }
             if let Some(mut committed) = self.examine(part)? {
                 seen.append(&mut committed);
                 topics.extend(self.repartition_inputs(part));
@@ -112,17 +116,24 @@ impl Request<'_> {
             .collect()
     }
 
-    /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
-    fn examine(&mut self, part: &Subtopology) -> Result<Option<Offsets>> {
-        let (config, inputs) = (self.reader.config, self.repartition_inputs(part));
+    /// Returns the logged stores that have a route, each with its changelog, and the unlogged ones on disk.
+    fn routed_stores(&self, part: &Subtopology) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
+        let config = self.reader.config;
         let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
         for store in &part.stores {
-            let keys = keyed_stores(self.topology, &config.application_id, [&store.spec]).pop();
+            let keys = keyed_stores(&self.topology, &config.application_id, [&store.spec]).pop();
             match (keys.filter(|keys| keys.repartition_topic().is_some()), &store.changelog) {
                 (Some(keys), Some(changelog)) => stores.push((keys, changelog.full_name(&config.application_id))),
                 (keys, _) => unlogged.extend(keys.filter(|keys| keys.spec.is_on_disk())),
             }
         }
+        (stores, unlogged)
+    }
+
+    /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
+    fn examine(&mut self, part: &Subtopology) -> Result<Option<Offsets>> {
+        let (config, inputs) = (self.reader.config, self.repartition_inputs(part));
+        let (stores, unlogged) = self.routed_stores(part);
         if stores.is_empty() {
             return Ok(None);
         }
@@ -136,18 +147,18 @@ impl Request<'_> {
         if phases.len() == partitions.len() || phases.iter().any(|phase| *phase >= MovePhase::Send) {
             return Ok(None);
         }
-        self.has_unchecked_keys |= committed.values().any(|o| !has_checked_keys(&o.metadata));
+        self.needs_answer |= committed.values().any(|o| !has_checked_keys(&o.metadata));
         let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
         let topics: Vec<String> = inputs.into_iter().chain(changelogs).collect();
         let bounds = self.reader.bounds(&topics, config.isolation())?;
         let survey = Survey {
-            topology: self.topology,
+            topology: &self.topology,
             part,
             stores: &stores,
             bounds: &bounds,
             committed: &committed,
         };
-        let findings = survey.take(&mut self.reader)?;
+        let findings = survey.take(&mut self.reader, true)?;
         // Tasks report unreadable keys. Phases in only some offsets mean that an earlier version has overwritten the others.
         if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
             return Ok(None);

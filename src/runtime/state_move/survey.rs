@@ -46,6 +46,7 @@ pub(super) struct Findings {
     /// The stores with rows whose keys have another type than the keys of the records.
     pub(super) unrouted: BTreeSet<String>,
     pub(super) has_unreadable_keys: bool,
+    has_outdated_keys: bool,
     /// By repartition topic: the partition and key hash of rows that may be misplaced, or `None` for rows of unknown keys.
     doubts: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
 }
@@ -63,7 +64,7 @@ impl Findings {
                 Finding::Shared => doubts.extend([None]),
                 Finding::Unrouted => is_unrouted = true,
                 Finding::Unreadable => self.has_unreadable_keys = true,
-                Finding::Outdated => {}
+                Finding::Outdated => self.has_outdated_keys = true,
             }
         }
         self.changed.extend(is_changed.then(|| topic.clone()));
@@ -76,16 +77,18 @@ impl Findings {
 }
 
 impl Survey<'_> {
-    pub(super) fn take(&self, reader: &mut Reader<'_>) -> Result<Findings> {
+    /// Unless `with_checked` is set, the partitions of tasks that have checked their keys are left out.
+    pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
         let routes = self.topology.input_routes(self.part, &reader.config.application_id);
         let mut changelogs: Vec<Changelog<'_>> = Vec::new();
         for (keys, topic) in self.stores {
             changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
         }
-        let (sampled, mut suspects): (Vec<_>, Vec<_>) = changelogs
+        let (mut sampled, mut suspects): (Vec<_>, Vec<_>) = changelogs
             .into_iter()
             .partition(|(_, (partition, _))| self.is_checked(partition.partition));
+        sampled.retain(|_| with_checked);
         let samples = self.scan(reader, &sampled, SAMPLE_RECORDS)?;
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
@@ -100,13 +103,45 @@ impl Survey<'_> {
         }
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
-                && (self.has_misplaced_records(reader, input, route)?
+                && (self.has_misplaced_records(reader, input, route, with_checked)?
                     || self.confirms_doubts(reader, route, &findings)?)
             {
                 findings.changed.insert(route.topic.clone());
             }
         }
         Ok(findings)
+    }
+
+    /// Returns whether a release that did not check keys has partitioned one of these topics by another producer's encoding.
+    pub(super) fn finds_input_keys(&self, reader: &mut Reader<'_>, topics: &[String]) -> Result<bool> {
+        let findings = self.take(reader, false)?;
+        if findings.has_outdated_keys || topics.iter().any(|topic| findings.changed.contains(topic)) {
+            return Ok(true);
+        }
+        let mut changelogs = self.stores.iter().flat_map(|(_, topic)| self.partitions(topic));
+        if changelogs.any(|(_, range)| !range.is_empty()) {
+            return Ok(false);
+        }
+        // No row shows it, so the producers decide: those of the joined topics if there are any.
+        let id = &reader.config.application_id;
+        let joined = self.part.sources.iter().filter(|t| matches!(t, TopicRef::External(_)));
+        let mut sources: Vec<String> = joined.map(|topic| topic.full_name(id)).collect();
+        if sources.is_empty() {
+            sources = self.upstream_topics(id);
+        }
+        let routes = self.topology.input_routes(self.part, id);
+        let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
+        let bounds = reader.bounds(&sources, reader.config.isolation())?.into_iter();
+        let ranges = bounds.map(|(partition, all)| (partition, all.start.max(all.end - SAMPLE_RECORDS)..all.end));
+        let mut is_foreign = false;
+        reader.read(&ranges.collect::<Vec<_>>(), |_, record| {
+            let differs = |key, route| partition_key(route, key).is_some_and(|own| own != key);
+            is_foreign |= record
+                .key
+                .is_some_and(|key| routes.iter().any(|(_, route)| differs(key, route)));
+            Ok(())
+        })?;
+        Ok(is_foreign)
     }
 
     fn partitions(&self, topic: &str) -> impl Iterator<Item = (TopicPartition, Range<i64>)> + use<'_> {
@@ -138,11 +173,18 @@ impl Survey<'_> {
     }
 
     /// Returns whether unread records of a repartition topic are in another partition than later ones with their keys.
-    fn has_misplaced_records(&self, reader: &Reader<'_>, input: &str, route: &KeyRoute) -> Result<bool> {
+    fn has_misplaced_records(
+        &self,
+        reader: &Reader<'_>,
+        input: &str,
+        route: &KeyRoute,
+        with_checked: bool,
+    ) -> Result<bool> {
         let unread = |(partition, range): (TopicPartition, Range<i64>)| {
             let start = self.committed.get(&partition).map_or(0, |o| o.offset).max(range.start);
             let end = match self.is_checked(partition.partition) {
-                true => range.end.min(start + SAMPLE_RECORDS),
+                true if with_checked => range.end.min(start + SAMPLE_RECORDS),
+                true => start,
                 false => range.end,
             };
             (partition, start..end)

@@ -94,6 +94,8 @@ impl StreamThread {
         let mover = self.mover_of(task);
         let (topology, application_id, id) = (&self.cx.topology, &self.cx.config.application_id, task.id());
         let keyed = |part: &Subtopology| keyed_stores(topology, application_id, part.stores.iter().map(|s| &s.spec));
+        let mut inputs = task.graph().sources().iter();
+        task.by_input = inputs.any(|input| topology.is_partitioned_by_input(input));
         let sinks = task.graph().sinks();
         let (own, others): (Vec<_>, Vec<_>) = topology.subtopologies().iter().partition(|s| s.id == id.subtopology);
         let stores: Vec<_> = own.into_iter().flat_map(keyed).collect();

@@ -59,6 +59,7 @@ impl OffsetMetadata {
                 });
             }
             names::KEYS_CHECKED => self.keys_checked = true,
+            names::BY_INPUT => self.by_input = true,
             names::MOVE_PHASE => self.move_phase = MovePhase::ALL.into_iter().find(|phase| *phase as i64 == value),
             names::MOVE_LIMIT => self.move_limit = Some(value),
             names::SEEN => self.seen = Some(value),
@@ -139,6 +140,7 @@ impl OffsetMetadata {
         let fixed = [
             (names::TABLE, self.table.map(table)),
             (names::KEYS_CHECKED, self.keys_checked.then_some(1)),
+            (names::BY_INPUT, self.by_input.then_some(1)),
             (names::MOVE_PHASE, self.move_phase.map(|phase| phase as i64)),
             (names::MOVE_LIMIT, self.move_limit),
             (names::SEEN, self.seen),

@@ -39,6 +39,8 @@ pub(super) struct OffsetMetadata {
     pub(super) work: Work,
     /// Whether all stored keys of the task are known to have the current encoding.
     pub(super) keys_checked: bool,
+    /// Whether the repartition topics of the task are partitioned by the key bytes of the input records.
+    pub(super) by_input: bool,
     pub(super) move_phase: Option<MovePhase>,
     /// The offset at which the records of the partition start to have the partitioning that rows move to.
     pub(super) move_limit: Option<i64>,

@@ -13,6 +13,7 @@ pub(super) const RESERVED: &str = "millstream-";
 pub(super) const SIGNATURE: &str = "#c";
 pub(super) const TABLE: &str = "millstream-table";
 pub(super) const KEYS_CHECKED: &str = "millstream-keys";
+pub(super) const BY_INPUT: &str = "#by-input";
 pub(super) const MOVE_PHASE: &str = "millstream-move";
 pub(super) const MOVE_LIMIT: &str = "millstream-move-limit";
 pub(super) const SEEN: &str = "millstream-seen";

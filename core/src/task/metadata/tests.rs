@@ -92,7 +92,7 @@ prop_compose! {
         (seen, stamped, signature) in any::<(Option<i64>, Option<i64>, Option<i64>)>(),
         checkpoint in option::of((vec(0..0x80_u8, 60), number(), option::of((number(), number())))),
         work in work(),
-        (keys_checked, phase, move_limit) in (any::<bool>(), 0..7_usize, option::of(number())),
+        ((keys_checked, by_input), phase, move_limit) in (any::<(bool, bool)>(), 0..7_usize, option::of(number())),
         operators in operators(),
         changelogs in vec(log(), 0..12),
     ) -> OffsetMetadata {
@@ -109,6 +109,7 @@ prop_compose! {
             }),
             work,
             keys_checked,
+            by_input,
             move_phase: crate::task::MovePhase::ALL.get(phase).copied(),
             move_limit,
             operators,

@@ -18,7 +18,8 @@ pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
 impl Router {
     pub(super) fn open(scope: &NodeScope<'_>, route: Option<&(AnySerde, Arc<dyn KeyCodec>)>) -> Self {
         let application_id = scope.context().application_id();
-        Self(route.and_then(|(route, primary)| Some((KeyRoute::of(route, application_id)?, primary.clone()))))
+        let open = |route| KeyRoute::of(route, application_id, scope.by_input);
+        Self(route.and_then(|(route, primary)| Some((open(route)?, primary.clone()))))
     }
 
     /// Returns the hash that selects the partition, or `None` if the partition in the subscription applies.

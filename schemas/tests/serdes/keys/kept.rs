@@ -1,0 +1,78 @@
+//! Rows that cannot move stay where an earlier release put them, and records still reach them.
+use std::{collections::BTreeMap, path::Path};
+
+use millstream::prelude::*;
+
+use super::{
+    recording::{Format, Snapshot, T0, append, copy},
+    repartitioned::{instance, settle},
+    tied::{IDS, STREAMS, rename_customer, send, topology},
+};
+use crate::support::Outcome;
+
+/// Fails unless the latest result of each kind is the same for all keys, and as expected after `round` further records.
+fn check(cluster: &MemoryCluster, round: usize, name: &str) -> Outcome {
+    let mut results = BTreeMap::<String, Vec<String>>::new();
+    for (key, value) in cluster.read("out", StringSerde, StringSerde)? {
+        results.entry(key).or_default().push(value);
+    }
+    for id in IDS {
+        let of = |label: &str| results.get(&format!("{label} {id}")).cloned().unwrap_or_default();
+        let counts: Vec<_> = (2..round + 2).map(|count| format!("Some({count})")).collect();
+        assert_eq!(of("name"), vec!["row"; round], "key {id}");
+        assert_eq!(of("price"), vec!["row"; round], "key {id}");
+        assert_eq!(of("count"), counts, "key {id}");
+        assert_eq!(of("visit"), counts, "key {id}");
+        assert_eq!(
+            of("order").last(),
+            Some(&format!("Some({})", 2 * round + 2)),
+            "key {id}"
+        );
+        assert_eq!(of("customer").last(), Some(&format!("Some({name})")), "key {id}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after_restarts() -> Outcome {
+    let (folder, [(_, format), _]) = (Path::new("tests/files/keys-cd8736c/tied"), Format::all());
+    let snapshot: Snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
+    for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
+        let (cluster, dir) = (snapshot.cluster(), tempfile::tempdir()?);
+        copy(&folder.join("state"), dir.path());
+        // The first run has no input, so that only its key migration records the decision.
+        for (round, name) in ["Ann", "Bea", "Cat", "Dot"].into_iter().enumerate() {
+            let builder = instance(dir.path()).processing_guarantee(guarantee);
+            let app = builder.start_on(cluster.clone(), topology(&format)).await?;
+            app.until_running(seconds(120)).await?;
+            if round > 0 {
+                send(&cluster, &format, &STREAMS, "c");
+                settle(&app).await;
+                rename_customer(&cluster, name);
+                settle(&app).await;
+                check(&cluster, round, name)?;
+            }
+            app.close(CloseOptions::default()).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_new_application_partitions_by_its_own_encoding_also_after_a_restart() -> Outcome {
+    let ([(_, format), _], cluster, dir) = (Format::all(), MemoryCluster::new(), tempfile::tempdir()?);
+    cluster.create_topics(&[&STREAMS[..], &["names", "prices", "customers", "out"]].concat(), 3)?;
+    // One key, so that the other tasks commit only their start positions.
+    for encoding in 1..6 {
+        let app = instance(dir.path())
+            .start_on(cluster.clone(), topology(&format))
+            .await?;
+        let row = (Some(format.key(0, encoding)), Some("c".into()), T0, Vec::new());
+        append(&cluster, "visits", 0, &[row]);
+        settle(&app).await;
+        app.close(CloseOptions::default()).await?;
+    }
+    let results = cluster.read("out", StringSerde, StringSerde)?;
+    assert_eq!(results.last(), Some(&("visit 0".to_owned(), "Some(5)".to_owned())));
+    Ok(())
+}

@@ -1,0 +1,64 @@
+//! Keeps the partitions of an upgraded application whose rows cannot move.
+//!
+//! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. If a sub-topology depends
+//! on that, it continues so, and its tasks record the decision in their offsets.
+
+use super::{
+    Request,
+    reader::{Offsets, REQUEST_LIMIT},
+    survey::Survey,
+};
+use crate::{
+    dsl::engine::Subtopology,
+    error::Result,
+    runtime::updater::soft,
+    task::{MovePhase, is_partitioned_by_input, predates_key_checks},
+};
+
+impl Request<'_> {
+    /// Changes the topology if the inputs of the sub-topology must be partitioned by input bytes.
+    pub(super) fn keep_partitions(&mut self, part: &Subtopology) -> Result<()> {
+        let id = &self.reader.config.application_id;
+        let candidates = self.topology.inputs_with_source_keys(part);
+        let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
+        let is_tied = |topic: &String| self.topology.move_obstacle(part, topic, id).is_some();
+        let (stores, unlogged) = self.routed_stores(part);
+        let is_open = !part.sources.iter().any(|t| self.topology.is_partitioned_by_input(t));
+        if !is_open || candidates.is_empty() || (!candidates.iter().any(is_tied) && unlogged.is_empty()) {
+            return Ok(());
+        }
+        // The wrong partitioning would lose joins, so the start fails unless this is decided.
+        let was_needed = std::mem::replace(&mut self.needs_answer, true);
+        let partitions = self.reader.admin.partitions(&candidates, REQUEST_LIMIT).map_err(soft)?;
+        let committed = match partitions.is_empty() {
+            true => Offsets::new(),
+            false => self.reader.committed(partitions, false)?,
+        };
+        let mut is_kept = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
+        let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
+        if !is_kept && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
+            let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
+            let topics: Vec<String> = self.repartition_inputs(part).into_iter().chain(changelogs).collect();
+            let bounds = self.reader.bounds(&topics, self.reader.config.isolation())?;
+            let survey = Survey {
+                topology: &self.topology,
+                part,
+                stores: &stores,
+                bounds: &bounds,
+                committed: &committed,
+            };
+            is_kept = survey.finds_input_keys(&mut self.reader, &candidates)?;
+            if is_kept {
+                tracing::info!(
+                    topics = ?candidates,
+                    "these topics remain partitioned by the key bytes of the input records; see docs/keys.md"
+                );
+            }
+        }
+        if is_kept {
+            self.topology.partition_by_input(part);
+        }
+        self.needs_answer = was_needed;
+        Ok(())
+    }
+}
