@@ -147,7 +147,9 @@ impl StreamsHandle {
             .state
             .stall(running.clock.now().elapsed, running.commit_interval);
         let still = Stall::of(commits, running.metrics.unreadable());
-        Stall::with_blocked_tasks(still, running.metrics.blocked_tasks()).filter(|_| !self.state().is_final())
+        let stall = Stall::with_blocked_tasks(still, running.metrics.blocked_tasks());
+        let stall = stall.or_else(|| Stall::of_pause(running.metrics.longest_pause()));
+        stall.filter(|_| !self.state().is_final())
     }
 
     /// The former name of [`stall`](Self::stall).

@@ -60,6 +60,13 @@ impl Metrics {
         tasks.filter_map(|task| task.blocked).collect()
     }
 
+    /// Returns the longest current pause of a task for its database.
+    pub(crate) fn longest_pause(&self) -> std::time::Duration {
+        let threads = self.registry.threads().into_iter();
+        let tasks = threads.flat_map(|(_, thread)| thread.tasks.into_values());
+        tasks.map(|task| task.paused_for).max().unwrap_or_default()
+    }
+
     pub(crate) fn unreadable(&self) -> Vec<UnreadablePartition> {
         self.registry.read_failures.unreadable(Instant::now())
     }
@@ -99,6 +106,7 @@ fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> Task
         is_running: note.is_running,
         stream_time_ms: note.stream_time_ms,
         holdup: note.blocked.clone(),
+        paused_seconds: note.paused_for.as_secs_f64(),
         dropped: note.dropped,
         uncommitted_bytes: note.uncommitted_bytes,
         partitions: note

@@ -63,6 +63,8 @@ pub struct TaskReport {
     pub stream_time_ms: Option<i64>,
     /// Bytes of uncommitted state.
     pub uncommitted_bytes: u64,
+    /// How long it has been paused because flushes or compactions of its stores are behind; 0 if it is not.
+    pub paused_seconds: f64,
     /// The partitions it reads.
     pub partitions: Vec<PartitionReport>,
     /// The input that blocks its records, in a topology with ordered repartition.

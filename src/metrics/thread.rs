@@ -49,6 +49,7 @@ pub(crate) struct TaskNote {
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputNote>,
     pub(super) blocked: Option<super::BlockedTask>,
+    pub(super) paused_for: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -192,6 +193,7 @@ impl Notes {
             let mut known = before.remove(&id).unwrap_or_default();
             known.see(task, consumer, now.wall_ms);
             known.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
+            known.paused_for = task.and_then(|task| task.paused_for(now.elapsed)).unwrap_or_default();
             note.tasks.insert(id, known);
         }
     }

@@ -34,6 +34,7 @@ pub struct Stall {
 
 const PARTITION: &str = "a partition to become readable";
 const WRITER: &str = "the slowest input of an ordered topology";
+const DISK: &str = "flushes or compactions of its stores";
 
 impl Stall {
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
@@ -70,13 +71,26 @@ impl Stall {
         })
     }
 
+    /// Reports a task that has been paused for too long.
+    pub(crate) fn of_pause(lasting: Duration) -> Option<Self> {
+        (lasting > STALL_THRESHOLD).then(|| Self {
+            lasting,
+            waits_for: DISK,
+            unreadable: Vec::new(),
+            holdups: Vec::new(),
+        })
+    }
+
     pub(crate) fn blocks_commits(&self) -> bool {
-        ![PARTITION, WRITER].contains(&self.waits_for)
+        ![PARTITION, WRITER, DISK].contains(&self.waits_for)
     }
 }
 
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.waits_for == DISK {
+            return write!(f, "a task has waited {} s for {DISK}", self.lasting.as_secs());
+        }
         if let Some(longest) = self.holdups.first() {
             write!(f, "{longest}{}", if self.waits_for == WRITER { "" } else { "; " })?;
         }
@@ -206,6 +220,14 @@ mod tests {
                 .to_string()
                 .starts_with("task 1_0 holds 7 records and has waited 40 s for task 0_3")
         );
+        assert!(!stall.blocks_commits());
+    }
+
+    #[test]
+    fn a_long_pause_for_the_disk_is_named_and_does_not_block_commits() {
+        assert_eq!(Stall::of_pause(Duration::from_secs(20)), None);
+        let stall = Stall::of_pause(Duration::from_secs(40)).unwrap();
+        assert_eq!(stall.to_string(), format!("a task has waited 40 s for {DISK}"));
         assert!(!stall.blocks_commits());
     }
 

@@ -25,6 +25,7 @@ mod offsets;
 pub mod order;
 mod output;
 mod partitioner;
+mod pause;
 mod placement;
 mod readiness;
 mod rejections;

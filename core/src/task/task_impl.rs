@@ -67,6 +67,8 @@ pub struct Task {
     /// Whether its repartition topics are partitioned by the key bytes of the input records. Committed with the offsets.
     pub by_input: bool,
     pub(super) moving: Moving,
+    /// Since when its database has been behind.
+    pub(super) paused_since: Option<Duration>,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
     max_task_idle: Option<Duration>,
@@ -117,6 +119,7 @@ impl Task {
             name: task_name(parts.id).into(),
             graph: parts.graph,
             moving: Moving::resume(phase, &mut inputs),
+            paused_since: None,
             by_input: false,
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             inputs,
@@ -292,7 +295,7 @@ impl Task {
         now: Duration,
         mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
-        if self.graph.is_emitting() || self.graph.is_full() {
+        if self.graph.is_emitting() || self.graph.is_full() || self.paused_since.is_some() {
             return Ok((0, None));
         }
         let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();

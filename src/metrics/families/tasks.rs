@@ -17,6 +17,11 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let help = "Uncommitted store writes.";
     families.push(gauge("task_uncommitted", "bytes", help, |n| whole(*n)).of(&uncommitted));
 
+    let paused = |task: &TaskReport| (vec![("task", task.task.clone())], task.paused_seconds);
+    let pauses: Vec<(Labels, f64)> = report.tasks.iter().map(paused).collect();
+    let help = "How long the task has been waiting for flushes or compactions of its stores.";
+    families.push(gauge("task_paused", "seconds", help, |s| Some(MetricValue::Real(*s))).of(&pauses));
+
     let stream_time = |task: &TaskReport| Some((vec![("task", task.task.clone())], task.stream_time_ms? as f64 / 1e3));
     let stream_times: Vec<(Labels, f64)> = report.tasks.iter().filter_map(stream_time).collect();
     let help = "Stream time of the task, since the epoch.";

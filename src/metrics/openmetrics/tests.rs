@@ -130,6 +130,7 @@ fn report() -> MetricsReport {
         stream_time_ms: Some(1_500),
         dropped: Default::default(),
         uncommitted_bytes: 12,
+        paused_seconds: 0.5,
         partitions: vec![partition],
     };
     let store = StoreReport {

@@ -41,7 +41,8 @@ impl Work {
 impl StreamThread {
     fn begin_round(&mut self, now: Now) {
         self.output.wall_ms.set(now.wall_ms);
-        for task in self.slots.values().filter_map(Slot::running) {
+        for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+            task.check_backlog(now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
             task.graph().replay_at(now.wall_ms);
             if let Some(clock) = self.cx.pace.coarse_ms() {
@@ -79,6 +80,10 @@ impl StreamThread {
                 };
                 let migration = self.key_migrations.get(id);
                 if migration.is_some_and(|pending| !pending.is_draining) {
+                    continue;
+                }
+                if let Some(at) = task.paused_until(now.elapsed) {
+                    work.wake_by(at);
                     continue;
                 }
                 let consumer = self.consumer.as_mut();

@@ -134,6 +134,7 @@ pub(crate) fn inject_fault(
         FaultKind::Flush => {
             let random = &mut world.random;
             if instance.disk.flush_in_background(|unsynced| random.below(unsynced + 1)) > 0 {
+                instance.disk.fall_behind(100);
                 world.record_fault(Some(victim), "state flushed in the background");
             }
         }

@@ -26,6 +26,7 @@ pub struct MemoryDisk {
 struct Inner {
     tasks: BTreeMap<String, Files>,
     writes_to_fail: u32,
+    checks_behind: u32,
 }
 
 /// A snapshot of a simulated disk.
@@ -125,6 +126,12 @@ impl MemoryDisk {
         self.lock().writes_to_fail = count;
     }
 
+    /// Reports a backlog of compactions to the next `checks` tasks that ask.
+    #[doc(hidden)]
+    pub fn fall_behind(&self, checks: u32) {
+        self.lock().checks_behind = checks;
+    }
+
     /// Returns the tasks that have a directory.
     pub fn tasks(&self) -> Vec<String> {
         self.lock().tasks.keys().cloned().collect()
@@ -202,6 +209,14 @@ impl Database for DiskDatabase {
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.with(|files| files.rows.approximate_count(family))
+    }
+
+    fn is_behind(&self) -> bool {
+        let mut inner = self.disk.lock();
+        let left = inner.checks_behind;
+        inner.checks_behind = left.saturating_sub(1);
+        // Not for every task, so that some continue while others are paused.
+        left > 0 && !self.task.ends_with('1')
     }
 
     fn mark(&self, family: usize) -> Mark {

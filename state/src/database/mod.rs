@@ -91,6 +91,10 @@ pub(crate) trait Database: Send {
     fn disk_bytes(&self, _family: usize) -> Result<u64> {
         Ok(0)
     }
+    /// Returns whether further writes should wait for flushes or compactions. Cheap enough for every round.
+    fn is_behind(&self) -> bool {
+        false
+    }
     fn mark(&self, family: usize) -> Mark;
     /// Returns the metadata entry with this name.
     fn note(&self, _name: &str) -> Result<Option<Vec<u8>>> {

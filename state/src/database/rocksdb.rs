@@ -4,6 +4,7 @@
 //! restores only the transaction that was in flight. Without the log, a crash would lose the memtables: with 16 MiB and
 //! 80-byte rows, the last 200,000 updates. Checkpoints are written in the same batch as the rows, so data and offsets
 //! agree after a power failure too.
+mod backlog;
 mod budget;
 mod heads;
 mod open_files;
@@ -390,6 +391,11 @@ impl Database for RocksDatabase {
             .database
             .property_int_value_cf(self.family(family)?, "rocksdb.live-sst-files-size");
         Ok(bytes.map_err(|error| self.error(&error))?.unwrap_or(0))
+    }
+
+    fn is_behind(&self) -> bool {
+        let account = self.account.as_ref();
+        account.is_some_and(|account| account.is_behind(&self.database))
     }
 
     fn mark(&self, family: usize) -> Mark {

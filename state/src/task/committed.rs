@@ -479,6 +479,10 @@ impl TaskDatabase {
         pairs
     }
 
+    pub(crate) fn is_behind(&self) -> bool {
+        self.persistent.base.is_behind()
+    }
+
     pub(crate) fn staged_bytes(&self) -> usize {
         self.persistent.bytes() + self.memory.bytes()
     }

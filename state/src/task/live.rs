@@ -395,6 +395,13 @@ impl TaskState {
         self.inner.notes.clear();
     }
 
+    /// Returns whether the task should pause until flushes and compactions have caught up.
+    #[doc(hidden)]
+    pub fn is_behind(&self) -> bool {
+        let database = self.inner.database.inner.borrow();
+        database.as_ref().is_some_and(TaskDatabase::is_behind)
+    }
+
     /// Returns the size of the uncommitted writes, including overhead.
     pub fn uncommitted_bytes(&self) -> usize {
         let overlay: usize = self.inner.cores.iter().map(|core| core.uncommitted_bytes()).sum();

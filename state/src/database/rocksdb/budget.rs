@@ -2,10 +2,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use rocksdb::{BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options, UniversalCompactOptions};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, DBCompactionStyle, DBCompressionType, Options,
+    UniversalCompactOptions,
+};
 
 use super::write_memory::{Account, WriteMemory};
-use super::{heads, open_files};
+use super::{backlog, heads, open_files};
 use crate::format::{is_append_only, suffix_bytes};
 use crate::{StoreKind, StoreSpec, row_cache_bytes};
 
@@ -71,7 +74,8 @@ impl Budget {
         options.create_missing_column_families(true);
         let (least, most) = WAL_BYTES_PER_DATABASE;
         options.set_max_total_wal_size((WAL_BYTES / databases).clamp(least, most) as u64);
-        options.set_max_background_jobs(2);
+        // One flush thread and two for compactions, so that small ones continue during a full merge.
+        options.set_max_background_jobs(3);
         options.set_keep_log_file_num(2);
         options.set_max_open_files(open_files::share(self.open_files, databases));
         options
@@ -116,13 +120,17 @@ impl Budget {
         // Filters and indexes count against the budget too.
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-        blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // A read loads one block of each, so that large files need not fit into the cache. Only their top levels are pinned.
+        blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        blocks.set_partition_filters(true);
+        blocks.set_metadata_block_size(BLOCK_BYTES);
+        blocks.set_pin_top_level_index_and_filter(true);
         // A commit's rows are sorted, so each insert can start from the position of the previous one.
         let mut options = options_from(HINTS);
         options.set_block_based_table_factory(&blocks);
         options.set_write_buffer_size(self.write_buffer_bytes());
         options.set_arena_block_size(ARENA_BYTES);
-        options.set_max_write_buffer_number(3);
+        backlog::postpone_stalls(&mut options);
         if heads {
             options.set_prefix_extractor(heads::extractor());
         }

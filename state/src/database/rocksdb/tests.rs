@@ -329,3 +329,33 @@ fn rows_with_the_same_head_are_contiguous() {
         last = head;
     }
 }
+
+#[test]
+fn a_backlog_of_compactions_is_reported_instead_of_blocking_writes() {
+    let (mut both, mut rng) = (Both::new(), Rng(1));
+    let set = |both: &Both, options: &[(&str, &str)]| {
+        let database = both.database();
+        let family = database.family(0).unwrap();
+        database.database.set_options_cf(family, options).unwrap();
+    };
+    set(&both, &[("disable_auto_compactions", "true")]);
+    let (mut files, value) = (0_u32, rng.value((1 << 20) + 1));
+    while !both.database().is_behind() || files < 40 {
+        let fill = &mut |batch: &mut dyn BatchWriter| {
+            batch.put(0, &row_key(0, &group(0, b"key"), files.into()), &[], &value);
+            Ok(())
+        };
+        both.database.as_mut().unwrap().apply(fill).unwrap();
+        both.flush(false);
+        files += 1;
+        assert!(files <= 40, "no backlog is reported");
+    }
+    // RocksDB applies its limits only while it compacts.
+    set(&both, &[("disable_auto_compactions", "false")]);
+    let database = &both.database().database;
+    for stall in ["rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-rate"] {
+        assert_eq!(database.property_int_value(stall).unwrap(), Some(0), "{stall}");
+    }
+    both.flush(true);
+    assert!(!both.database().is_behind());
+}

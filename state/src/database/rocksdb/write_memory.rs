@@ -3,13 +3,13 @@
 //! The memtable with the largest product of size and age is flushed. RocksDB's own manager flushes the writer's, and a choice by
 //! size alone never reaches idle tasks: either way they keep their memory, and the busy ones write tiny files. Bytes written are
 //! counted, not bytes reserved, so a thousand almost empty memtables count as almost nothing.
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use rocksdb::{DB, FlushOptions};
 
-/// The property that counts memtables waiting to be flushed.
-const WAITING: &str = "rocksdb.num-immutable-mem-table";
+use super::backlog::{self, PAUSE_AT_MEMTABLES};
+
 /// The memtable overhead per row.
 const ROW_OVERHEAD: usize = 32;
 
@@ -31,6 +31,8 @@ pub(super) struct Account {
     memory: Arc<WriteMemory>,
     families: Vec<Family>,
     filter_bytes: usize,
+    /// Whether a backlog may have arisen since the last check that found none.
+    has_flushed: AtomicBool,
     /// Lets other threads flush the database. `None` while its families are being changed.
     database: Mutex<Option<Weak<DB>>>,
 }
@@ -90,6 +92,7 @@ impl WriteMemory {
             memory: Arc::clone(self),
             families: families.collect(),
             filter_bytes: if taken { filter_bytes } else { 0 },
+            has_flushed: AtomicBool::new(true),
             database: Mutex::default(),
         });
         let mut databases = lock(&self.databases);
@@ -169,11 +172,21 @@ impl Account {
         }
     }
 
+    /// Returns whether the writer should pause. Asks RocksDB only after a flush.
+    pub(super) fn is_behind(&self, database: &DB) -> bool {
+        let names = self.families.iter().map(|family| family.name.as_str());
+        let is_behind = self.has_flushed.swap(false, Relaxed) && backlog::is_behind(database, names);
+        if is_behind {
+            self.has_flushed.store(true, Relaxed);
+        }
+        is_behind
+    }
+
     fn costliest(&self, now: u64) -> Option<&Family> {
         self.families.iter().max_by_key(|family| family.cost(now))
     }
 
-    /// Flushes a memtable in the background, or synchronously if background flushes are lagging.
+    /// Flushes a memtable in the background. Only a writer that has ignored [`is_behind`](Self::is_behind) waits.
     fn flush(&self, family: &Family) {
         let guard = lock(&self.database);
         let Some(database) = guard.as_ref().and_then(Weak::upgrade) else {
@@ -182,11 +195,11 @@ impl Account {
         let Some(handle) = database.cf_handle(&family.name) else {
             return;
         };
-        let waiting = database.property_int_value_cf(handle, WAITING);
         let mut options = FlushOptions::default();
-        options.set_wait(waiting.is_ok_and(|waiting| waiting.is_some_and(|n| n > 1)));
+        options.set_wait(backlog::waiting_memtables(&database, &family.name) > PAUSE_AT_MEMTABLES);
         let flushed = database.flush_cf_opt(handle, &options);
         self.forget(family);
+        self.has_flushed.store(true, Relaxed);
         // The owner's next write fails too, and the error is handled there.
         if let Err(error) = flushed {
             tracing::debug!(%error, "a memtable could not be written to the disk");
