@@ -48,6 +48,7 @@ pub struct StreamsConfig {
     pub(crate) guarantee: ProcessingGuarantee,
     pub(crate) read_committed: bool,
     pub(crate) commit_interval: Option<Duration>,
+    pub(crate) commit_when_idle: bool,
     pub(crate) stream_threads: usize,
     pub(crate) state_dir: PathBuf,
     pub(crate) state_cleanup_delay: Duration,
@@ -90,6 +91,7 @@ impl StreamsConfig {
             guarantee: ProcessingGuarantee::default(),
             read_committed: false,
             commit_interval: None,
+            commit_when_idle: false,
             stream_threads: 1,
             state_dir: std::env::temp_dir().join("millstream"),
             state_cleanup_delay: Duration::from_secs(600),
@@ -160,6 +162,15 @@ impl StreamsConfig {
     #[doc(alias = "commit.interval.ms")]
     pub fn commit_interval(mut self, interval: Duration) -> Self {
         self.commit_interval = Some(interval);
+        self
+    }
+
+    /// Also commits as soon as a thread has processed records and has no more input, which makes their results visible
+    /// sooner. A thread commits at most 200 times a second, and less often if commits are slow. Without input, or on a
+    /// backlog, only the [commit interval](Self::commit_interval) applies. Record caches merge fewer updates, and brokers
+    /// do more work per record. Default: `false`.
+    pub fn commit_when_idle(mut self, yes: bool) -> Self {
+        self.commit_when_idle = yes;
         self
     }
 
@@ -418,6 +429,7 @@ impl fmt::Debug for StreamsConfig {
             .field("processing_guarantee", &self.guarantee)
             .field("read_committed", &self.read_committed)
             .field("commit_interval", &self.effective_commit_interval())
+            .field("commit_when_idle", &self.commit_when_idle)
             .field("stream_threads", &self.stream_threads)
             .field("state_dir", &self.state_dir)
             .field("state_cleanup_delay", &self.state_cleanup_delay)

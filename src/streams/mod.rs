@@ -310,6 +310,8 @@ impl KafkaStreamsBuilder {
         processing_guarantee(guarantee: ProcessingGuarantee);
         /// See [`StreamsConfig::commit_interval`].
         commit_interval(interval: Duration);
+        /// See [`StreamsConfig::commit_when_idle`].
+        commit_when_idle(yes: bool);
         /// See [`StreamsConfig::stream_threads`].
         stream_threads(threads: usize);
         /// See [`StreamsConfig::state_dir`].

@@ -15,7 +15,7 @@ use super::{
     readiness::{Readiness, readiness},
 };
 use crate::{
-    cluster::{RecordBatch, StartOffset, TaskId, TopicPartition},
+    cluster::{Consumer, RecordBatch, StartOffset, TaskId, TopicPartition},
     dsl::engine::{DroppedRecords, OffsetReset, ProcessError, ProcessErrorKind, SourceIndex, TaskGraph, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -181,6 +181,15 @@ impl Task {
     /// Returns the progress of each input partition.
     pub fn progress(&self) -> impl Iterator<Item = InputProgress<'_>> {
         self.inputs.iter().map(Input::progress)
+    }
+
+    /// Returns whether an input that is still being fetched is known to be more than `offsets` behind its end.
+    pub fn lags_by_more_than(&self, offsets: i64, consumer: &dyn Consumer) -> bool {
+        let mut fetching = self.inputs.iter().filter(|input| !input.lag_is_zero());
+        fetching.any(|input| {
+            let bounds = input.position.zip(consumer.end(&input.partition));
+            bounds.is_some_and(|(position, end)| end - position > offsets)
+        })
     }
 
     pub fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {

@@ -97,6 +97,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
             ProcessingGuarantee::AtLeastOnce
         })
         .commit_interval(Duration::from_millis(commit_ms))
+        .commit_when_idle(commits_when_idle(seed))
         .rebalance_timeout(REBALANCE_TIMEOUT)
         .stream_threads(threads)
         .repartition_purge_interval(PURGE_INTERVAL)
@@ -150,6 +151,11 @@ fn changed(simulator: Simulator, application: Application) -> Simulator {
     let simulator = simulator.acl_revocations().cut_off_commits();
     let growing = application.growing_topics().iter();
     growing.fold(simulator, |simulator, topic| simulator.growing_topic(*topic))
+}
+
+/// Three seeds in eleven commit when idle. This draws no random number, so the other seeds are unaffected.
+pub(super) fn commits_when_idle(seed: u64) -> bool {
+    seed % CLASSIC_SEEDS % 11 >= 8
 }
 
 /// Three seeds in ten also get administrative changes. This draws no random number, so the other seeds are unaffected.

@@ -74,6 +74,8 @@ settings! { |c, v|
     "Processing and memory" {
         /// Under exactly-once the default is 100 ms, and it must be below `transaction_timeout`.
         commit_interval ["commit.interval.ms"] = "`30s`", DURATION => c.commit_interval = Some(v.duration()?);
+        /// Also commits as soon as input runs out, for [low latency](performance.md#latency).
+        commit_when_idle [] = "`false`", YES_OR_NO => c.commit_when_idle = v.yes_or_no()?;
         /// The broker aborts a transaction that stays open longer. Under both guarantees it also [bounds cache
         /// flushes](operations.md#slow-functions).
         transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;

@@ -134,11 +134,12 @@ fn a_java_file_means_the_same_as_code_in_every_encoding() {
     }
 }
 
-const OURS: [(&str, &str); 34] = [
+const OURS: [(&str, &str); 35] = [
     ("bootstrap_servers", "a:1,b:2"),
     ("client_id", "me"),
     ("processing_guarantee", "exactly-once"),
     ("commit_interval", "250ms"),
+    ("commit_when_idle", "true"),
     ("stream_threads", "4"),
     ("state_dir", "/data/\u{fc}"),
     ("state_cleanup_delay", "1min"),
@@ -173,6 +174,7 @@ const OURS: [(&str, &str); 34] = [
 
 fn all_in_code() -> StreamsConfig {
     in_code()
+        .commit_when_idle(true)
         .state_memory_bytes(7 << 20)
         .startup_timeout(Duration::from_secs(7))
         .missing_topic_timeout(Duration::from_secs(8))

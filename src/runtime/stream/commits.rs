@@ -36,7 +36,7 @@ const REMOVED: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH]
 const POLL: Duration = Duration::from_millis(20);
 
 impl StreamThread {
-    pub(super) fn commit_is_due(&mut self, now: Now) -> bool {
+    pub(super) fn commit_is_due(&mut self, now: Now, commits_early: bool) -> bool {
         let mut needed = self.output.in_transaction();
         let mut bytes = 0;
         for task in self.slots.values().filter_map(Slot::running) {
@@ -51,7 +51,7 @@ impl StreamThread {
             return true;
         }
         self.commit_requested |= self.commits_wanted != self.cx.stop.commits_wanted();
-        needed && (self.commit_requested || now.elapsed >= self.next_commit)
+        needed && (commits_early || self.commit_requested || now.elapsed >= self.next_commit)
     }
 
     /// Lets changelogs catch up with the output while the thread is idle. A table that is restored behind its output
@@ -75,6 +75,7 @@ impl StreamThread {
         // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
         self.commit_requested = false;
+        self.idle_commit.commit_begins(now.elapsed);
         let span = self.notes.commit_begins(self.cx.index, now);
         let _within = span.enter();
         let signed = self.cx.config.exactly_once();
@@ -155,6 +156,7 @@ impl StreamThread {
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
                 self.limit.committed(now.elapsed);
+                self.idle_commit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
                 self.notes

@@ -6,6 +6,7 @@ mod cache_budget;
 mod commits;
 mod expiry;
 mod fetch;
+mod idle_commit;
 mod interleave;
 mod key_migration;
 mod migration;
@@ -130,6 +131,7 @@ pub(crate) struct StreamThread {
     purpose: Purpose,
     overlap: overlap::Overlap,
     next_commit: Duration,
+    idle_commit: idle_commit::IdleCommit,
     commit_requested: bool,
     /// The number of commit requests in [`StopFlags`] that have been served.
     commits_wanted: u64,
@@ -201,6 +203,7 @@ impl StreamThread {
             purpose: Purpose::Init,
             overlap: overlap::Overlap::default(),
             next_commit: now.elapsed + cx.config.effective_commit_interval(),
+            idle_commit: idle_commit::IdleCommit::default(),
             commit_requested: false,
             commits_wanted: 0,
             aborts_in_a_row: 0,
@@ -297,9 +300,10 @@ impl StreamThread {
         let is_migrating = self.migrate_keys(now)? | self.migrate()?;
         let (mut work, at) = self.work(now, round::LONGEST)?;
         let now = Now { elapsed: at, ..now };
-        self.keep_order(now, &mut work)?;
+        let commits_early = self.idle_commit_is_due(now, &mut work);
+        self.keep_order(now, commits_early, &mut work)?;
         self.report(now);
-        if self.commit_is_due(now) {
+        if self.commit_is_due(now, commits_early) {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }

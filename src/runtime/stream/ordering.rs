@@ -26,20 +26,21 @@ impl Ordering {
 
 impl StreamThread {
     /// Runs after each round.
-    pub(super) fn keep_order(&mut self, now: Now, work: &mut Work) -> Result<()> {
+    pub(super) fn keep_order(&mut self, now: Now, commits_early: bool, work: &mut Work) -> Result<()> {
         if self.cx.topology.order_plan().lanes.is_empty() {
             return Ok(());
         }
         let (shared, config) = (&self.cx.updater.horizon, &self.cx.config);
         let (horizon, since) = (shared.get(), now.elapsed.saturating_sub(self.ordering.markers_sent_at));
         // Readers see a transaction only when it commits, so its markers are written last.
-        let is_visible_soon = !config.exactly_once() || self.commit_requested || now.elapsed >= self.next_commit;
-        let markers_are_due = since
-            >= if is_visible_soon {
-                MARKER_INTERVAL
-            } else {
-                PUBLISH_WITHIN
-            };
+        let is_visible_soon =
+            !config.exactly_once() || commits_early || self.commit_requested || now.elapsed >= self.next_commit;
+        // Markers add every partition to the transaction. With enough slack, no reader is waiting for them.
+        let are_awaited = self.cx.topology.event_time().ordering_slack() < Some(2 * MARKER_INTERVAL);
+        let markers_are_due = match is_visible_soon {
+            true => since >= MARKER_INTERVAL || (commits_early && are_awaited),
+            false => since >= PUBLISH_WITHIN,
+        };
         let mut publishes = false;
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
             if self.key_migrations.contains_key(&task.id()) || self.migrations.blocks(task.id()) {

@@ -47,7 +47,10 @@ impl StreamThread {
         }
         let wake_at = self.paused_until(now)?;
         if wake_at.is_some() || !self.may_overlap() {
-            return Ok(Work { any: false, wake_at });
+            return Ok(Work {
+                wake_at,
+                ..Work::default()
+            });
         }
         self.stage()?;
         Ok(self.work(now, ROUND)?.0)

@@ -159,7 +159,7 @@ impl StreamThread {
     /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
     pub(super) fn step_shutdown(&mut self, now: Now) -> Result<Next> {
         let stays = self.cx.stop.stay.load(SeqCst);
-        if (stays || self.commit_is_due(now)) && self.anything_to_commit() {
+        if (stays || self.commit_is_due(now, false)) && self.anything_to_commit() {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }

@@ -28,6 +28,8 @@ const BATCHES_PER_TURN: usize = 8;
 pub(super) struct Work {
     /// Whether any work was done, in which case there may be more.
     pub(super) any: bool,
+    /// Whether async operators made progress.
+    pub(super) polled: bool,
     /// When a task must run again even if no record arrives.
     pub(super) wake_at: Option<Duration>,
 }
@@ -118,6 +120,7 @@ impl StreamThread {
         }
         self.limit.add(processed, self.output.records_sent(), began);
         self.commit_requested |= self.limit.is_reached();
+        self.idle_commit.has_results |= processed > 0 || work.polled;
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
         self.notes.work(processed, &dropped);
@@ -142,11 +145,11 @@ fn process(
     let (is_blocked, limit) = (caches.blocks(task), caches.limit(task));
     let batch = if is_blocked { 0 } else { batch };
     let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
-    work.any |= task.poll(|graph| round.can_continue() && has_room(graph))?;
+    work.polled |= task.poll(|graph| round.can_continue() && has_room(graph))?;
     let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.can_continue() && has_room(graph))?;
     round.count(records);
-    work.any |= task.poll(|_| false)?;
-    work.any |= records > 0 || is_blocked;
+    work.polled |= task.poll(|_| false)?;
+    work.any |= work.polled || records > 0 || is_blocked;
     if let Some(at) = wake_at {
         work.wake_by(at);
     }

@@ -127,7 +127,9 @@ impl NativeProducer {
     }
 
     fn due(&self, now: Instant) -> Option<Call> {
-        self.transaction.as_ref()?.due(self.records(), now)
+        let call = self.transaction.as_ref()?.due(self.records(), now)?;
+        // Offsets that are sent too soon get CONCURRENT_TRANSACTIONS, and their retry would outlast the hold.
+        (call != Call::CommitOffsets || !self.accumulator.is_held(now)).then_some(call)
     }
 
     /// Requests a producer ID. Any broker can serve this, so it uses one that will receive records.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Faults, Run, Simulator};
 
-use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, in_group, pick};
+use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
 use super::model::{self, Results};
@@ -84,6 +84,7 @@ impl Case<'_> {
         StreamsConfig::new("app")
             .processing_guarantee(guarantee)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
+            .commit_when_idle(commits_when_idle(self.seed))
             .rebalance_timeout(REBALANCE_TIMEOUT)
             .repartition_purge_interval(seconds(1))
             .stream_threads(pick(draw, &[1, 1, 1, 2]))

@@ -13,7 +13,7 @@ use millstream::StreamsConfig;
 use millstream::prelude::*;
 use millstream::testing::{Failure, Faults, Run, Simulator};
 
-use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
 use operator::Operator;
 
 /// Seeds from this one on are lifecycle simulations. Even ones use a streams group, odd ones a classic group.
@@ -77,6 +77,7 @@ pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
     let config = StreamsConfig::new(APPLICATION)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_interval(Duration::from_millis(pick(&mut draw, &[100, 500, 3_000])))
+        .commit_when_idle(commits_when_idle(seed))
         .rebalance_timeout(REBALANCE_TIMEOUT)
         .stream_threads(threads)
         .record_cache_bytes(0);

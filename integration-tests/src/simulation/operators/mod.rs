@@ -11,7 +11,7 @@ use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
 use super::mutation;
-use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, in_group, pick};
+use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
 
 /// Seeds from this one on are operator simulations. Each suite has a range of its own.
 const FIRST_SEED: u64 = 4 * CLASSIC_SEEDS;
@@ -61,6 +61,7 @@ impl Case {
 struct Setup {
     draw: Draw,
     exactly_once: bool,
+    commits_when_idle: bool,
     partitions: i32,
     cache_bytes: usize,
 }
@@ -69,6 +70,7 @@ impl Setup {
     fn new(seed: u64) -> Self {
         let mut draw = Draw::new(seed);
         Self {
+            commits_when_idle: commits_when_idle(seed),
             exactly_once: draw.below(4) > 0,
             partitions: pick(&mut draw, &[1, 2, 3]),
             cache_bytes: pick(&mut draw, &[0, 1 << 20]),
@@ -95,6 +97,7 @@ impl Setup {
         let config = StreamsConfig::new("app")
             .processing_guarantee(guarantee)
             .commit_interval(millis(self.pick(&[50, 100, 300, 2_000])))
+            .commit_when_idle(self.commits_when_idle)
             .rebalance_timeout(REBALANCE_TIMEOUT)
             .stream_threads(self.pick(&[1, 1, 2]))
             .record_cache_bytes(self.cache_bytes);

@@ -1,0 +1,55 @@
+//! Implements `commit_when_idle`: decides when a thread that has run out of input commits before its interval ends.
+//!
+//! A thread has one commit in flight and pauses after each, so slow brokers get fewer and larger commits.
+
+use std::time::Duration;
+
+use super::{BATCH, StreamThread, slot::Slot, work::Work};
+use crate::clock::Now;
+
+/// The shortest time between the starts of two commits.
+const MIN_PERIOD: Duration = Duration::from_millis(5);
+/// The shortest pause after a commit. The brokers write its transaction markers meanwhile, so the records that it
+/// repartitioned can be part of the next commit.
+const MIN_PAUSE: Duration = Duration::from_millis(2);
+
+#[derive(Default)]
+pub(super) struct IdleCommit {
+    /// Whether a record or an async result was processed since the last commit began. Other progress, such as markers
+    /// and punctuations, waits for the interval.
+    pub(super) has_results: bool,
+    began_at: Duration,
+    last_duration: Duration,
+    not_before: Duration,
+}
+
+impl IdleCommit {
+    pub(super) fn commit_begins(&mut self, now: Duration) {
+        (self.has_results, self.began_at) = (false, now);
+    }
+
+    pub(super) fn committed(&mut self, now: Duration) {
+        let duration = now.saturating_sub(self.began_at);
+        // One slow commit, such as the first, must not delay the next.
+        let usual = duration.min(std::mem::replace(&mut self.last_duration, duration));
+        self.not_before = (now + MIN_PAUSE.max(usual / 2)).max(self.began_at + MIN_PERIOD);
+    }
+}
+
+impl StreamThread {
+    /// Returns whether to commit after a round that did `work`.
+    pub(super) fn idle_commit_is_due(&self, now: Now, work: &mut Work) -> bool {
+        if !self.cx.config.commit_when_idle || !self.idle_commit.has_results {
+            return false;
+        }
+        if now.elapsed < self.idle_commit.not_before {
+            work.wake_by(self.idle_commit.not_before);
+            return false;
+        }
+        // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.
+        let is_idle = !work.any || now.elapsed < self.next_round;
+        // On a backlog, a thread also runs out of records while it waits for a fetch.
+        let mut tasks = self.slots.values().filter_map(Slot::running);
+        is_idle && !tasks.any(|task| task.lags_by_more_than(BATCH as i64, self.consumer.as_ref()))
+    }
+}

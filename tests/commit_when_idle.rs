@@ -1,0 +1,125 @@
+//! `commit_when_idle` in simulated time: how soon results are visible, and how many commits that takes.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use millstream::{
+    cluster::memory::RequestKind,
+    prelude::*,
+    testing::{Faults, Simulator, Stage},
+};
+
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Counts behind a repartition topic, with a record cache.
+fn topology(event_time: EventTime) -> Topology {
+    let builder = StreamsBuilder::new();
+    builder.event_time(event_time);
+    let counts = builder.stream::<i64, i64>("in").group_by(|_, value| *value).count();
+    counts.to_stream().to("out");
+    builder.build().unwrap()
+}
+
+fn config(guarantee: ProcessingGuarantee) -> StreamsConfig {
+    StreamsConfig::new("idle")
+        .processing_guarantee(guarantee)
+        .commit_interval(INTERVAL)
+        .commit_when_idle(true)
+}
+
+fn run<T>(config: StreamsConfig, event_time: EventTime, script: impl FnOnce(&mut Stage<'_>) -> T) -> T {
+    let simulator = Simulator::new(config, topology(event_time)).instances(1);
+    let simulator = simulator.faults(Faults::none()).topic("in", 1).topic("out", 1);
+    let mut result = None;
+    let ran = simulator.script(1, false, |stage| {
+        stage.advance(seconds(20))?;
+        assert!(stage.is_running(0));
+        result = Some(script(stage));
+        Ok(())
+    });
+    ran.unwrap();
+    result.unwrap()
+}
+
+fn write(stage: &Stage<'_>, values: std::ops::Range<i64>) {
+    let records = values.map(|value| (value, value));
+    stage.cluster().write("in", I64Serde, I64Serde, records).unwrap();
+}
+
+fn results(stage: &Stage<'_>) -> usize {
+    stage.cluster().read("out", I64Serde, I64Serde).unwrap().len()
+}
+
+/// Returns the longest time in milliseconds that one of a few records takes.
+fn latency(stage: &mut Stage<'_>) -> u64 {
+    let one = |n: i64| {
+        write(stage, n..n + 1);
+        let mut waited = 0;
+        while results(stage) <= n as usize {
+            assert!(waited < 20_000, "no result");
+            stage.advance(millis(5)).unwrap();
+            waited += 5;
+        }
+        waited
+    };
+    (0..5).map(one).max().unwrap()
+}
+
+fn commits(stage: &Stage<'_>) -> u64 {
+    stage.cluster().requests(RequestKind::EndTransaction)
+}
+
+#[test]
+fn results_do_not_wait_for_the_interval() {
+    for guarantee in [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce] {
+        let with = run(config(guarantee), EventTime::default(), latency);
+        let without = run(config(guarantee).commit_when_idle(false), EventTime::default(), latency);
+        assert!(with < 200 && without > 2_000, "{guarantee:?}: {with} and {without} ms");
+    }
+}
+
+#[test]
+fn an_idle_application_commits_no_more_often() {
+    for event_time in [EventTime::default(), EventTime::ordered().slack(seconds(5))] {
+        let idle_commits = |yes| {
+            let config = config(ProcessingGuarantee::ExactlyOnce).commit_when_idle(yes);
+            run(config, event_time, |stage| {
+                write(stage, 0..1);
+                stage.advance(seconds(15)).unwrap();
+                assert_eq!(results(stage), 1);
+                let before = commits(stage);
+                stage.advance(seconds(30)).unwrap();
+                commits(stage) - before
+            })
+        };
+        // The phase of periodic commits may differ.
+        assert!(idle_commits(true) <= idle_commits(false) + 1);
+    }
+}
+
+#[test]
+fn steady_input_causes_at_most_200_commits_a_second() {
+    let config = config(ProcessingGuarantee::ExactlyOnce);
+    let commits = run(config, EventTime::default(), |stage| {
+        let before = commits(stage);
+        for n in 0..1_000 {
+            write(stage, n..n + 1);
+            stage.advance(millis(1)).unwrap();
+        }
+        commits(stage) - before
+    });
+    assert!((10..=200).contains(&commits), "{commits}");
+}
+
+#[test]
+fn a_backlog_is_not_committed_after_each_fetch() {
+    let config = config(ProcessingGuarantee::ExactlyOnce).buffered_records_per_partition(50);
+    let commits = run(config, EventTime::default(), |stage| {
+        let before = commits(stage);
+        write(stage, 0..10_000);
+        stage.advance(seconds(30)).unwrap();
+        assert_eq!(results(stage), 10_000);
+        commits(stage) - before
+    });
+    assert!(commits < 30, "{commits}");
+}
