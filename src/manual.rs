@@ -33,6 +33,8 @@ mod event_time {}
 mod ordered_repartition {}
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
+#[doc = include_str!("../docs/rules.md")]
+mod rules {}
 #[doc = include_str!("../docs/security.md")]
 mod security {}
 #[doc = include_str!("../docs/deploying-changes.md")]

@@ -88,6 +88,17 @@ pub(crate) struct Blueprint {
 }
 
 impl Blueprint {
+    /// Registers the dead-letter topics of the application and of its sources.
+    pub(super) fn with_dead_letter_topics(&self, output: Output) -> Output {
+        let of_sources = self
+            .topology
+            .dead_letter_topics()
+            .into_iter()
+            .map(|(topic, _)| Some(topic));
+        let all = of_sources.chain([self.config.handlers.dead_letter_topic.clone()]);
+        all.fold(output, Output::with_dead_letter_topic)
+    }
+
     /// Creates a consumer whose unreadable partitions show in the metrics and in `stall()`.
     pub(super) fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         let mut consumer = self.cluster.consumer_of(&self.config.application_id, config, waker)?;
@@ -437,15 +448,14 @@ impl ThreadMaker {
             &b.config.application_id,
             waker.clone(),
         )?;
-        let limits = SizeLimits::new(self.limit_lookup(), b.config.handlers.dead_letter_topic.clone());
+        let limits = SizeLimits::new(self.limit_lookup(), None);
         let output = Output::new(
             self.producer_factory(),
             b.config.exactly_once(),
             self.room_waiter(),
             limits,
         )?;
-        let output = output.sharing(b.counts.clone());
-        let output = output.with_dead_letter_topic(b.config.handlers.dead_letter_topic.clone());
+        let output = b.with_dead_letter_topics(output.sharing(b.counts.clone()));
         let link = self.join();
         let cx = ThreadContext {
             index: self.index,
@@ -461,6 +471,7 @@ impl ThreadMaker {
             calls: b.calls.clone(),
             views: b.views.clone(),
             globals: self.globals.reader().cloned(),
+            complete_until: self.globals.complete_until.clone(),
             waker,
             on_error: b.on_error.clone(),
             sources: b.sources.clone(),

@@ -6,8 +6,10 @@
 //! Rows and offsets are committed together, so a restart resumes where the last run stopped. An error stops the
 //! instance, because its joins would otherwise use increasingly stale rows.
 
+mod completeness;
 mod dead_letters;
 mod filler;
+mod once;
 
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
@@ -24,7 +26,7 @@ use super::{Next, assembly::Blueprint, state_machine::StateMachine, stream::Unca
 use crate::{
     clock::Now,
     cluster::{Admin, Consumer, ConsumerConfig, ErrorClass, Waker},
-    dsl::engine::Topology,
+    dsl::engine::{CompleteUntil, Topology},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     state::{GlobalReader, StateError},
@@ -36,6 +38,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 pub(crate) struct Globals {
     needed: bool,
     reader: OnceLock<GlobalReader>,
+    pub(super) complete_until: CompleteUntil,
     state: Arc<StateMachine>,
     stop: AtomicBool,
     waker: OnceLock<Arc<dyn Waker>>,
@@ -50,6 +53,7 @@ impl Globals {
         Arc::new(Self {
             needed,
             reader: OnceLock::new(),
+            complete_until: CompleteUntil::default(),
             state: state.clone(),
             stop: AtomicBool::new(false),
             waker: OnceLock::new(),
@@ -201,7 +205,10 @@ impl GlobalRunner {
                     *look_at = now.elapsed + b.config.metadata_max_age;
                 }
                 let moved = filler.round(clients, now, b)?;
-                Ok(if moved { Next::Again } else { later })
+                let at = filler
+                    .track_versions(clients, now)?
+                    .min(now.elapsed + b.config.poll_interval);
+                Ok(if moved { Next::Again } else { Next::WaitUntil(at) })
             }
             Stage::Failed(..) => Ok(later),
             Stage::Over => Ok(Next::Stopped),

@@ -20,6 +20,7 @@ pub(crate) fn request(topology: &Topology, admin: &mut dyn Admin) {
             TopicRef::Internal(_) | TopicRef::Pattern(_) => None,
         })
         .collect();
+    topics.extend(topology.dead_letter_topics().iter().map(|(topic, _)| topic.to_string()));
     topics.sort();
     topics.dedup();
     if topics.is_empty() {

@@ -109,6 +109,10 @@ impl SizeLimits {
         }
     }
 
+    pub(super) fn always_check(&mut self, topic: Arc<str>) {
+        self.topics.entry(topic).or_default();
+    }
+
     /// Returns whether a large sink record needs a check. Dead letters always do; other records do once their topic has
     /// rejected one.
     pub(super) fn applies_to_sink(&mut self, topic: &str) -> bool {

@@ -301,13 +301,15 @@ impl Task {
         now: Duration,
         mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
-        if self.graph.is_emitting() || self.graph.is_full() {
+        if self.graph.is_emitting() {
             return Ok((0, None));
         }
         let mut should_continue = |graph: &TaskGraph| should_continue(graph) && !graph.is_emitting();
-        // Two instances of the loops, so that only tasks with async operators check their limits after each record.
-        match self.graph.has_async() {
-            true => self.process_while(max, now, |graph| should_continue(graph) && !graph.is_full()),
+        let must_wait = |graph: &TaskGraph| graph.is_full() || graph.awaited_version().is_some();
+        // Two instances of the loops, so that only tasks that may have to wait check for it after each record.
+        match self.graph.has_async() || self.graph.waits_for_versions() {
+            true if must_wait(&self.graph) || self.graph.has_stale_versions() => Ok((0, None)),
+            true => self.process_while(max, now, |graph| should_continue(graph) && !must_wait(graph)),
             false => self.process_while(max, now, should_continue),
         }
     }
@@ -484,7 +486,7 @@ pub(super) fn head_timestamp(input: &mut Input, graph: &TaskGraph, task: &Arc<st
     Ok(Some(timestamp))
 }
 
-/// Processes the head record of an input. Returns false if there is none, or if it has to wait for timers.
+/// Processes the head record of an input. Returns false if there is none, or if it has to wait for timers or versions.
 #[inline]
 pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc<str>) -> Result<bool> {
     let Some(input) = inputs.get_mut(n) else {

@@ -123,7 +123,7 @@ impl Core {
             .map(|topic| topic.full_name(id))
             .collect();
 
-        let dead_letters = settings.handlers.dead_letter_topic.is_some();
+        let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
         let capture = Rc::new(Capture::new(&sinks, &changelogs));
         let database = settings.state.open_task(TASK_ID, &specs)?;
         // As an instance with one task and the default `state_memory_bytes`.

@@ -11,8 +11,8 @@ use std::{
 use millstream_state::{Headers, RecordContext, SourceRecord, StateError, TaskState, UpdateContext};
 
 use super::{
-    Around, BoxError, Cancellable, Collector, DropReason, DroppedRecords, ErrorContext, Handlers, ProcessError,
-    ProcessErrorKind, ProcessResult, PunctuationType, RawRecord, Response, TaskEnvironment,
+    Around, BoxError, Cancellable, Collector, DropReason, DroppedRecords, ErrorContext, ErrorHandler, ErrorsByTopic,
+    Handlers, ProcessError, ProcessErrorKind, ProcessResult, PunctuationType, RawRecord, Response, TaskEnvironment,
     call_timer::CallTimer,
     dropped::DropCounters,
     effects::{Effects, Letter},
@@ -30,6 +30,9 @@ pub struct TaskContext {
     collector: Rc<dyn Collector>,
     state: TaskState,
     handlers: Arc<Handlers>,
+    source_errors: ErrorsByTopic,
+    pub(super) has_dead_letters: bool,
+    pub(crate) versions: super::versions::Versions,
     /// Empty outside of a record (punctuation).
     topic: RefCell<Rc<str>>,
     partition: Cell<i32>,
@@ -116,18 +119,23 @@ impl UpdateContext for CurrentRecord<'_> {
 }
 
 impl TaskContext {
-    pub(crate) fn new(environment: TaskEnvironment) -> Self {
+    pub(crate) fn new(environment: TaskEnvironment, source_errors: ErrorsByTopic) -> Self {
         let no_topic: Rc<str> = "".into();
         let handlers = environment.handlers;
+        let has_dead_letters = handlers.dead_letter_topic.is_some() || source_errors.has_dead_letters();
+        let always_fail = handlers.processing.always_fails() && handlers.production.always_fails();
         Self {
             application_id: environment.application_id,
             task_id: environment.task_id,
             task_partition: Cell::new(environment.partition),
             collector: environment.collector,
             state: environment.state,
-            keeps_source: handlers.dead_letter_topic.is_some() || handlers.keep_source_bytes,
-            handlers_fail: handlers.processing.always_fails() && handlers.production.always_fails(),
+            keeps_source: has_dead_letters || handlers.keep_source_bytes,
+            handlers_fail: always_fail && !source_errors.has_handlers(),
             handlers,
+            source_errors,
+            has_dead_letters,
+            versions: Default::default(),
             topic: RefCell::new(no_topic.clone()),
             partition: Cell::new(-1),
             offset: Cell::new(-1),
@@ -518,7 +526,7 @@ impl TaskContext {
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.asked = Asked::Yes;
         let handlers = self.handlers.clone();
-        if self.in_global.get() && !handlers.processing_of_global_tables {
+        if self.in_global.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
             return Err(error);
         }
         self.decide(DropReason::Processing, error, timestamp, headers, |context, error| {
@@ -556,6 +564,12 @@ impl TaskContext {
         })
     }
 
+    /// Returns the handler that the source of the current record has set.
+    fn source_handler(&self) -> Option<&dyn ErrorHandler> {
+        self.source_errors.of(&self.topic.borrow())?.handler.as_deref()
+    }
+
+    /// `ask` calls the application's handler.
     fn decide(
         &self,
         reason: DropReason,
@@ -580,7 +594,10 @@ impl TaskContext {
             source_key: source.key.as_deref(),
             source_value: source.value.as_deref(),
         };
-        let response = ask(&context, &error);
+        let response = match self.source_handler() {
+            Some(handler) => handler.on_error(&context, &error),
+            None => ask(&context, &error),
+        };
         self.send_dead_letter(&context, &error)?;
         match response {
             Response::Fail => Err(error),
@@ -593,7 +610,10 @@ impl TaskContext {
 
     /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
-        let Some(topic) = &self.handlers.dead_letter_topic else {
+        let of_source = context
+            .topic
+            .and_then(|topic| self.source_errors.of(topic)?.dead_letter_topic.as_ref());
+        let Some(topic) = of_source.or(self.handlers.dead_letter_topic.as_ref()) else {
             return Ok(());
         };
         let headers = context.headers.clone();

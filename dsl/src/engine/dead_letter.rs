@@ -11,7 +11,7 @@ const OWN_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
 const SHORT_HEADER_BYTES: usize = 249;
 
 /// Every form of the letter has the topic, partition and offset of its source record.
-pub(super) fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
+pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
     let send = |key, value, headers: &Headers| {
         collector.send(OutgoingRecord {
             key,

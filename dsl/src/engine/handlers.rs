@@ -150,6 +150,18 @@ pub trait ProductionHandler: Send + Sync {
     }
 }
 
+/// Handles every kind of error of one source's records; see [`Consumed::on_error`](crate::stream::Consumed::on_error).
+/// Closures implement it.
+pub trait ErrorHandler: Send + Sync {
+    /// Decides whether to drop the record or stop the task.
+    fn on_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response;
+}
+impl<F: Fn(&ErrorContext<'_>, &ProcessError) -> Response + Send + Sync> ErrorHandler for F {
+    fn on_error(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
+        self(context, error)
+    }
+}
+
 /// Logs the error and stops the task. This is the default for all handlers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogAndFail;
@@ -177,6 +189,7 @@ macro_rules! log_handlers {
     )*};
 }
 log_handlers!(
+    ErrorHandler::on_error,
     DeserializationHandler::on_deserialization_error,
     ProcessingHandler::on_processing_error + always_fails,
     ProductionHandler::on_production_error + always_fails

@@ -32,8 +32,10 @@ mod saved_time;
 pub(crate) mod schedule;
 mod shared;
 mod source;
+mod source_errors;
 pub(crate) mod time;
 mod topic;
+mod versions;
 pub(crate) mod warnings;
 mod wrapper;
 
@@ -47,12 +49,13 @@ pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_ca
 #[doc(hidden)]
 pub use grace::ExpiredResults;
 pub use handlers::{
-    DeserializationHandler, ErrorContext, Handlers, LogAndContinue, LogAndFail, ProcessingHandler, ProductionHandler,
-    Response,
+    DeserializationHandler, ErrorContext, ErrorHandler, Handlers, LogAndContinue, LogAndFail, ProcessingHandler,
+    ProductionHandler, Response,
 };
 pub use punctuation::{Cancellable, PunctuationType, Punctuator};
 pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
+pub(crate) use source_errors::ErrorsByTopic;
 pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 
@@ -62,6 +65,7 @@ pub use self::{
     caches::TableCache,
     collector::{Collector, CollectorError, OutgoingRecord, SinkIndex, SinkTopic},
     context::TaskContext,
+    dead_letter::send as send_dead_letter,
     environment::TaskEnvironment,
     factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
     graph::{SourceIndex, TaskGraph},
@@ -71,5 +75,7 @@ pub use self::{
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     saved_time::SavedClock,
     source::{SourceFactory, SourcePort},
+    source_errors::SourceErrors,
     time::Timing,
+    versions::CompleteUntil,
 };

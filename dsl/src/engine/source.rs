@@ -33,6 +33,11 @@ pub trait SourcePort {
 pub trait SourceFactory: Send + Sync {
     /// Creates the source; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>>;
+    /// Returns the error handler and the dead-letter topic of the source, if it has its own.
+    #[doc(hidden)]
+    fn errors(&self) -> Option<&super::SourceErrors> {
+        None
+    }
 }
 impl<F> SourceFactory for F
 where

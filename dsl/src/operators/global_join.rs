@@ -1,11 +1,11 @@
 //! Joins of a stream with a global table by any key: `join_global` and `left_join_global`.
 //!
-//! Only the stream triggers results, and it sees the current row regardless of timestamps. A record with a null value
-//! is dropped and counted. So is one without a lookup key, except that a left join emits it without a row.
+//! Only the stream triggers results, and it sees the current row or, in a versioned table, the row as of its timestamp. A
+//! record with a null value is dropped and counted. So is one without a lookup key, except that a left join emits it without a row.
 use std::{rc::Rc, sync::Arc};
 
 use crate::{
-    engine::{BoxError, ProcessError, Record, TaskContext, port},
+    engine::{BoxError, ProcessError, ProcessErrorKind, Record, TaskContext, port},
     serde::SharedSerde,
     stream::{KStream, Named, factory},
     table::{GlobalKTable, getter::ValueGetter},
@@ -22,15 +22,29 @@ struct SelectedKey<K, V, KT, VT> {
     selector: Selector<K, V, KT>,
     key: Option<SharedSerde<KT>>,
     table: Rc<dyn ValueGetter<KT, VT>>,
+    is_versioned: bool,
 }
 impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
     fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>> {
         let selected = cx.try_call(&self.node, || (self.selector)(record.key, record.value))?;
         let null = |key: &KT| self.key.as_ref().is_some_and(|serde| serde.is_null(key));
-        match selected.filter(|key| !null(key)) {
-            None => Ok(Found::NoKey),
-            Some(key) => Ok(Found::Row(self.table.get(cx, &key, None)?.map(|(value, _)| value))),
+        let Some(key) = selected.filter(|key| !null(key)) else {
+            return Ok(Found::NoKey);
+        };
+        if self.is_versioned && cx.versions.lack(record.timestamp) {
+            let message = format!(
+                "an operator has moved a record to the time {}, for which the global table may still lack a version; \
+                 repartition before the join, so that the record can wait",
+                record.timestamp
+            );
+            return Err(ProcessError::new(
+                ProcessErrorKind::InvalidTimestamp,
+                &self.node,
+                message,
+            ));
         }
+        let row = self.table.get_as_of(cx, &key, None, record.timestamp)?;
+        Ok(Found::Row(row.map(|(value, _)| value)))
     }
 }
 
@@ -286,13 +300,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let mut builder = self.builder.borrow_mut();
         let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
-        let store = table.store.clone();
+        let (store, is_versioned) = (table.store.clone(), table.is_versioned);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(getter) = getter.clone() else { return };
             let (selector, key) = (selector.clone(), key.clone());
             let (joiner, value) = (joiner.clone(), value.clone());
             let factory = factory(move |scope| {
                 let node = scope.name().clone();
+                scope.context().versions.are_used.update(|used| used || is_versioned);
                 Ok(port(RowJoin {
                     node: node.clone(),
                     left,
@@ -302,6 +317,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                         selector: selector.clone(),
                         key: key.clone(),
                         table: getter(scope)?,
+                        is_versioned,
                     },
                     joiner: joiner.clone(),
                     children: scope.children()?,

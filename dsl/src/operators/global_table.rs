@@ -36,8 +36,8 @@ impl StreamsBuilder {
     pub fn global_table<K: 'static, V: 'static>(&self, consumed: impl Into<Consumed<K, V>>) -> GlobalKTable<K, V> {
         self.global_table_with(consumed, Materialized::new())
     }
-    /// Like [`global_table`](Self::global_table), with store options. The store never has a changelog or record cache
-    /// and cannot be versioned. Rows keep their record timestamps: as in Kafka Streams, a timestamp extractor is
+    /// Like [`global_table`](Self::global_table), with store options. The store never has a changelog or record cache;
+    /// for versions, see [`versioned_global_table`](Self::versioned_global_table). Rows keep their record timestamps: as in Kafka Streams, a timestamp extractor is
     /// ignored.
     ///
     /// ```
@@ -59,20 +59,37 @@ impl StreamsBuilder {
         let mut builder = self.inner.borrow_mut();
         let table = TopicTable::new(&mut builder, &consumed, &materialized);
         if materialized.is_versioned() {
-            builder.violation(&table.name, "a global table cannot be versioned");
+            builder.violation(
+                &table.name,
+                "a global table cannot be versioned with Materialized::versioned: use versioned_global_table",
+            );
         }
+        table.into_global(&mut builder, &consumed, &materialized)
+    }
+}
+
+impl<K: 'static, V: 'static> TopicTable<K, V> {
+    /// Adds the table to the topology as a global one.
+    #[track_caller]
+    pub(super) fn into_global(
+        self,
+        builder: &mut Builder,
+        consumed: &Consumed<K, V>,
+        materialized: &Materialized<K, V>,
+    ) -> GlobalKTable<K, V> {
         let topic = match &consumed.topics {
             SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
             _ => None,
         };
         if topic.is_none() {
-            builder.violation(&table.name, "a global table must be read from one topic");
+            builder.violation(&self.name, "a global table must be read from one topic");
         }
-        let getter = table
+        let getter = self
             .planned
             .as_ref()
-            .map(|p| store_view(table.store.clone(), p.plan.key.clone(), p.plan.value.clone()).factory);
-        let (planned, source, make_source) = (table.planned, table.source, table.make_source);
+            .map(|p| store_view(self.store.clone(), p.plan.key.clone(), p.plan.value.clone()).factory);
+        let is_versioned = self.planned.as_ref().is_some_and(|p| p.store.lead_ms.is_some());
+        let (planned, source, make_source) = (self.planned, self.source, self.make_source);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             if let (Some(planned), Some(topic), Some(make_source)) = (&planned, &topic, &make_source) {
                 let rows = topic_rows(Some(planned.plan.clone()), false);
@@ -84,11 +101,12 @@ impl StreamsBuilder {
                 );
             }
         };
-        builder.add(&[Builder::ROOT], GraphNode::new(table.name, write));
+        builder.add(&[Builder::ROOT], GraphNode::new(self.name, write));
         GlobalKTable {
-            store: table.store,
-            key_serde: table.key,
+            store: self.store,
+            key_serde: self.key,
             getter,
+            is_versioned,
             queryable: materialized.name.clone(),
         }
     }

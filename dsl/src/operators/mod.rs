@@ -12,6 +12,7 @@ mod for_each;
 mod foreign_join;
 mod global_join;
 mod global_table;
+mod global_versions;
 mod grace_join;
 mod key_pair;
 mod keyed;

@@ -232,7 +232,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             key,
             value,
             planned,
-            make_source: make_source.map(|source| consumed.bounded(source)),
+            make_source: make_source.map(|source| consumed.configure(source)),
         }
     }
 }

@@ -1,7 +1,10 @@
 //! The settings of an async operator, and the error that its fallback gets.
 use std::{error::Error, sync::Arc, time::Duration};
 
-use crate::serde::{Serde, SharedSerde};
+use crate::{
+    engine::BoxError,
+    serde::{Serde, SharedSerde},
+};
 
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -39,6 +42,31 @@ pub enum CallError {
         found: usize,
     },
 }
+
+impl CallError {
+    /// Marks the error of a call as one that a retry cannot fix, such as a rejected request. The record goes straight to
+    /// [`Async::or_else`] or the processing handler, which get `error` in [`CallError::Failed`].
+    pub fn permanent(error: impl Into<BoxError>) -> BoxError {
+        Box::new(Permanent(error.into().into()))
+    }
+
+    pub(crate) fn is_permanent(&self) -> bool {
+        matches!(self, Self::Failed(error) if error.is::<Permanent>())
+    }
+
+    /// Removes the mark of [`permanent`](Self::permanent).
+    pub(crate) fn unmarked(self) -> Self {
+        match &self {
+            Self::Failed(error) => error.downcast_ref().map(|Permanent(inner)| Self::Failed(inner.clone())),
+            _ => None,
+        }
+        .unwrap_or(self)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Permanent(Arc<dyn Error + Send + Sync>);
 
 pub(crate) type Fallback<K, V, W> = Box<dyn Fn(&K, &V, &CallError) -> W + Send + Sync>;
 

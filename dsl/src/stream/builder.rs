@@ -88,7 +88,7 @@ impl StreamsBuilder {
         let source = key
             .clone()
             .zip(value.clone())
-            .map(|(k, v)| consumed.bounded(source_factory(k, v, consumed.extractor.clone())));
+            .map(|(k, v)| consumed.configure(source_factory(k, v, consumed.extractor.clone())));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             if let Some(source) = &source {
@@ -102,6 +102,7 @@ impl StreamsBuilder {
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,
+            handles_errors: consumed.errors.is_set(),
             types,
         });
         KStream {

@@ -37,7 +37,7 @@ impl<K, V> Consumed<K, V> {
     }
 
     /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned as it is.
-    pub(crate) fn bounded(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+    pub(super) fn bounded(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         let Some(limit_ms) = self.max_ahead.map(whole_millis) else {
             return source;
         };

@@ -2,6 +2,7 @@
 mod builder;
 mod low_level;
 mod max_ahead;
+mod on_error;
 mod options;
 mod sink;
 mod source;

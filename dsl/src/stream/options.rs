@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use crate::{
-    engine::{OffsetReset, SourceFactory},
+    engine::{OffsetReset, SourceErrors, SourceFactory},
     serde::{DefaultSerde, SharedSerde, serde_options},
     topology::{Builder, SourceTopics},
 };
@@ -80,7 +80,8 @@ pub struct Consumed<K, V> {
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
     pub(crate) max_ahead: Option<std::time::Duration>,
-    pub(super) is_global: bool,
+    pub(crate) errors: SourceErrors,
+    pub(crate) is_global: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
     /// Registers the types' default serdes with the builder, if they are known to have them.
@@ -96,6 +97,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             value: None,
             extractor: TimestampExtractor::default(),
             max_ahead: None,
+            errors: SourceErrors::default(),
             is_global: false,
             reset: None,
             name: Named::default(),
@@ -151,7 +153,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         Self::of(SourceTopics::Pattern(pattern.into()))
     }
     /// Sets the timestamp extractor, which defines event time for windows and joins. Default: the record timestamp,
-    /// which must not be negative. Global tables and stores ignore it.
+    /// which must not be negative. Global stores, and global tables without versions, ignore it.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;
@@ -245,7 +247,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     #[track_caller]
     pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Option<Arc<dyn SourceFactory>> {
         let (key, value) = self.serdes(name, builder);
-        Some(self.bounded(source_factory(key?, value?, self.extractor.clone())))
+        Some(self.configure(source_factory(key?, value?, self.extractor.clone())))
     }
     /// The serdes given, or those of the types.
     #[track_caller]

@@ -1,9 +1,13 @@
 //! The DSL handle of a global table.
-use std::{fmt, sync::Arc};
+use std::{fmt, rc::Rc, sync::Arc};
 
-use crate::{serde::SharedSerde, store::Queryable};
+use crate::{
+    engine::{ProcessError, TaskContext},
+    serde::SharedSerde,
+    store::{Queryable, ValueAndTimestamp},
+};
 
-use super::getter::GetterFactory;
+use super::getter::{GetterFactory, RowOf, ValueGetter};
 
 /// A table that is fully replicated on every instance, for joins by any key. Kafka Streams: `GlobalKTable`. Cheap to
 /// clone, and does not borrow the builder.
@@ -14,6 +18,7 @@ pub struct GlobalKTable<K, V> {
     pub(crate) key_serde: Option<SharedSerde<K>>,
     /// `None` if a serde is missing, which the builder has recorded.
     pub(crate) getter: Option<GetterFactory<K, V>>,
+    pub(crate) is_versioned: bool,
     pub(crate) queryable: Option<Arc<str>>,
 }
 
@@ -23,6 +28,7 @@ impl<K, V> Clone for GlobalKTable<K, V> {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
             getter: self.getter.clone(),
+            is_versioned: self.is_versioned,
             queryable: self.queryable.clone(),
         }
     }
@@ -74,5 +80,60 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     pub fn queryable(&self) -> Queryable<K, V> {
         Queryable::of(self.store.clone())
+    }
+    /// Returns a view for joins in which each row has its timestamp. In a versioned table that is the time at which the
+    /// version took effect, which identifies it. Use the table itself for queries.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5)).with_timestamps();
+    /// let payments = builder.stream::<String, i64>("payments");
+    /// payments.join_global(&limits, |card, _| card.clone(), |_, limit| limit.timestamp).to("versions");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("limits", "a".to_owned(), Some(100i64), 1_000)?;
+    /// driver.pipe_at("payments", "a".to_owned(), 1i64, 9_000)?;
+    /// assert_eq!(driver.read::<String, i64>("versions")?, [("a".to_owned(), 6_000)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn with_timestamps(&self) -> GlobalKTable<K, ValueAndTimestamp<V>> {
+        let timed = |rows: GetterFactory<K, V>| -> GetterFactory<K, ValueAndTimestamp<V>> {
+            Arc::new(move |scope| Ok(Rc::new(WithTimestamps(rows(scope)?))))
+        };
+        GlobalKTable {
+            store: self.store.clone(),
+            key_serde: self.key_serde.clone(),
+            getter: self.getter.clone().map(timed),
+            is_versioned: self.is_versioned,
+            queryable: self.queryable.clone(),
+        }
+    }
+}
+
+struct WithTimestamps<K, V>(Rc<dyn ValueGetter<K, V>>);
+
+fn timed<V>(row: RowOf<V>) -> RowOf<ValueAndTimestamp<V>> {
+    row.map(|(value, timestamp)| (ValueAndTimestamp { value, timestamp }, timestamp))
+}
+
+impl<K, V> ValueGetter<K, ValueAndTimestamp<V>> for WithTimestamps<K, V> {
+    fn get(
+        &self,
+        cx: &TaskContext,
+        key: &K,
+        key_bytes: Option<&[u8]>,
+    ) -> Result<RowOf<ValueAndTimestamp<V>>, Box<ProcessError>> {
+        self.0.get(cx, key, key_bytes).map(timed)
+    }
+    fn get_as_of(
+        &self,
+        cx: &TaskContext,
+        key: &K,
+        key_bytes: Option<&[u8]>,
+        timestamp: i64,
+    ) -> Result<RowOf<ValueAndTimestamp<V>>, Box<ProcessError>> {
+        self.0.get_as_of(cx, key, key_bytes, timestamp).map(timed)
     }
 }

@@ -52,6 +52,11 @@ fn merge_sources(builder: &mut Builder) {
             builder.violation(&name, "another stream of its topics has a different offset reset");
         } else if first.max_ahead != source.max_ahead {
             builder.violation(&name, "another stream of its topics has a different max_ahead");
+        } else if source.handles_errors {
+            builder.violation(
+                &name,
+                "set on_error and dead_letters on the first stream of its topics; they apply to all",
+            );
         } else if first.types != source.types {
             builder.violation(&name, "another stream of its topics has different types");
         } else {

@@ -1,5 +1,5 @@
 //! Records which global table each join reads. The description of Kafka Streams omits this.
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{Topology, node::NodeKind};
 use crate::engine::{AnyPort, NodeFactory, NodeScope, ProcessError};
@@ -18,6 +18,16 @@ impl NodeFactory for ReadsGlobal {
 }
 
 impl Topology {
+    /// Returns the topic and the lead time of each versioned global table.
+    #[doc(hidden)]
+    pub fn versioned_global_topics(&self) -> Vec<(Arc<str>, Duration)> {
+        let stores = self.inner.global_stores_built.iter();
+        let tables = stores.filter_map(|store| store.source_changelog.clone().zip(store.lead_ms));
+        tables
+            .map(|(topic, ms)| (topic, Duration::from_millis(ms.unsigned_abs())))
+            .collect()
+    }
+
     /// Returns the operator and the store of each join with a global table.
     #[doc(hidden)]
     pub fn global_joins(&self) -> Vec<(&str, &str)> {

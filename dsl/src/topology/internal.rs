@@ -20,6 +20,7 @@ pub(crate) struct StreamSource {
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(crate) handles_errors: bool,
     pub(crate) types: &'static str,
 }
 

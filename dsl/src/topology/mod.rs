@@ -33,6 +33,7 @@ mod ordering;
 mod origin;
 mod routes;
 mod serdes;
+mod source_errors;
 mod source_table;
 mod speed_dependence;
 mod store;

@@ -77,6 +77,21 @@ pub(crate) fn users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item
     (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
 }
 
+/// The parents of a repartition source are the sinks of its topic.
+pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
+    let read = nodes[index].source_topics();
+    let writes = |n: &usize| match &nodes[*n].kind {
+        NodeKind::Sink { target, .. } => target
+            .topic()
+            .is_some_and(|t| matches!(t, TopicRef::Internal(_)) && read.contains(&t)),
+        _ => false,
+    };
+    match read.is_empty() {
+        true => nodes[index].parents.clone(),
+        false => (0..nodes.len()).filter(writes).collect(),
+    }
+}
+
 impl Node {
     /// Returns the topics that it reads. Only a source has any.
     pub(crate) fn source_topics(&self) -> Vec<TopicRef> {

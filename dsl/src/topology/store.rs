@@ -45,6 +45,8 @@ pub(crate) struct StoreBuilder {
     /// `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
     pub(crate) ttl: Option<super::Ttl>,
+    /// The lead time of a versioned global table.
+    pub(crate) lead_ms: Option<i64>,
     /// The deletion of an expired row is forwarded.
     pub(crate) retracts: bool,
     /// Its operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
@@ -69,6 +71,7 @@ impl StoreBuilder {
             text: None,
             keys: None,
             ttl: None,
+            lead_ms: None,
             retracts: false,
             repeats_output: false,
             timer_keys: None,

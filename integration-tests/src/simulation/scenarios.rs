@@ -91,10 +91,9 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         _ => 0,
     };
     let config = StreamsConfig::new("app")
-        .processing_guarantee(if exactly_once {
-            ProcessingGuarantee::ExactlyOnce
-        } else {
-            ProcessingGuarantee::AtLeastOnce
+        .processing_guarantee(match exactly_once {
+            true => ProcessingGuarantee::ExactlyOnce,
+            false => ProcessingGuarantee::AtLeastOnce,
         })
         .commit_interval(Duration::from_millis(commit_ms))
         .commit_when_idle(commits_when_idle(seed))

@@ -1,14 +1,24 @@
-//! The only output of the global thread: dead letters, written without a transaction.
+//! The only output of the global thread: dead letters. Those for a source's own topic are written [once](super::once), and
+//! the others by every instance, without a transaction.
 //!
 //! A dead letter that cannot be written is logged and does not stop the instance, because its record stays in the
 //! global topic.
 
-use std::{cell::RefCell, fmt::Display, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    fmt::Display,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
-use super::GlobalMaker;
+use super::{
+    GlobalMaker,
+    once::{Letter, Once},
+};
 use crate::{
     cluster::{ProducerConfig, Result, Step, TaskId},
-    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic},
+    dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, send_dead_letter},
     metrics::counters::add,
     task::{Output, SizeLimits, TaskCollector, order::Stamper},
 };
@@ -17,6 +27,9 @@ pub(super) struct DeadLetters {
     maker: GlobalMaker,
     /// Created for the first dead letter, and again after an error.
     producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
+    once: RefCell<Once>,
+    /// Set while letters that could not be written once are sent directly.
+    falls_back: Cell<bool>,
 }
 
 impl DeadLetters {
@@ -24,34 +37,41 @@ impl DeadLetters {
         Self {
             maker,
             producer: RefCell::default(),
+            once: RefCell::default(),
+            falls_back: Cell::new(false),
         }
     }
 
-    fn connect(&self) -> Result<(Rc<Output>, TaskCollector)> {
-        let b = &self.maker.b;
-        let config = ProducerConfig {
-            client_id: format!("{}-producer", self.maker.client_id),
-            transactional_id: None,
-            transaction_timeout: b.config.transaction_timeout,
-        };
-        let (cluster, waker, stop) = (b.cluster.clone(), self.maker.waker.clone(), b.stop.clone());
-        let producer = Box::new(move || cluster.producer(&config, Arc::clone(&waker)));
-        let wait = Box::new(move || {
-            std::thread::sleep(Duration::from_millis(1));
-            !stop.kill()
-        });
-        let limits = SizeLimits::new(Box::new(|_| None), b.config.handlers.dead_letter_topic.clone());
-        let output = Rc::new(Output::new(producer, false, wait, limits)?);
-        let task = TaskId {
-            subtopology: 0,
-            partition: 0,
-        };
-        let collector = TaskCollector::new(output.clone(), task, Vec::new(), Vec::new(), Stamper::default());
-        Ok((output, collector))
+    /// Prefers duplicates to missing dead letters.
+    fn fall_back(&self, error: &dyn Display) {
+        tracing::warn!(
+            %error,
+            "could not write the dead letters of a global table in a transaction, so each instance may write a copy; check \
+             the ACLs of the group and the transactional ID {}-global-dead-letters",
+            self.maker.b.config.application_id
+        );
+        self.falls_back.set(true);
+        let letters = std::mem::take(&mut self.once.borrow_mut().letters);
+        for letter in letters {
+            send_dead_letter(self, letter.record()).unwrap_or_else(|error| warn(&error));
+        }
+        self.falls_back.set(false);
+    }
+
+    /// Returns whether the source of a dead letter has a topic of its own for it.
+    fn is_written_once(&self, letter: &Letter) -> bool {
+        let topics = self.maker.b.topology.dead_letter_topics();
+        !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())
     }
 
     /// Returns whether no dead letter is in flight.
-    pub(super) fn poll_flush(&self) -> bool {
+    pub(super) fn poll_flush(&self, now: Duration) -> bool {
+        let polled = self.once.borrow_mut().poll(&self.maker, now);
+        match polled {
+            Ok(Step::Done(())) => {}
+            Ok(Step::Pending) => return false,
+            Err(error) => self.fall_back(&error),
+        }
         let mut producer = self.producer.borrow_mut();
         match producer.as_ref().map(|(output, _)| output.poll_flush()) {
             Some(Ok(Step::Pending)) => return false,
@@ -65,16 +85,43 @@ impl DeadLetters {
     }
 }
 
+pub(super) fn connect(maker: &GlobalMaker, transactional_id: Option<String>) -> Result<(Rc<Output>, TaskCollector)> {
+    let (b, is_transactional) = (&maker.b, transactional_id.is_some());
+    let config = ProducerConfig {
+        client_id: format!("{}-producer", maker.client_id),
+        transactional_id,
+        transaction_timeout: b.config.transaction_timeout,
+    };
+    let (cluster, waker, stop) = (b.cluster.clone(), maker.waker.clone(), b.stop.clone());
+    let producer = Box::new(move || cluster.producer(&config, Arc::clone(&waker)));
+    let wait = Box::new(move || {
+        std::thread::sleep(Duration::from_millis(1));
+        !stop.kill()
+    });
+    let limits = SizeLimits::new(Box::new(|_| None), None);
+    let output = Rc::new(b.with_dead_letter_topics(Output::new(producer, is_transactional, wait, limits)?));
+    let task = TaskId {
+        subtopology: 0,
+        partition: 0,
+    };
+    let collector = TaskCollector::new(output.clone(), task, Vec::new(), Vec::new(), Stamper::default());
+    Ok((output, collector))
+}
+
 fn warn(error: &dyn Display) {
     tracing::warn!(%error, "could not write the dead letter of a global table; check that the topic exists and is writable");
 }
 
 impl Collector for DeadLetters {
     fn send(&self, record: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
-        let SinkTopic::Dynamic(_) = record.topic else {
+        let SinkTopic::Dynamic(topic) = record.topic else {
             return Err(no_output());
         };
-        let connected = self.producer.take().map_or_else(|| self.connect(), Ok);
+        if let Some(letter) = Letter::of(topic, &record).filter(|letter| self.is_written_once(letter)) {
+            self.once.borrow_mut().letters.push(letter);
+            return Ok(());
+        }
+        let connected = self.producer.take().map_or_else(|| connect(&self.maker, None), Ok);
         let Ok((output, collector)) = connected.inspect_err(|error| warn(error)) else {
             return Ok(());
         };

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
-use super::{super::updater::soft, Clients, GlobalMaker, dead_letters::DeadLetters, passes};
+use super::{
+    super::updater::soft, Clients, GlobalMaker, completeness::Completeness, dead_letters::DeadLetters, passes,
+};
 use crate::{
     clock::Now,
     cluster::{ClusterError, Consumer, ErrorClass, Fetched, Isolation, RecordBatch, StartOffset, TopicPartition},
@@ -105,6 +107,7 @@ pub(super) struct Filler {
     /// Rows and positions are committed after their dead letters, so that a crash duplicates a dead letter instead of
     /// losing it.
     needs_commit: bool,
+    completeness: Option<Completeness>,
     records: u64,
     dropped: DroppedRecords,
 }
@@ -133,7 +136,7 @@ impl Filler {
         let topics = topics(b, clients)?;
         let specs: Vec<StoreSpec> = b.topology.global_stores().iter().map(|s| s.spec.clone()).collect();
         let state = GlobalState::open(&b.engine, &specs).map_err(|e| unusable(e, "opened"))?;
-        let graph = b
+        let mut graph = b
             .topology
             .build_global(TaskEnvironment {
                 application_id: b.config.application_id.as_str().into(),
@@ -151,6 +154,8 @@ impl Filler {
                     .caused_by(*e)
             })?;
         graph.track_effects();
+        let complete_until = maker.globals.complete_until.clone();
+        graph.wait_for_versions(&complete_until);
         let mut inputs = Vec::new();
         let mut deletions_kept = TombstoneRetention::default();
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));
@@ -189,6 +194,7 @@ impl Filler {
             has_seen_end: false,
             dead_letters,
             needs_commit: false,
+            completeness: Completeness::new(&b.topology, complete_until, clients.admin.as_mut()),
             records: 0,
             dropped: DroppedRecords::default(),
         })
@@ -242,6 +248,26 @@ impl Filler {
         Ok(())
     }
 
+    /// Tells the tasks up to which time the versioned tables are complete. Returns when to call again.
+    pub(super) fn track_versions(&mut self, clients: &mut Clients, now: Now) -> Result<Duration> {
+        let Some(completeness) = &mut self.completeness else {
+            return Ok(Duration::MAX);
+        };
+        let position =
+            |partition: &TopicPartition| Some(self.inputs.iter().find(|i| i.partition == *partition)?.position);
+        let has_grown = completeness
+            .look_up(clients.admin.as_mut(), now)
+            .any(|partition| position(partition).is_none());
+        if !self.needs_commit {
+            completeness.advance(position);
+        }
+        let look_at = completeness.look_at;
+        if has_grown {
+            self.take_new_partitions(clients)?;
+        }
+        Ok(look_at)
+    }
+
     /// Returns the number of records read.
     pub(super) fn records(&self) -> u64 {
         self.records
@@ -279,7 +305,7 @@ impl Filler {
         let whole = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
         let noted = whole && self.state.state().is_whole_at_ms(now.wall_ms);
         self.needs_commit |= moved || noted;
-        if self.needs_commit && self.dead_letters.poll_flush() {
+        if self.needs_commit && self.dead_letters.poll_flush(now.elapsed) {
             self.needs_commit = false;
             self.graph.flush_caches().map_err(|e| at_no_record(*e, &self.task))?;
             self.state.commit().map_err(|e| unusable(e, "written"))?;

@@ -426,7 +426,8 @@ impl StreamThread {
             wall_clock_ms: now.wall_ms,
         };
         let graph = self.build_graph(id, &opened.inputs, environment);
-        let graph = graph.map_err(|error| not_built(*error, name))?;
+        let mut graph = graph.map_err(|error| not_built(*error, name))?;
+        graph.wait_for_versions(&self.cx.complete_until);
         graph.track_effects();
         graph.keep_aggregates_decoded();
         let mut task = Task::open(TaskParts {

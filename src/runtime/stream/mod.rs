@@ -19,6 +19,7 @@ mod starts;
 mod state_move;
 mod stop;
 mod time;
+mod versions;
 mod work;
 
 use std::{
@@ -56,7 +57,7 @@ use crate::{
     cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskId, TaskLists, Waker},
     commit::{CommitMachine, Settings, TransactionLimit},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::{
@@ -92,6 +93,7 @@ pub(crate) struct ThreadContext {
     pub(crate) updater: UpdaterHandle,
     pub(crate) views: Arc<Views>,
     pub(crate) globals: Option<GlobalReader>,
+    pub(crate) complete_until: CompleteUntil,
     pub(crate) waker: Arc<dyn Waker>,
     pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,
     pub(crate) sources: Arc<SourceCounts>,
@@ -160,6 +162,7 @@ pub(crate) struct StreamThread {
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
     migrations: migration::Migrations,
     peers: state_move::Peers,
+    versions: versions::VersionWait,
     notes: Notes,
 }
 
@@ -223,6 +226,7 @@ impl StreamThread {
             key_migrations: BTreeMap::new(),
             migrations: migration::Migrations::default(),
             peers: state_move::Peers::default(),
+            versions: versions::VersionWait::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
@@ -389,7 +393,10 @@ impl StreamThread {
         let mut at = now.elapsed + self.cx.config.poll_interval;
         at = work.map_or(at, |w| w.min(at));
         for task in self.slots.values().filter_map(Slot::running) {
-            if let Some(due) = task.next_punctuation().filter(|_| !self.cx.stop.is_paused()) {
+            if let Some(due) = task
+                .next_punctuation()
+                .filter(|_| !self.cx.stop.is_paused() && !task.graph().has_stale_versions())
+            {
                 let wait = u64::try_from(due.saturating_sub(now.wall_ms)).unwrap_or(0);
                 at = at.min(now.elapsed + Duration::from_millis(wait));
             }

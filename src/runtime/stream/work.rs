@@ -88,7 +88,7 @@ impl StreamThread {
                     work.any |= moved;
                     continue;
                 }
-                if self.migrations.blocks(*id) {
+                if self.migrations.blocks(*id) || task.graph().has_stale_versions() {
                     continue;
                 }
                 let is_interleaved = migration.is_none() && self.interleaving.includes(*id);
@@ -129,7 +129,9 @@ impl StreamThread {
             self.next_round = round.at + pause;
         }
         serve(self.consumer.as_mut())?;
-        Ok((work, round.at))
+        let at = round.at;
+        self.watch_versions(now, &mut work);
+        Ok((work, at))
     }
 }
 

@@ -87,7 +87,8 @@ impl GlobalState {
         });
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
-            Err(error) if error.is_corruption() => {
+            // Their topics have all rows, so a store may also change its kind, for example to keep versions.
+            Err(error) if error.is_corruption() || matches!(error, StateError::Incompatible { .. }) => {
                 tracing::warn!(%error, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
                 engine.open_task(NAME, &specs)?

@@ -59,7 +59,7 @@ pub struct Output {
     changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
     acknowledged: RefCell<FxHashMap<TaskId, BTreeMap<StoreIndex, i64>>>,
     sent: Cell<u64>,
-    dead_letter_topic: Option<Arc<str>>,
+    dead_letter_topics: Vec<Arc<str>>,
     dead_letters: Cell<u64>,
     rejections: Rejections,
     limits: RefCell<SizeLimits>,
@@ -93,7 +93,7 @@ impl Output {
             changelogs: RefCell::default(),
             acknowledged: RefCell::default(),
             sent: Cell::new(0),
-            dead_letter_topic: None,
+            dead_letter_topics: Vec::new(),
             dead_letters: Cell::new(0),
             rejections: Rejections::default(),
             limits: RefCell::new(limits),
@@ -458,14 +458,17 @@ impl Output {
         self.released.take();
     }
 
-    /// Counts the records for this topic as dead letters.
+    /// Adds a topic whose records are dead letters: they are counted, and their size is always checked.
     pub fn with_dead_letter_topic(mut self, topic: Option<Arc<str>>) -> Self {
-        self.dead_letter_topic = topic;
+        if let Some(topic) = topic {
+            self.limits.get_mut().always_check(topic.clone());
+            self.dead_letter_topics.push(topic);
+        }
         self
     }
 
     pub(super) fn count_if_dead_letter(&self, topic: &str) {
-        if self.dead_letter_topic.as_deref() == Some(topic) {
+        if self.dead_letter_topics.iter().any(|known| **known == *topic) {
             self.dead_letters.set(self.dead_letters.get() + 1);
         }
     }

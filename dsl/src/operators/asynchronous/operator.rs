@@ -257,7 +257,9 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             };
             match result {
                 Ok(output) => queue.finish(tag.sequence, self.succeeded(output)),
-                Err(error) if tag.attempt > settings.retries => queue.finish(tag.sequence, Outcome::Failed(error)),
+                Err(error) if tag.attempt > settings.retries || error.is_permanent() => {
+                    queue.finish(tag.sequence, Outcome::Failed(error.unmarked()));
+                }
                 Err(_) => {
                     let own = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
                     // With different delays, a failed batch would return as many calls of one record each.

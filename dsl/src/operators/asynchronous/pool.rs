@@ -313,9 +313,11 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
             let Some(mailbox) = state.mailboxes.get_mut(&tag.mailbox) else {
                 return;
             };
-            match result {
+            match &result {
                 Ok(_) => {}
-                Err(_) if tag.attempt <= self.settings.retries => state.metrics.retries += 1,
+                Err(error) if tag.attempt <= self.settings.retries && !error.is_permanent() => {
+                    state.metrics.retries += 1
+                }
                 Err(_) => state.metrics.failed += 1,
             }
             mailbox.responses.push((tag, result));

@@ -8,7 +8,7 @@ use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     deadlines::sites,
     holding::beyond,
-    node::{Node, NodeKind, Role, users},
+    node::{Node, Role, parents, users},
     ordering::reachable,
     time_flow::{parts, timing},
 };
@@ -53,19 +53,6 @@ fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &st
 
 fn owner(nodes: &[Node], store: &StoreBuilder) -> Option<usize> {
     users(nodes, &store.spec.name).next()
-}
-
-/// The parents of a repartition source are the sinks of its topic.
-fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
-    let read = nodes[index].source_topics();
-    let writes = |n: &usize| match &nodes[*n].kind {
-        NodeKind::Sink { target, .. } => target.topic().is_some_and(|t| is_internal(&t) && read.contains(&t)),
-        _ => false,
-    };
-    match read.is_empty() {
-        true => nodes[index].parents.clone(),
-        false => (0..nodes.len()).filter(writes).collect(),
-    }
 }
 
 fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &StoreBuilder, id: &str) -> Store {

@@ -1,0 +1,65 @@
+//! The error handlers and dead-letter topics that sources set for their own records.
+use std::sync::Arc;
+
+use regex_lite::Regex;
+
+use super::{ErrorHandler, TopicRef};
+
+/// What one source uses instead of the application's [`Handlers`](super::Handlers).
+#[derive(Clone, Default)]
+pub struct SourceErrors {
+    pub(crate) handler: Option<Arc<dyn ErrorHandler>>,
+    pub(crate) dead_letter_topic: Option<Arc<str>>,
+}
+
+impl SourceErrors {
+    pub(crate) fn is_set(&self) -> bool {
+        self.handler.is_some() || self.dead_letter_topic.is_some()
+    }
+}
+
+/// Finds the settings of a failed record by its topic, which is all that caches and buffers keep of its source.
+#[derive(Default)]
+pub(crate) struct ErrorsByTopic {
+    names: Vec<(String, SourceErrors)>,
+    patterns: Vec<(Regex, SourceErrors)>,
+}
+
+impl ErrorsByTopic {
+    pub(crate) fn add(&mut self, topic: &TopicRef, application_id: &str, errors: SourceErrors) {
+        let name = topic.full_name(application_id);
+        if topic.is_pattern() {
+            // An invalid pattern is reported when its topics are looked up.
+            let whole = Regex::new(&format!("^(?:{name})$")).ok();
+            self.patterns.extend(whole.map(|whole| (whole, errors)));
+        } else {
+            self.names.push((name, errors));
+        }
+    }
+
+    pub(super) fn of(&self, topic: &str) -> Option<&SourceErrors> {
+        let named = self
+            .names
+            .iter()
+            .find(|(name, _)| name == topic)
+            .map(|(_, errors)| errors);
+        let mut matching = self
+            .patterns
+            .iter()
+            .filter(|(pattern, _)| !topic.is_empty() && pattern.is_match(topic));
+        named.or_else(|| matching.next().map(|(_, errors)| errors))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &SourceErrors> {
+        let named = self.names.iter().map(|(_, errors)| errors);
+        named.chain(self.patterns.iter().map(|(_, errors)| errors))
+    }
+
+    pub(super) fn has_handlers(&self) -> bool {
+        self.all().any(|errors| errors.handler.is_some())
+    }
+
+    pub(super) fn has_dead_letters(&self) -> bool {
+        self.all().any(|errors| errors.dead_letter_topic.is_some())
+    }
+}

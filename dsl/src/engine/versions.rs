@@ -1,0 +1,126 @@
+//! Makes a task wait until the versioned global tables have every version that applies to its records.
+//!
+//! Only an application waits. The test driver and a replay apply each version before any later record.
+use std::{
+    cell::{Cell, OnceCell},
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+};
+
+use millstream_state::Headers;
+
+use super::{
+    Asked, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, TaskContext, TaskGraph, Upcoming,
+};
+
+/// The time up to which the versioned global tables of an instance have all versions.
+#[derive(Clone, Debug)]
+pub struct CompleteUntil(Arc<AtomicI64>);
+
+impl Default for CompleteUntil {
+    fn default() -> Self {
+        Self(Arc::new(AtomicI64::new(-1)))
+    }
+}
+
+impl CompleteUntil {
+    /// Call after the versions are committed.
+    pub fn advance(&self, time: i64) {
+        self.0.fetch_max(time, Ordering::Release);
+    }
+
+    /// Returns -1 until the tables are loaded.
+    pub fn get(&self) -> i64 {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Versions {
+    /// Whether an operator of the task reads or writes a versioned global table.
+    pub(crate) are_used: Cell<bool>,
+    complete: OnceCell<CompleteUntil>,
+    /// The timestamp of the last record that had to wait.
+    awaited: Cell<Option<i64>>,
+}
+
+impl Versions {
+    /// Returns `None` where nothing waits.
+    pub(crate) fn complete_until(&self) -> Option<i64> {
+        self.complete.get().map(CompleteUntil::get)
+    }
+
+    pub(crate) fn lack(&self, time: i64) -> bool {
+        self.complete_until().is_some_and(|until| time > until)
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Makes `process` [defer](ProcessError::is_deferral) records after that time, if the task joins a versioned global table.
+    pub fn wait_for_versions(&mut self, complete: &CompleteUntil) {
+        let versions = &self.context.versions;
+        if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {
+            for entry in self.entries.iter_mut().filter(|entry| !entry.global) {
+                entry.port = Rc::new(Waiting(entry.port.clone()));
+            }
+        }
+    }
+
+    pub fn waits_for_versions(&self) -> bool {
+        self.context.versions.complete.get().is_some()
+    }
+
+    /// Whether the task must do no work at all. Its buffers, timers and punctuations emit records up to its stream time
+    /// or the wall clock, and cannot wait once they have begun.
+    pub fn has_stale_versions(&self) -> bool {
+        let cx = &self.context;
+        cx.versions.lack(cx.stream_time().max(cx.wall_clock_ms()))
+    }
+
+    /// Returns the timestamp of the next input record, if it has to wait.
+    pub fn awaited_version(&self) -> Option<i64> {
+        let versions = &self.context.versions;
+        versions.awaited.get().filter(|time| versions.lack(*time))
+    }
+}
+
+/// A source that defers records before they have any effect.
+struct Waiting(Rc<dyn SourcePort>);
+
+impl SourcePort for Waiting {
+    fn extract_timestamp(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        partition_time: i64,
+    ) -> Result<i64, Box<ProcessError>> {
+        self.0.extract_timestamp(cx, raw, partition_time)
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.0.expect(next)
+    }
+
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        self.0.reencoded_key(cx, raw)
+    }
+
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.0.can_read(cx, raw)
+    }
+
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        if !cx.versions.lack(timestamp) {
+            return self.0.process(cx, raw, timestamp, headers);
+        }
+        cx.versions.awaited.set(Some(timestamp));
+        let message = "the record waits for a versioned global table";
+        let mut deferral = ProcessError::new(ProcessErrorKind::Other, &"source".into(), message);
+        deferral.asked = Asked::Deferred;
+        Err(deferral)
+    }
+}

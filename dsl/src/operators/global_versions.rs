@@ -1,0 +1,161 @@
+//! Global tables that keep every version of their rows: `StreamsBuilder::versioned_global_table`.
+//!
+//! The time at which a version takes effect depends only on its record, so every instance and every run agree on it. The
+//! store is always loaded from the topic, so that it never holds times from another lead time or extractor.
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use millstream_state::{Headers, StoreBackend, StoreKind};
+
+use super::table_source::TopicTable;
+use crate::{
+    engine::{NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext},
+    options::Materialized,
+    stream::{Consumed, StreamsBuilder, TimestampExtractor},
+    table::GlobalKTable,
+    window::whole_millis,
+};
+
+/// The history retention, the segment interval and the latest effective time, so that nothing ever expires.
+const FOREVER_MS: i64 = i64::MAX / 4;
+/// A shorter lead time would need end offsets more than ten times a second.
+const MIN_LEAD_TIME: Duration = Duration::from_secs(1);
+
+impl StreamsBuilder {
+    /// Reads a topic into a global table that keeps every version in memory. Joins use the version that was in force at
+    /// the record's timestamp, so reprocessing and replays give the results of the live run.
+    ///
+    /// A version takes effect `lead_time` (at least 1 s) after its Kafka timestamp, or at its
+    /// [`event_time`](Consumed::event_time) if that is later. The lead time lets all instances read it first. A record
+    /// waits if the table may still lack a version for its time.
+    ///
+    /// The topic needs `cleanup.policy=delete`, `retention.ms=-1` and `message.timestamp.type=LogAppendTime`, and the
+    /// clock of an instance must not be ahead of the brokers' by half the lead time.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let limits = builder.versioned_global_table::<String, i64>("limits", seconds(5));
+    /// let payments = builder.stream::<String, i64>("payments");
+    /// payments.join_global(&limits, |_, _| "card".to_owned(), |_, limit| *limit).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("limits", "card".to_owned(), Some(100i64), 0)?;
+    /// driver.pipe_at("limits", "card".to_owned(), Some(200i64), 60_000)?;
+    /// driver.pipe_at("payments", "a".to_owned(), 1i64, 65_000)?;
+    /// driver.pipe_at("payments", "b".to_owned(), 1i64, 64_999)?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("a".to_owned(), 200), ("b".to_owned(), 100)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[track_caller]
+    pub fn versioned_global_table<K: 'static, V: 'static>(
+        &self,
+        consumed: impl Into<Consumed<K, V>>,
+        lead_time: Duration,
+    ) -> GlobalKTable<K, V> {
+        self.versioned_global_table_with(consumed, lead_time, Materialized::new())
+    }
+
+    /// Like [`versioned_global_table`](Self::versioned_global_table), with a name and serdes for the store.
+    #[track_caller]
+    pub fn versioned_global_table_with<K: 'static, V: 'static>(
+        &self,
+        consumed: impl Into<Consumed<K, V>>,
+        lead_time: Duration,
+        materialized: impl Into<Materialized<K, V>>,
+    ) -> GlobalKTable<K, V> {
+        let materialized = materialized.into().caching(false).logging(false);
+        let (mut consumed, lead_ms) = (consumed.into(), whole_millis(lead_time));
+        consumed.is_global = true;
+        let mut builder = self.inner.borrow_mut();
+        let mut table = TopicTable::new(&mut builder, &consumed, &materialized);
+        if lead_time < MIN_LEAD_TIME {
+            builder.argument(&table.name, "the lead time must be at least one second");
+        }
+        if matches!(
+            consumed.extractor,
+            TimestampExtractor::WallClock | TimestampExtractor::PartitionTime
+        ) {
+            let message = "the time of a version must come from its own record: use Consumed::event_time";
+            builder.argument(&table.name, message);
+        }
+        if let Some(planned) = &mut table.planned {
+            let store = &mut planned.store;
+            let is_persistent = !store.default_backend && store.spec.backend == StoreBackend::Persistent;
+            if is_persistent || !matches!(store.spec.kind, StoreKind::KeyValue { .. }) {
+                let message = "a versioned global table keeps all versions in memory: set only a name and serdes";
+                builder.argument(&table.name, message);
+            }
+            store.spec.kind = StoreKind::Versioned {
+                history_retention_ms: FOREVER_MS,
+                segment_interval_ms: FOREVER_MS,
+            };
+            (store.spec.backend, store.default_backend) = (StoreBackend::InMemory, false);
+            (store.lead_ms, planned.plan.versioned) = (Some(lead_ms), true);
+        }
+        table.make_source = table
+            .make_source
+            .map(|inner| -> Arc<dyn SourceFactory> { Arc::new(Effective { inner, lead_ms }) });
+        table.into_global(&mut builder, &consumed, &materialized)
+    }
+}
+
+/// A source, or its factory, that gives each record the time at which it takes effect.
+struct Effective<S> {
+    inner: S,
+    lead_ms: i64,
+}
+
+impl SourceFactory for Effective<Arc<dyn SourceFactory>> {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+        scope.context().versions.are_used.set(true);
+        Ok(Rc::new(Effective {
+            inner: self.inner.instantiate(scope)?,
+            lead_ms: self.lead_ms,
+        }))
+    }
+
+    fn errors(&self) -> Option<&crate::engine::SourceErrors> {
+        self.inner.errors()
+    }
+}
+
+impl SourcePort for Effective<Rc<dyn SourcePort>> {
+    /// Returns when the version was written. Ordered by effective time, a scheduled version would hold back the next.
+    fn extract_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64) -> Result<i64, Box<ProcessError>> {
+        match raw.timestamp {
+            ..0 => self.inner.extract_timestamp(cx, raw, -1),
+            written => Ok(written),
+        }
+    }
+
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.inner.can_read(cx, raw)
+    }
+
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64, headers: &Headers) -> ProcessResult {
+        let stated = match self.inner.extract_timestamp(cx, raw, -1) {
+            Ok(stated) => stated,
+            Err(error) => return cx.deserialization_failed(error, raw, headers),
+        };
+        let earliest = match raw.timestamp {
+            ..0 => -1,
+            written => written.saturating_add(self.lead_ms),
+        };
+        let effective = stated.max(earliest).min(FOREVER_MS - 1);
+        if let Some(until) = cx
+            .versions
+            .complete_until()
+            .filter(|until| (0..=*until).contains(&effective))
+        {
+            tracing::warn!(
+                topic = cx.topic().as_deref(),
+                partition = cx.partition(),
+                offset = raw.offset,
+                late_ms = until - effective,
+                "a version arrived too late, so records may have been joined without it and a replay may differ; set \
+                 message.timestamp.type=LogAppendTime on the topic, synchronize the clocks, or raise the lead time"
+            );
+        }
+        self.inner.process(cx, raw, effective, headers)
+    }
+}

@@ -1,0 +1,59 @@
+//! The error handler and the dead-letter topic of one source.
+use std::{rc::Rc, sync::Arc};
+
+use super::Consumed;
+use crate::engine::{ErrorHandler, NodeScope, ProcessError, SourceErrors, SourceFactory, SourcePort};
+
+impl<K, V> Consumed<K, V> {
+    /// Sets the handler for the deserialization, processing and production errors of this source's records. It replaces
+    /// the application's [`Handlers`](crate::engine::Handlers), also after a repartition topic that no other source feeds.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let clicks = Consumed::<String, i64>::topic("clicks").on_error(LogAndContinue).dead_letters("bad-clicks");
+    /// builder.stream(clicks).to("out");
+    /// builder.stream::<String, i64>("payments").to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.input("clicks", StringSerde, StringSerde)?.pipe("a", "no number")?;
+    /// assert_eq!(driver.produced_to("bad-clicks").len(), 1);
+    /// assert!(driver.input("payments", StringSerde, StringSerde)?.pipe("a", "no number").is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn on_error(mut self, handler: impl ErrorHandler + 'static) -> Self {
+        self.errors.handler = Some(Arc::new(handler));
+        self
+    }
+
+    /// Sets the dead-letter topic for this source's failed records, instead of the application's. It receives them
+    /// whatever the handler decides, so use [`on_error`](Self::on_error) to continue after them. The instances write one
+    /// dead letter between them for a record of a global table.
+    #[must_use]
+    pub fn dead_letters(mut self, topic: impl Into<Arc<str>>) -> Self {
+        self.errors.dead_letter_topic = Some(topic.into());
+        self
+    }
+
+    /// Adds the options that apply to every kind of source.
+    pub(crate) fn configure(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+        let source = self.bounded(source);
+        match self.errors.is_set() {
+            true => Arc::new(WithErrors(source, self.errors.clone())),
+            false => source,
+        }
+    }
+}
+
+struct WithErrors(Arc<dyn SourceFactory>, SourceErrors);
+
+impl SourceFactory for WithErrors {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+        self.0.instantiate(scope)
+    }
+
+    fn errors(&self) -> Option<&SourceErrors> {
+        Some(&self.1)
+    }
+}

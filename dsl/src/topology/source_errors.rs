@@ -1,0 +1,61 @@
+//! Decides which source's error handler and dead-letter topic apply to the records of each topic.
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    Topology,
+    node::{Node, NodeKind, parents},
+};
+use crate::engine::{ErrorsByTopic, SourceErrors};
+
+fn own(node: &Node) -> Option<&SourceErrors> {
+    match &node.kind {
+        NodeKind::Source { factory, .. } => factory.errors(),
+        _ => None,
+    }
+}
+
+/// Returns the source whose records reach a node, if there is only one. Repartition topics are not sources.
+fn origin(nodes: &[Node], index: usize) -> Option<&Node> {
+    let (mut seen, mut open, mut origins) = (BTreeSet::new(), vec![index], Vec::new());
+    while let Some(node) = open.pop() {
+        if seen.insert(node) {
+            let parents = parents(nodes, node);
+            origins.extend(parents.is_empty().then_some(&nodes[node]));
+            open.extend(parents);
+        }
+    }
+    origins.pop().filter(|_| origins.is_empty())
+}
+
+/// Returns the settings for the source topics among `members`.
+pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) -> ErrorsByTopic {
+    let mut found = ErrorsByTopic::default();
+    if !nodes.iter().any(|node| own(node).is_some()) {
+        return found;
+    }
+    for index in members {
+        for topic in nodes[*index].source_topics() {
+            let errors = origin(nodes, *index).and_then(own);
+            found.add(&topic, application_id, errors.cloned().unwrap_or_default());
+        }
+    }
+    found
+}
+
+impl Topology {
+    /// Returns the dead-letter topics that sources have set, each with the name of a topic or pattern that it serves.
+    #[doc(hidden)]
+    pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
+        let mut found = Vec::new();
+        for node in &self.inner.nodes {
+            if let Some(letters) = own(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
+                found.extend(
+                    node.source_topics()
+                        .iter()
+                        .map(|topic| (letters.clone(), topic.name().clone())),
+                );
+            }
+        }
+        found
+    }
+}

@@ -1,0 +1,137 @@
+//! Determines up to which time the versioned global tables have every version.
+//!
+//! A version that is not below the end offsets requested at time T is written after T, so it takes effect after T plus
+//! the lead time. Half of the lead time is kept as a margin for clock skew and replication.
+
+use std::time::Duration;
+
+use crate::{
+    clock::Now,
+    cluster::{self, Admin, Isolation, TopicPartition},
+    dsl::engine::{CompleteUntil, Topology},
+    log_throttle,
+};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const LOOKUPS_PER_LEAD_TIME: u32 = 10;
+/// The settings that a topic needs, and what happens otherwise.
+const SETTINGS: [(&str, &str, &str); 4] = [
+    ("cleanup.policy", "delete", "compaction removes earlier versions"),
+    ("retention.ms", "-1", "versions are deleted, including the one in force"),
+    (
+        "retention.bytes",
+        "-1",
+        "versions are deleted, including the one in force",
+    ),
+    (
+        "message.timestamp.type",
+        "LogAppendTime",
+        "a delayed version can take effect in the past",
+    ),
+];
+
+/// End offsets, and when they were requested.
+struct Ends {
+    at: Now,
+    offsets: Vec<(TopicPartition, i64)>,
+}
+
+pub(super) struct Completeness {
+    topics: Vec<String>,
+    /// The shortest of all tables.
+    lead_time: Duration,
+    until: CompleteUntil,
+    ends: Option<Ends>,
+    pub(super) look_at: Duration,
+}
+
+impl Completeness {
+    /// Returns `None` if no global table is versioned.
+    pub(super) fn new(topology: &Topology, until: CompleteUntil, admin: &mut dyn Admin) -> Option<Self> {
+        let tables = topology.versioned_global_topics();
+        let lead_time = tables.iter().map(|(_, lead_time)| *lead_time).min()?;
+        let topics: Vec<String> = tables.iter().map(|(topic, _)| topic.to_string()).collect();
+        warn_of_settings(&topics, admin);
+        Some(Self {
+            topics,
+            lead_time,
+            until,
+            ends: None,
+            look_at: Duration::ZERO,
+        })
+    }
+
+    /// Requests the end offsets if that is due, and returns the partitions that have to be read.
+    pub(super) fn look_up(&mut self, admin: &mut dyn Admin, now: Now) -> impl Iterator<Item = &TopicPartition> {
+        if now.elapsed >= self.look_at {
+            self.look_at = now.elapsed + self.lead_time / LOOKUPS_PER_LEAD_TIME;
+            // Ends that are not reached in time may have been truncated.
+            self.ends.take_if(|ends| now.elapsed > ends.at.elapsed + self.lead_time);
+            if self.ends.is_none() {
+                let offsets = end_offsets(&self.topics, admin).inspect_err(warn).ok();
+                self.ends = offsets.map(|offsets| Ends { at: now, offsets });
+            }
+        }
+        self.ends
+            .iter()
+            .flat_map(|ends| &ends.offsets)
+            .map(|(partition, _)| partition)
+    }
+
+    /// Publishes the time of the end offsets if they are reached. `position` returns a partition's committed position.
+    pub(super) fn advance(&mut self, position: impl Fn(&TopicPartition) -> Option<i64>) {
+        let is_reached = |ends: &mut Ends| {
+            ends.offsets
+                .iter()
+                .all(|(partition, end)| position(partition) >= Some(*end))
+        };
+        if let Some(ends) = self.ends.take_if(is_reached) {
+            let ahead_ms = i64::try_from(self.lead_time.as_millis() / 2).unwrap_or(i64::MAX);
+            self.until.advance(ends.at.wall_ms.saturating_add(ahead_ms));
+        }
+    }
+}
+
+fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, i64)>> {
+    // A version in a partition that was just added counts too, as does one in an open transaction.
+    let partitions = admin.partitions(topics, REQUEST_LIMIT)?;
+    if let Some(missing) = topics
+        .iter()
+        .find(|topic| !partitions.iter().any(|p| *p.topic == ***topic))
+    {
+        let (class, code) = (cluster::ErrorClass::Retry, cluster::codes::UNKNOWN_TOPIC_OR_PARTITION);
+        return Err(cluster::ClusterError::new(
+            class,
+            code,
+            format!("topic {missing} is unknown"),
+        ));
+    }
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+    Ok(partitions
+        .into_iter()
+        .zip(bounds.into_iter().map(|(_, end)| end))
+        .collect())
+}
+
+fn warn(error: &cluster::ClusterError) {
+    const MESSAGE: &str =
+        "the end offsets of a versioned global table cannot be looked up, so its joins wait; retrying";
+    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+        tracing::warn!(%error, left_out, "{MESSAGE}");
+    }
+}
+
+/// Settings that the principal may not describe are not checked.
+fn warn_of_settings(topics: &[String], admin: &mut dyn Admin) {
+    for (setting, wanted, effect) in SETTINGS {
+        let values = admin.topic_setting(topics, setting, REQUEST_LIMIT).unwrap_or_default();
+        for (topic, value) in topics.iter().zip(values) {
+            if let Some(value) = value.filter(|value| value != wanted) {
+                tracing::warn!(
+                    topic,
+                    "the topic of a versioned global table has {setting}={value}, so {effect}; set {setting}={wanted}"
+                );
+            }
+        }
+    }
+}

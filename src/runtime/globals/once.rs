@@ -1,0 +1,199 @@
+//! Writes one dead letter for a record of a global table, however many instances read it and however often.
+//!
+//! All instances use the same transactional ID, and commit the letters together with the offsets of their records, in a
+//! group of their own. An instance first fences the others and then reads those offsets, so it skips what they wrote.
+
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
+
+use super::{GlobalMaker, dead_letters::connect};
+use crate::{
+    cluster::{
+        ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId,
+        Result, Step, TopicPartition,
+    },
+    dsl::engine::{OutgoingRecord, SinkTopic, send_dead_letter},
+    metrics::counters::add,
+    state::Headers,
+    task::{Output, TaskCollector},
+};
+
+const ATTEMPTS: u32 = 6;
+/// Grows with each attempt, so that the instance that fenced this one can finish.
+const BACKOFF: Duration = Duration::from_millis(100);
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+
+/// A dead letter that has not been written yet.
+pub(super) struct Letter {
+    source: TopicPartition,
+    offset: i64,
+    topic: String,
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    timestamp: i64,
+    headers: Headers,
+}
+
+impl Letter {
+    /// Copies a dead letter that names its source record.
+    pub(super) fn of(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
+        let header = |name: &str| {
+            let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
+            String::from_utf8(value.to_vec()).ok()
+        };
+        let headers = Headers::new();
+        record.headers.for_each(|name, value| headers.add(name, value));
+        Some(Self {
+            source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
+            offset: header("offset")?.parse().ok()?,
+            topic: topic.to_owned(),
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+            timestamp: record.timestamp,
+            headers,
+        })
+    }
+
+    pub(super) fn source_topic(&self) -> &str {
+        &self.source.topic
+    }
+
+    pub(super) fn record(&self) -> OutgoingRecord<'_> {
+        OutgoingRecord {
+            topic: SinkTopic::Dynamic(&self.topic),
+            partition: None,
+            partition_key: None,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            timestamp: self.timestamp,
+            headers: &self.headers,
+        }
+    }
+}
+
+enum Stage {
+    Fencing,
+    Reading(RequestId),
+    Committing(Vec<OffsetToCommit>),
+}
+
+struct Attempt {
+    output: Rc<Output>,
+    collector: TaskCollector,
+    group: Box<dyn GroupClient>,
+    stage: Stage,
+    ends_at: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Once {
+    /// No letter may be added until [`poll`](Self::poll) is done.
+    pub(super) letters: Vec<Letter>,
+    attempt: Option<Attempt>,
+    failures: u32,
+    retry_at: Duration,
+}
+
+impl Once {
+    /// Writes the letters. After an error, those that may be missing are left in `letters`.
+    pub(super) fn poll(&mut self, maker: &GlobalMaker, now: Duration) -> Result<Step<()>> {
+        if self.letters.is_empty() {
+            return Ok(Step::Done(()));
+        }
+        if now < self.retry_at {
+            return Ok(Step::Pending);
+        }
+        match self.step(maker, now) {
+            Ok(Step::Pending) => Ok(Step::Pending),
+            Ok(Step::Done(())) => {
+                add(&maker.b.metrics.dead_letters, self.letters.len() as u64);
+                *self = Self::default();
+                Ok(Step::Done(()))
+            }
+            Err(error) if self.failures + 1 < ATTEMPTS => {
+                tracing::debug!(%error, "could not commit the dead letters of a global table; retrying");
+                (self.attempt, self.failures) = (None, self.failures + 1);
+                self.retry_at = now + BACKOFF * self.failures;
+                Ok(Step::Pending)
+            }
+            Err(error) => {
+                (self.attempt, self.failures) = (None, 0);
+                Err(error)
+            }
+        }
+    }
+
+    fn step(&mut self, maker: &GlobalMaker, now: Duration) -> Result<Step<()>> {
+        let id = format!("{}-global-dead-letters", maker.b.config.application_id);
+        let attempt = match &mut self.attempt {
+            Some(attempt) => attempt,
+            none => {
+                let (output, collector) = connect(maker, Some(id.clone()))?;
+                none.insert(Attempt {
+                    output,
+                    collector,
+                    group: maker.b.cluster.group(&maker.client_id, &id, maker.waker.clone())?,
+                    stage: Stage::Fencing,
+                    ends_at: now + ATTEMPT_LIMIT,
+                })
+            }
+        };
+        if now > attempt.ends_at {
+            return Err(failed("the brokers did not respond in time"));
+        }
+        loop {
+            attempt.stage = match &attempt.stage {
+                Stage::Fencing => match attempt.output.poll_init_transactions()? {
+                    Step::Pending => return Ok(Step::Pending),
+                    Step::Done(()) => Stage::Reading(attempt.group.send(GroupRequest::FetchOffsets {
+                        identity: None,
+                        partitions: next_offsets(&self.letters).into_keys().collect(),
+                        require_stable: true,
+                    })),
+                },
+                Stage::Reading(request) => {
+                    let Some((_, response)) = attempt.group.poll().filter(|(id, _)| id == request) else {
+                        return Ok(Step::Pending);
+                    };
+                    let GroupResponse::FetchOffsets(written) = response? else {
+                        return Err(failed("the group coordinator returned no offsets"));
+                    };
+                    let is_written =
+                        |l: &Letter| written.iter().any(|o| o.partition == l.source && l.offset < o.offset);
+                    self.letters.retain(|letter| !is_written(letter));
+                    if self.letters.is_empty() {
+                        return Ok(Step::Done(()));
+                    }
+                    Stage::Committing(send(&self.letters, &attempt.collector)?)
+                }
+                Stage::Committing(offsets) => {
+                    return attempt.output.poll_commit(offsets, &GroupIdentity::non_member(&id));
+                }
+            };
+        }
+    }
+}
+
+/// Sends the letters, and returns the offsets to commit with them.
+fn send(letters: &[Letter], collector: &TaskCollector) -> Result<Vec<OffsetToCommit>> {
+    for letter in letters {
+        send_dead_letter(collector, letter.record()).map_err(|error| failed(&error.to_string()))?;
+    }
+    let offset = |(partition, offset)| OffsetToCommit {
+        partition,
+        offset,
+        metadata: String::new(),
+    };
+    Ok(next_offsets(letters).into_iter().map(offset).collect())
+}
+
+/// Returns the offset after the last failed record of each partition.
+fn next_offsets(letters: &[Letter]) -> BTreeMap<TopicPartition, i64> {
+    letters
+        .iter()
+        .map(|letter| (letter.source.clone(), letter.offset + 1))
+        .collect()
+}
+
+fn failed(message: &str) -> ClusterError {
+    ClusterError::new(ErrorClass::Retry, 0, message)
+}

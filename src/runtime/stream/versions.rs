@@ -1,0 +1,40 @@
+//! Wakes a thread whose tasks wait for a versioned global table, and reports long waits.
+
+use std::time::Duration;
+
+use super::{StreamThread, slot::Slot, work::Work};
+use crate::{clock::Now, log_throttle};
+
+const POLL: Duration = Duration::from_millis(10);
+const WARN_AFTER: Duration = Duration::from_secs(5);
+const STALE: &str = "tasks wait because a versioned global table has not been read to its end; check its brokers and \
+    look for an open transaction in its topic, or for a stream time in the future";
+const AHEAD: &str = "a record from the future waits until a versioned global table is complete for its time, and blocks \
+    its task; reject such records with Consumed::max_ahead";
+
+/// Since when some task has been waiting.
+#[derive(Default)]
+pub(super) struct VersionWait(Option<Duration>);
+
+impl StreamThread {
+    /// Runs after each round.
+    pub(super) fn watch_versions(&mut self, now: Now, work: &mut Work) {
+        let mut tasks = self.slots.values().filter_map(Slot::running);
+        let waiting = tasks.find(|task| task.graph().has_stale_versions() || task.graph().awaited_version().is_some());
+        let Some(task) = waiting else {
+            self.versions.0 = None;
+            return;
+        };
+        work.wake_by(now.elapsed + POLL);
+        let since = *self.versions.0.get_or_insert(now.elapsed);
+        let message = if task.graph().has_stale_versions() {
+            STALE
+        } else {
+            AHEAD
+        };
+        if now.elapsed > since + WARN_AFTER && log_throttle::left_out(message).is_some() {
+            let (timestamp, complete_until) = (task.graph().awaited_version(), self.cx.complete_until.get());
+            tracing::warn!(task = &**task.name(), timestamp, complete_until, "{message}");
+        }
+    }
+}
