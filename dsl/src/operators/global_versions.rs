@@ -56,6 +56,14 @@ impl StreamsBuilder {
     }
 
     /// Like [`versioned_global_table`](Self::versioned_global_table), with a name and serdes for the store.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let limits = builder.versioned_global_table_with::<String, i64>("in", seconds(5), Materialized::named("limits"));
+    /// assert_eq!(limits.queryable_store_name(), Some("limits"));
+    /// ```
     #[track_caller]
     pub fn versioned_global_table_with<K: 'static, V: 'static>(
         &self,

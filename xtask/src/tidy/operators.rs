@@ -12,7 +12,7 @@ const GENERATOR: &str = "integration-tests/src/simulation/combinations/build/";
 const TYPES: [&str; 3] = ["KStream<", "KTable<", "KGrouped"];
 /// Methods without state or time.
 const STATELESS: &str = "drop_null_keys filter_map filter_map_values filter_not flat_map for_each name peek print \
-    queryable queryable_store_name split store_name to_dynamic";
+    queryable queryable_store_name split store_name to_dynamic with_timestamps";
 /// Operators that are left out, with the reason.
 const EXEMPT: [(&str, &str); 4] = [
     ("count", "an `aggregate` with a fixed function"),
