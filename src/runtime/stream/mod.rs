@@ -6,6 +6,7 @@ mod cache_budget;
 mod commits;
 mod expiry;
 mod fetch;
+mod idle_commit;
 mod interleave;
 mod key_migration;
 mod migration;
@@ -18,6 +19,7 @@ mod starts;
 mod state_move;
 mod stop;
 mod time;
+mod versions;
 mod work;
 
 use std::{
@@ -55,7 +57,7 @@ use crate::{
     cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskId, TaskLists, Waker},
     commit::{CommitMachine, Settings, TransactionLimit},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::{
@@ -91,6 +93,7 @@ pub(crate) struct ThreadContext {
     pub(crate) updater: UpdaterHandle,
     pub(crate) views: Arc<Views>,
     pub(crate) globals: Option<GlobalReader>,
+    pub(crate) complete_until: CompleteUntil,
     pub(crate) waker: Arc<dyn Waker>,
     pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,
     pub(crate) sources: Arc<SourceCounts>,
@@ -130,6 +133,7 @@ pub(crate) struct StreamThread {
     purpose: Purpose,
     overlap: overlap::Overlap,
     next_commit: Duration,
+    idle_commit: idle_commit::IdleCommit,
     commit_requested: bool,
     /// The number of commit requests in [`StopFlags`] that have been served.
     commits_wanted: u64,
@@ -158,6 +162,7 @@ pub(crate) struct StreamThread {
     key_migrations: BTreeMap<TaskId, key_migration::Pending>,
     migrations: migration::Migrations,
     peers: state_move::Peers,
+    versions: versions::VersionWait,
     notes: Notes,
 }
 
@@ -201,6 +206,7 @@ impl StreamThread {
             purpose: Purpose::Init,
             overlap: overlap::Overlap::default(),
             next_commit: now.elapsed + cx.config.effective_commit_interval(),
+            idle_commit: idle_commit::IdleCommit::default(),
             commit_requested: false,
             commits_wanted: 0,
             aborts_in_a_row: 0,
@@ -220,6 +226,7 @@ impl StreamThread {
             key_migrations: BTreeMap::new(),
             migrations: migration::Migrations::default(),
             peers: state_move::Peers::default(),
+            versions: versions::VersionWait::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
@@ -297,9 +304,10 @@ impl StreamThread {
         let is_migrating = self.migrate_keys(now)? | self.migrate()?;
         let (mut work, at) = self.work(now, round::LONGEST)?;
         let now = Now { elapsed: at, ..now };
-        self.keep_order(now, &mut work)?;
+        let commits_early = self.idle_commit_is_due(now, &mut work);
+        self.keep_order(now, commits_early, &mut work)?;
         self.report(now);
-        if self.commit_is_due(now) {
+        if self.commit_is_due(now, commits_early) {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }
@@ -385,7 +393,10 @@ impl StreamThread {
         let mut at = now.elapsed + self.cx.config.poll_interval;
         at = work.map_or(at, |w| w.min(at));
         for task in self.slots.values().filter_map(Slot::running) {
-            if let Some(due) = task.next_punctuation().filter(|_| !self.cx.stop.is_paused()) {
+            if let Some(due) = task
+                .next_punctuation()
+                .filter(|_| !self.cx.stop.is_paused() && !task.graph().has_stale_versions())
+            {
                 let wait = u64::try_from(due.saturating_sub(now.wall_ms)).unwrap_or(0);
                 at = at.min(now.elapsed + Duration::from_millis(wait));
             }
