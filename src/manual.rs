@@ -5,6 +5,8 @@ mod topologies {}
 mod cookbook {}
 #[doc = include_str!("../docs/async.md")]
 mod async_calls {}
+#[doc = include_str!("../docs/requests.md")]
+mod requests {}
 #[doc = include_str!("../docs/keys.md")]
 mod keys {}
 #[doc = include_str!("../docs/timers.md")]

@@ -49,7 +49,7 @@ pub mod prelude {
         },
     };
     pub use crate::{
-        operators::{Keyed, KeyedContext, KeyedEvent},
+        operators::{Keyed, KeyedContext, KeyedEvent, Replies},
         processor::{At, Timer},
     };
     pub use millstream_state::Headers;

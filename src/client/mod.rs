@@ -21,6 +21,7 @@
 mod markers;
 mod progress;
 mod reader;
+mod requester;
 mod writer;
 
 use std::time::{Duration, Instant};
@@ -28,11 +29,12 @@ use std::time::{Duration, Instant};
 pub(crate) use self::progress::Progress;
 pub use self::{
     reader::{Reader, ReceivedRecord},
+    requester::{Request, RequestError, Requester},
     writer::Writer,
 };
 use crate::{
     cluster::{Admin, Cluster, StartOffset, TopicInfo},
-    dsl::serde::{IntoSerde, Serde, SerdeContext},
+    dsl::serde::{DefaultSerde, IntoSerde, Serde, SerdeContext},
     error::{Error, ErrorKind, Result},
 };
 
@@ -131,6 +133,41 @@ pub trait ClusterExt: Cluster {
         start: StartOffset,
     ) -> Result<Reader<K, V>> {
         Reader::open(self, topic, key.into_serde(), value.into_serde(), start)
+    }
+
+    /// Creates a client that sends [requests](crate::prelude::StreamsBuilder::requests) to one topic and reads their
+    /// replies from another, with the default serdes of keys, values and replies.
+    ///
+    /// # Errors
+    /// `MissingSourceTopic` if either topic does not exist.
+    fn requester<K, V, R>(&self, requests: &str, replies: &str) -> Result<Requester<K, V, R>>
+    where
+        Self: Clone + 'static,
+        K: DefaultSerde,
+        V: DefaultSerde,
+        R: DefaultSerde,
+    {
+        let (key, value, reply) = (K::default_serde(), V::default_serde(), R::default_serde());
+        self.requester_with(requests, replies, key, value, reply)
+    }
+
+    /// Like [`requester`](Self::requester), with the given serdes.
+    ///
+    /// # Errors
+    /// `MissingSourceTopic` if either topic does not exist.
+    fn requester_with<K, V, R>(
+        &self,
+        requests: &str,
+        replies: &str,
+        key: impl IntoSerde<K>,
+        value: impl IntoSerde<V>,
+        reply: impl IntoSerde<R>,
+    ) -> Result<Requester<K, V, R>>
+    where
+        Self: Clone + 'static,
+    {
+        let serdes = (key.into_serde(), value.into_serde(), reply.into_serde());
+        Requester::open(Box::new(self.clone()), requests, replies, serdes)
     }
 }
 

@@ -168,7 +168,7 @@ impl<K, V> Drop for Writer<K, V> {
 }
 
 /// Serializes a key or value. Returns `None` for null.
-fn encode<'a, T>(
+pub(super) fn encode<'a, T>(
     serde: &dyn Serde<T>,
     value: &T,
     at: &SerdeContext<'_>,

@@ -3,6 +3,7 @@
 //! - `service`: connections, limits and authentication.
 //! - `health`: probes, metrics, the topology.
 //! - `tables`: interactive queries, routed to the instance that hosts the key.
+//! - `requests`: requests to the topology, and their replies.
 //! - `instances`: queries between instances.
 //! - `page`: the web UI.
 mod health;
@@ -10,6 +11,7 @@ mod instances;
 mod json;
 mod page;
 mod reply;
+mod requests;
 mod service;
 mod tables;
 

@@ -21,8 +21,9 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{health, instances, page, reply::ErrorResponse, tables};
+use super::{health, instances, page, reply::ErrorResponse, requests::Endpoints, tables};
 use crate::{
+    client::Requester,
     error::{Error, ErrorKind, Result},
     handle::StreamsHandle,
 };
@@ -46,6 +47,7 @@ const KEY_BYTES: usize = 1 << 20;
 /// | `/metrics` | Prometheus metrics |
 /// | `/topology` | the topology as text or JSON |
 /// | `/tables`, `/tables/NAME`, `/tables/NAME/KEY` | interactive queries, routed to the instance that hosts the key |
+/// | `/requests/TOPIC/KEY` | [requests](Self::requests) to the topology |
 /// | `/` | the web UI |
 ///
 /// Set each instance's [`application_server`](crate::StreamsConfig::application_server) to the address of this service,
@@ -73,6 +75,7 @@ const KEY_BYTES: usize = 1 << 20;
 pub struct HttpService {
     handle: StreamsHandle,
     hides_state: bool,
+    endpoints: Endpoints,
 }
 
 /// The state shared by all routes.
@@ -101,6 +104,7 @@ impl HttpService {
         Self {
             handle,
             hides_state: false,
+            endpoints: Endpoints::default(),
         }
     }
 
@@ -108,6 +112,21 @@ impl HttpService {
     #[must_use]
     pub fn hide_state(mut self) -> Self {
         self.hides_state = true;
+        self
+    }
+
+    /// Passes each `POST /requests/TOPIC/KEY` to this client, and responds with the reply as JSON. `TOPIC` is the client's
+    /// request topic. The header `Idempotency-Key` is the [ID](crate::client::Request::id) of the request.
+    #[must_use]
+    pub fn requests<K: 'static, V: 'static, R: 'static>(mut self, client: Requester<K, V, R>) -> Self {
+        self.endpoints.add(client);
+        self
+    }
+
+    /// Limits the body of such a [request](Self::requests). Default: 256 KiB.
+    #[must_use]
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.endpoints.max_body_bytes = bytes;
         self
     }
 
@@ -125,6 +144,7 @@ impl HttpService {
             .route("/tables/{store}/", get(tables::missing_key))
             .route("/tables/{store}/{*key}", get(tables::one))
             .route("/instance/rows/{store}", post(instances::rows))
+            .route("/requests/{topic}/{*key}", self.endpoints.route())
             .layer(DefaultBodyLimit::max(KEY_BYTES))
             .layer(from_fn_with_state(shared.clone(), require_token));
         Router::new()

@@ -127,7 +127,7 @@ fn send(producer: &mut dyn Producer, input: &Input) -> Result<i32> {
         key: input.key.as_deref(),
         value: input.value.as_deref(),
         timestamp: input.timestamp,
-        headers: None,
+        headers: Some(&input.headers()).filter(|headers| !headers.is_empty()),
     })?;
     Ok(partition)
 }

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     StreamsConfig,
+    cluster::Headers,
     dsl::{
         engine::Topology,
         serde::{IntoSerde, Serde},
@@ -71,10 +72,19 @@ pub(super) struct Input {
     pub(super) topic: Arc<str>,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
+    pub(super) headers: Vec<(String, Vec<u8>)>,
     /// `None` uses the time at which it is produced.
     pub(super) timestamp: Option<i64>,
     /// `None` picks a random time in the fault period.
     pub(super) written_at: Option<Duration>,
+}
+
+impl Input {
+    pub(super) fn headers(&self) -> Headers {
+        let headers = Headers::new();
+        (self.headers.iter()).for_each(|(name, value)| headers.add(name, Some(value)));
+        headers
+    }
 }
 
 impl Simulator {
@@ -180,6 +190,7 @@ impl Simulator {
                     topic: topic.clone(),
                     key,
                     value,
+                    headers: Vec::new(),
                     timestamp,
                     written_at: None,
                 }),
@@ -187,6 +198,17 @@ impl Simulator {
                     self.plan.refused.get_or_insert(format!("a record for {topic}: {e}"));
                 }
             }
+        }
+        self
+    }
+
+    /// Adds a header to the record that was added last, such as the ID of a
+    /// [request](crate::prelude::StreamsBuilder::requests).
+    #[must_use]
+    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        match self.plan.input.last_mut() {
+            Some(input) => input.headers.push((name.to_owned(), value.as_ref().to_vec())),
+            None => self.plan.refused = Some(format!("the header {name} precedes all records")),
         }
         self
     }
@@ -410,6 +432,9 @@ impl Plan {
         }
         if self.sorted && !self.earlier.is_empty() {
             return Err("check_event_time_order cannot be combined with deploy".into());
+        }
+        if self.sorted && self.input.iter().any(|input| !input.headers.is_empty()) {
+            return Err("check_event_time_order cannot be combined with headers".into());
         }
         if self.instances == 0 {
             return Err("a simulation needs at least one instance".into());

@@ -84,6 +84,12 @@ pub enum DriverError {
     /// A store failed.
     #[error(transparent)]
     State(#[from] StateError),
+    /// A request got an error reply, with this text.
+    #[error("the request was rejected: {0}")]
+    Rejected(String),
+    /// A request got no reply.
+    #[error("the request has no reply: the topology has dropped it, or still waits for a call")]
+    NoReply,
 }
 
 /// Result of the driver's methods.

@@ -19,6 +19,7 @@ mod log;
 mod output;
 mod query;
 mod queues;
+mod request;
 mod stores;
 pub use builder::DriverBuilder;
 pub use error::{DriverError, Result};

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::serde::{self, Serde, SerdeContext, SerdeError, SharedSerde};
 
-fn read_part<T>(
+pub(super) fn read_part<T>(
     serde: &dyn Serde<T>,
     bytes: Option<&[u8]>,
     at: &SerdeContext<'_>,

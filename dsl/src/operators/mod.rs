@@ -25,6 +25,7 @@ mod print;
 mod process;
 mod process_values;
 mod repartition;
+mod requests;
 mod rolling;
 mod row_join;
 mod select_key;
@@ -60,5 +61,8 @@ pub use number::{FeatureError, Numeric};
 pub use print::Printed;
 pub use process::Processing;
 pub(crate) use repartition::{RepartitionParts, burn_names, repartition, repartition_topic};
+pub use requests::Replies;
+#[doc(hidden)]
+pub use requests::headers as request_headers;
 pub use rolling::{Feature, Features, Rolling};
 pub use split::Branches;

@@ -30,6 +30,7 @@ pub(crate) mod node;
 mod optimize;
 mod ordering;
 mod origin;
+pub(crate) mod requests;
 mod routes;
 mod serdes;
 mod source_table;

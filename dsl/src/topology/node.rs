@@ -110,6 +110,8 @@ pub(crate) enum Role {
     ToStream,
     /// Computes rolling features.
     Rolling,
+    /// Keeps the IDs or the replies of requests, which expire whatever the order of its records.
+    Requests,
     /// A processor of the user, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
     Processor(Option<i64>),
     /// The source of a repartition topic that has a custom partitioner.

@@ -5,7 +5,7 @@ use millstream_state::{StoreIndex, StoreKind};
 
 use super::{
     Subtopology, TopicRef, Topology, TopologyData,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, Role},
 };
 
 /// A sub-topology whose tasks do not simply take turns.
@@ -57,7 +57,7 @@ impl TopologyData {
 
     pub(super) fn depends_on_time(&self, node: &Node) -> bool {
         let observes_order = matches!(&node.kind, NodeKind::Processor { factory } if factory.observes_order());
-        !node.stores.is_empty() && (observes_order || self.expires(node))
+        !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires(node))
     }
 
     /// Returns the first node that is connected to the store. For a table, that node writes it.

@@ -33,6 +33,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) copartitioned: Vec<Copartition>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
+    pub(crate) requests: Vec<super::requests::RequestSource>,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
     pub(crate) violations: Vec<Violation>,
@@ -391,6 +392,7 @@ impl TopologyWriter {
         self.add_time_indexes();
         self.check_copartitions();
         self.check_holders();
+        self.check_requests();
         self.check_idle_time();
         self.warn_about_speed();
         if self.config.require_explicit_names {

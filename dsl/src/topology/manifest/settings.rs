@@ -151,6 +151,10 @@ impl Settings {
         Self { kind, values }
     }
 
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
     pub(crate) fn with(mut self, setting: Setting, value: impl ToString) -> Self {
         self.values.insert(setting, value.to_string());
         self

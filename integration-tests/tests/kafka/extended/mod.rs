@@ -9,6 +9,7 @@ mod large_state;
 mod ordered_topologies;
 mod page;
 mod providers;
+mod requests;
 mod schema_registry;
 mod sqlite_windows;
 mod web_ui;

@@ -1,0 +1,50 @@
+//! Sends a request to the topology of a driver and returns its reply.
+use super::{DriverError, Result, TopologyTestDriver, output::read_part};
+use crate::{
+    operators::request_headers::{CORRELATION_ID, ERROR, TICKET},
+    serde::{DefaultSerde, SerdeContext},
+};
+
+impl TopologyTestDriver {
+    /// Pipes a [request](crate::stream::StreamsBuilder::requests) at the time of the wall clock, and returns its reply.
+    /// Calling it again with the same ID and key is a retry.
+    ///
+    /// # Errors
+    /// `Rejected` for an error reply, and `NoReply` if the topology has dropped the request or still waits for a call.
+    /// Otherwise as for [`pipe`](Self::pipe).
+    pub fn request<K: DefaultSerde, V: DefaultSerde, R: DefaultSerde>(
+        &self,
+        topic: &str,
+        id: &str,
+        key: impl Into<K>,
+        value: impl Into<V>,
+    ) -> Result<R> {
+        let mut earlier = 0;
+        self.for_each_produced(|_| earlier += 1);
+        let input = self.input(topic, K::default_serde(), V::default_serde())?;
+        input.header(CORRELATION_ID, id).pipe(key, value)?;
+        let (mut position, mut reply) = (0, None);
+        self.for_each_produced(|record| {
+            position += 1;
+            // Other output of the request has its headers too, but also the ticket.
+            let headers = record.headers.filter(|headers| headers.last(TICKET).is_none());
+            let Some(headers) = headers.filter(|_| position > earlier && reply.is_none()) else {
+                return;
+            };
+            let header = |name| headers.last(name).and_then(|header| header.value);
+            if header(CORRELATION_ID).as_deref() != Some(id.as_bytes()) {
+                return;
+            }
+            let at = SerdeContext::value(record.topic, headers);
+            reply = Some(match header(ERROR) {
+                Some(why) => Err(DriverError::Rejected(String::from_utf8_lossy(&why).into_owned())),
+                None => read_part(&*R::default_serde(), record.value, &at).map_err(|error| DriverError::Deserialize {
+                    name: record.topic.to_owned(),
+                    part: "value",
+                    source: error.into(),
+                }),
+            });
+        });
+        reply.unwrap_or(Err(DriverError::NoReply))
+    }
+}

@@ -1,0 +1,155 @@
+//! The values that requests keep in headers, stores and repartition topics, and their stored formats.
+use millstream_state::Headers;
+
+use super::headers::{CORRELATION_ID, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID};
+use crate::serde::{
+    Serde, SerdeError,
+    framing::{Malformed, Reader, put_field},
+};
+
+/// The longest request ID or correlation ID, in bytes.
+const MAX_ID_BYTES: usize = 256;
+
+fn header(headers: &Headers, name: &str) -> Option<Vec<u8>> {
+    Some(headers.last(name)?.value?.to_vec())
+}
+
+/// Returns the ID of a request, or `None` for a record without a caller.
+pub(super) fn request_id(headers: &Headers) -> Option<Vec<u8>> {
+    header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
+}
+
+/// Where one attempt awaits its reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) correlation: Vec<u8>,
+    pub(super) topic: Option<Vec<u8>>,
+    pub(super) partition: Option<Vec<u8>>,
+}
+
+impl Address {
+    pub(super) fn of(headers: &Headers, id: &[u8]) -> Self {
+        Self {
+            correlation: header(headers, CORRELATION_ID).unwrap_or_else(|| id.to_vec()),
+            topic: header(headers, REPLY_TOPIC),
+            partition: header(headers, REPLY_PARTITION),
+        }
+    }
+
+    /// Rejects IDs that could merge requests or fill a store. An overlong correlation ID is cut for the error reply.
+    pub(super) fn check_ids(&mut self, id: &[u8]) -> Result<(), String> {
+        let is_valid = |id: &[u8]| (1..=MAX_ID_BYTES).contains(&id.len());
+        if is_valid(id) && is_valid(&self.correlation) {
+            return Ok(());
+        }
+        self.correlation.truncate(4 * MAX_ID_BYTES);
+        Err(format!(
+            "{REQUEST_ID} and {CORRELATION_ID} must have 1 to {MAX_ID_BYTES} bytes"
+        ))
+    }
+
+    /// Returns the requested partition if it is one of `count`.
+    pub(super) fn partition_among(&self, count: i32) -> Option<i32> {
+        let bytes = self.partition.as_deref()?.try_into().ok()?;
+        Some(i32::from_be_bytes(bytes)).filter(|partition| (0..count).contains(partition))
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_field(Some(&self.correlation), out);
+        put_field(self.topic.as_deref(), out);
+        put_field(self.partition.as_deref(), out);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            correlation: reader.bytes()?.to_vec(),
+            topic: reader.field()?.map(<[u8]>::to_vec),
+            partition: reader.field()?.map(<[u8]>::to_vec),
+        })
+    }
+}
+
+/// What the first attempt carries through the topology.
+pub(super) struct Ticket {
+    /// The key of the reply. It differs for an ID that is used again after it has expired.
+    pub(super) token: Vec<u8>,
+    pub(super) address: Address,
+}
+
+impl Ticket {
+    const VERSION: u8 = 0;
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut out = vec![Self::VERSION];
+        put_field(Some(&self.token), &mut out);
+        self.address.put(&mut out);
+        out
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let mut reader = Reader(bytes.strip_prefix(&[Self::VERSION]).ok_or(Malformed)?);
+        Ok(Self {
+            token: reader.bytes()?.to_vec(),
+            address: Address::read(&mut reader)?,
+        })
+    }
+}
+
+/// A serialized reply, with the headers that its serde has added.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Reply {
+    pub(super) value: Option<Vec<u8>>,
+    pub(super) headers: Headers,
+}
+
+/// A row of the reply store, or an update to one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// Retries that arrived before the result, oldest first.
+    Awaited(Vec<Address>),
+    Replied(Reply),
+}
+
+pub(super) struct OutcomeSerde;
+
+impl Serde<Outcome> for OutcomeSerde {
+    fn serialize(&self, outcome: &Outcome, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        match outcome {
+            Outcome::Awaited(addresses) => {
+                out.push(0);
+                addresses.iter().for_each(|address| address.put(out));
+            }
+            Outcome::Replied(reply) => {
+                out.push(1);
+                put_field(reply.value.as_deref(), out);
+                reply.headers.for_each(|name, value| {
+                    put_field(Some(name.as_bytes()), out);
+                    put_field(value, out);
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<Outcome, SerdeError> {
+        let mut reader = Reader(bytes);
+        match reader.array()? {
+            [0] => {
+                let mut addresses = Vec::new();
+                while !reader.is_empty() {
+                    addresses.push(Address::read(&mut reader)?);
+                }
+                Ok(Outcome::Awaited(addresses))
+            }
+            [1] => {
+                let (value, headers) = (reader.field()?.map(<[u8]>::to_vec), Headers::new());
+                while !reader.is_empty() {
+                    let name = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?;
+                    headers.add(name, reader.field()?);
+                }
+                Ok(Outcome::Replied(Reply { value, headers }))
+            }
+            _ => Err(Malformed.into()),
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The record headers that callers and applications exchange. The `kafka_` names are those of Spring for Apache Kafka.
+
+/// Identifies one attempt, and is copied to its reply.
+pub const CORRELATION_ID: &str = "kafka_correlationId";
+/// The topic for the reply, in UTF-8.
+pub const REPLY_TOPIC: &str = "kafka_replyTopic";
+/// The partition for the reply, as four big-endian bytes.
+pub const REPLY_PARTITION: &str = "kafka_replyPartition";
+/// Equal in all attempts of a request.
+pub const REQUEST_ID: &str = "millstream.request-id";
+/// Why a request was rejected, in UTF-8.
+pub const ERROR: &str = "millstream.error";
+/// Accompanies a record from its source to `reply`. It is null if no caller waits.
+pub(crate) const TICKET: &str = "millstream.request";

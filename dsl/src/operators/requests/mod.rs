@@ -1,0 +1,268 @@
+//! Request and reply: `requests` reads the requests of a topic, and `reply` returns their results.
+//!
+//! ```text
+//! source -> admit -> (the user's operators) -> respond -> reply topic
+//!             | retries                           | a copy
+//!             +-------------> repeat <------------+
+//!                               +-> reply topic
+//! ```
+//!
+//! If the user's operators leave the task or wait for calls, both edges to `repeat` go through repartition topics.
+mod format;
+#[doc(hidden)]
+pub mod headers;
+mod nodes;
+mod outbox;
+mod source;
+
+use std::{sync::Arc, time::Duration};
+
+use self::{
+    format::{Outcome, OutcomeSerde},
+    source::Checks,
+};
+use super::{merge::PassThrough, repartition::added_repartition};
+use crate::{
+    engine::port,
+    serde::{BytesSerde, Serde, SharedSerde},
+    store::Store,
+    stream::{Consumed, KStream, StreamsBuilder, factory},
+    topology::{
+        Builder, GraphNode, SourceTopics, StoreBuilder, TopologyWriter,
+        node::{NodeKind, Role},
+        requests::RequestSource,
+    },
+};
+
+/// A reply outlives its ID by this long, because a retry needs time to travel from one store to the other.
+const REPLY_MARGIN: Duration = Duration::from_secs(60);
+
+/// Where the replies to [requests](StreamsBuilder::requests) go, and how long they are kept.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Replies {
+    topics: Vec<Arc<str>>,
+    retention: Duration,
+    max_request_bytes: usize,
+}
+
+impl Replies {
+    /// Replies go to this topic, unless a request names another one that is [allowed](Self::or_to).
+    pub fn to(topic: impl Into<Arc<str>>) -> Self {
+        Self {
+            topics: vec![topic.into()],
+            retention: Duration::from_secs(3_600),
+            max_request_bytes: 256 << 10,
+        }
+    }
+
+    /// Allows callers to choose this topic too. A request that names any other topic is rejected.
+    pub fn or_to(mut self, topic: impl Into<Arc<str>>) -> Self {
+        let topic = topic.into();
+        if !self.topics.contains(&topic) {
+            self.topics.push(topic);
+        }
+        self
+    }
+
+    /// Sets how long after the first attempt a retry is recognized, by the wall clock. Default: one hour.
+    pub fn retention(mut self, retention: Duration) -> Self {
+        self.retention = retention;
+        self
+    }
+
+    /// Sets the size of key, value and headers above which a request is rejected. Default: 256 KiB.
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.max_request_bytes = bytes;
+        self
+    }
+}
+
+impl<S: Into<Arc<str>>> From<S> for Replies {
+    fn from(topic: S) -> Self {
+        Self::to(topic)
+    }
+}
+
+#[track_caller]
+fn store<V: 'static>(
+    builder: &mut Builder,
+    name: String,
+    value: impl Serde<V> + 'static,
+    ttl: Duration,
+) -> StoreBuilder {
+    // Event time is the caller's: one timestamp from the future would expire every ID.
+    let store = Store::<Vec<u8>, V>::key_value(name).ttl_by_clock(ttl);
+    store.with(BytesSerde, value).resolve(builder)
+}
+
+impl StreamsBuilder {
+    /// Reads a topic of requests. End the stream, or one derived from it, with [`reply`](KStream::reply).
+    ///
+    /// Each request enters the stream once. A retry, which has the same key and request ID, gets the reply of the first
+    /// attempt. An unreadable or oversized request gets an error reply. Records without request headers are read as by
+    /// [`stream`](Self::stream), and get no reply.
+    ///
+    /// The IDs and the replies are kept in the stores `TOPIC-request-ids` and `TOPIC-replies`.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// let payments = builder.requests::<String, i64>("payments", "totals");
+    /// payments.group_by_key().reduce(|sum, cents| sum + cents).to_stream().reply();
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// let pay = |id| driver.request::<String, i64, i64>("payments", id, "card", 5);
+    /// assert_eq!([pay("first")?, pay("second")?, pay("first")?], [5, 10, 5]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn requests<K: 'static, V: 'static>(
+        &self,
+        consumed: impl Into<Consumed<K, V>>,
+        replies: impl Into<Replies>,
+    ) -> KStream<K, V> {
+        let (consumed, replies) = (consumed.into(), replies.into());
+        let topic = match &consumed.topics {
+            SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
+            _ => None,
+        };
+        let input = self.stream(consumed);
+        let builder = &mut *self.inner.borrow_mut();
+        // Another stream of the topic would see every retry, so it must not share this source.
+        builder.stream_sources.pop();
+        let (Some(topic), Some(key), Some(value)) = (topic, input.key_serde.clone(), input.value_serde.clone()) else {
+            builder.violation(&input.name, "requests must be read from exactly one topic, by name");
+            return input;
+        };
+        if replies.topics.contains(&topic) {
+            builder.violation(&input.name, format!("replies cannot go to the request topic {topic}"));
+        }
+        let ids = store(builder, format!("{topic}-request-ids"), BytesSerde, replies.retention);
+        let ttl = replies.retention.saturating_add(REPLY_MARGIN);
+        let source = RequestSource {
+            admit: format!("{topic}-requests").into(),
+            retries: format!("{topic}-retries").into(),
+            respond: format!("{topic}-reply").into(),
+            replies: store(builder, format!("{topic}-replies"), OutcomeSerde, ttl),
+            reply_topics: replies.topics.clone(),
+        };
+        let checks = Arc::new(Checks {
+            key,
+            value,
+            max_bytes: replies.max_request_bytes,
+            reply_topics: replies.topics,
+        });
+        let name = source.admit.clone();
+        let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            write_requests(writer, parents, &source, &checks);
+            writer.add_store(ids.clone(), std::slice::from_ref(&source.admit));
+        };
+        let mut node = GraphNode::new(name.clone(), write);
+        node.value_changing = true;
+        KStream {
+            node: builder.add(&[input.node], node),
+            name,
+            ..input
+        }
+    }
+}
+
+fn write_requests<K: 'static, V: 'static>(
+    writer: &mut TopologyWriter,
+    parents: &[Arc<str>],
+    source: &RequestSource,
+    checks: &Arc<Checks<K, V>>,
+) {
+    for parent in parents {
+        if let Some(node) = writer.nodes.iter_mut().find(|node| node.name == *parent)
+            && let NodeKind::Source { factory, .. } = &mut node.kind
+        {
+            *factory = checks.clone().around(factory.clone());
+        }
+        outbox::add_sinks(writer, parent, &source.reply_topics);
+    }
+    let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
+    writer.add_processor(&source.admit, parents, admit);
+    writer.set_role(&source.admit, Role::Requests);
+    let retries = factory(|scope| {
+        let children = scope.children()?;
+        Ok(port(PassThrough::<Vec<u8>, Outcome> { children }))
+    });
+    writer.add_processor(&source.retries, std::slice::from_ref(&source.admit), retries);
+    writer.requests.push(source.clone());
+}
+
+impl<K: 'static, V: 'static> KStream<K, V> {
+    /// Sends each value to the caller whose [request](StreamsBuilder::requests) caused it.
+    ///
+    /// Call it once for each topic of requests, after merging any branches. A request must lead to one record here: it
+    /// times out without one, and further records are dropped with a warning. Tables on the way forward every update.
+    /// `build()` rejects operators on the way that merge records or hold them until event time advances.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// builder.requests::<String, i64>("payments", "verdicts").map_values(|cents| *cents < 100).reply();
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// assert!(driver.request::<String, i64, bool>("payments", "id", "card", 5)?);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[track_caller]
+    pub fn reply(&self) {
+        self.add_reply(None);
+    }
+
+    /// Like [`reply`](Self::reply), with the serde of the replies.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::new();
+    /// builder.requests::<String, i64>("numbers", "pairs").map_values(|n| (*n, -n)).reply_with(json());
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// assert_eq!(driver.request::<String, i64, String>("numbers", "id", "key", 5)?, "[5,-5]");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[track_caller]
+    pub fn reply_with(&self, serde: impl Serde<V> + 'static) {
+        self.add_reply(Some(Arc::new(serde)));
+    }
+
+    #[track_caller]
+    fn add_reply(&self, serde: Option<SharedSerde<V>>) {
+        let (builder, name) = (&mut *self.builder.borrow_mut(), Arc::from("reply"));
+        let Some(value) = builder.resolve_serde(&name, serde.as_ref(), self.value_serde.as_ref()) else {
+            return;
+        };
+        let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
+            let Some(source) = writer.requests_before(name, parents) else {
+                return;
+            };
+            let respond = nodes::respond::<K, V>(value.clone(), source.reply_topics.clone());
+            writer.add_processor(&source.respond, parents, respond);
+            outbox::add_sinks(writer, &source.respond, &source.reply_topics);
+            write_reply_store(writer, &source);
+        };
+        builder.add(&[self.node], GraphNode::new(name, write));
+    }
+}
+
+fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
+    let mut inputs = [source.retries.clone(), source.respond.clone()];
+    if !writer.replies_at_once(source) {
+        inputs = inputs.map(|parent| {
+            let (key, value) = (Arc::new(BytesSerde), Arc::new(OutcomeSerde));
+            // The names derive from that of the parent, so the builder's counter is not needed.
+            added_repartition::<Vec<u8>, Outcome>(&mut Builder::default(), &parent, key, value)(parent.clone(), writer)
+        });
+        writer.copartition(&inputs);
+    }
+    let name = &source.replies.spec.name;
+    writer.add_processor(name, &inputs, nodes::repeat(source.reply_topics.clone()));
+    writer.set_role(name, Role::Requests);
+    writer.add_store(source.replies.clone(), std::slice::from_ref(name));
+    outbox::add_sinks(writer, name, &source.reply_topics);
+}

@@ -1,0 +1,239 @@
+//! The operators: one that tells first attempts from retries, one that sends results, and one that repeats them.
+use std::{cell::RefCell, sync::Arc};
+
+use millstream_state::Headers;
+
+use super::{
+    format::{Address, Outcome, Reply, Ticket, request_id},
+    headers::TICKET,
+    outbox::{Outbox, take_child},
+};
+use crate::{
+    engine::{
+        Children, DropReason, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
+        StreamPort, TaskContext, Upcoming, mutants::is_injected, port, receiver::deliver, warnings::Throttle,
+    },
+    serde::{SerdeContext, SharedSerde, framing::put_field, write_at, write_key},
+    store::{Handle, KeyValueStore, StoreFailure},
+    stream::factory,
+};
+
+/// How many retries of one request can wait for its result. A further one replaces the oldest.
+const MAX_WAITING: usize = 16;
+
+type Failure = Box<ProcessError>;
+
+fn own_store<V: 'static>(scope: &NodeScope<'_>) -> Result<KeyValueStore<Vec<u8>, V>, Failure> {
+    let mut all = scope.store_access().into_iter();
+    let own = all.find(|store| scope.stores().contains(&store.name));
+    own.ok_or_else(|| "it has no store".to_owned())
+        .and_then(|access| KeyValueStore::open(&access))
+        .map_err(|why| ProcessError::new(ProcessErrorKind::StoreNotConnected, scope.name(), why))
+}
+
+fn failed(node: &Arc<str>, failure: StoreFailure) -> Failure {
+    ProcessError::caused(failure.kind(), node, failure)
+}
+
+/// Counts a result that no caller gets.
+#[cold]
+fn discard(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &str) {
+    cx.count_dropped();
+    if let Some(count) = warning.borrow_mut().add(cx.wall_clock_ms()) {
+        tracing::warn!(task = cx.task_id(), operator, count, "results were dropped: {why}");
+    }
+}
+
+const SECOND_RESULT: &str =
+    "their request already has a result; give reply() one record per request, and use exactly-once processing";
+
+/// Forwards the first attempt of a request with a ticket, and diverts the others.
+struct Admit<K, V> {
+    name: Arc<str>,
+    key: SharedSerde<K>,
+    /// The token of each key and ID.
+    tokens: KeyValueStore<Vec<u8>, Vec<u8>>,
+    retries: StreamPort<Vec<u8>, Outcome>,
+    children: Children<K, V>,
+}
+
+pub(super) fn admit<K: 'static, V: 'static>(key: SharedSerde<K>, retries: Arc<str>) -> Arc<dyn NodeFactory> {
+    factory(move |scope| {
+        Ok(port(Admit::<K, V> {
+            name: scope.name().clone(),
+            key: key.clone(),
+            tokens: own_store(scope)?,
+            retries: take_child(scope, &retries)?,
+            children: scope.children()?,
+        }))
+    })
+}
+
+impl<K, V> Admit<K, V> {
+    /// Returns the token of a request, and whether this is its first attempt.
+    fn token(&self, cx: &TaskContext, record: &Record<'_, K, V>, id: &[u8]) -> Result<(Vec<u8>, bool), Failure> {
+        // An ID belongs to its key: equal IDs of other keys are in other partitions anyway.
+        let (mut key, mut row) = (Vec::new(), Vec::new());
+        cx.try_call(&self.name, || write_key(&*self.key, record.key, &mut key))?;
+        put_field(Some(id), &mut row);
+        row.extend(key);
+        if let Some(token) = self.tokens.get(&row).map_err(|e| failed(&self.name, e))? {
+            return Ok((token, is_injected("RetryProcessedAgain")));
+        }
+        let place = [cx.partition().into(), cx.offset(), record.timestamp].map(i64::to_be_bytes);
+        let token = [id, place.as_flattened()].concat();
+        cx.at(record.timestamp, None, || self.tokens.put(&row, &token))
+            .map_err(|e| failed(&self.name, e))?;
+        Ok((token, true))
+    }
+}
+
+impl<K, V> Receiver<K, V> for Admit<K, V> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        let mut ticket = None;
+        if let Some(id) = request_id(record.headers) {
+            let address = Address::of(record.headers, &id);
+            match self.token(cx, &record, &id) {
+                Ok((token, true)) => ticket = Some(Ticket { token, address }.encode()),
+                Ok((token, false)) => {
+                    let retry = Outcome::Awaited(vec![address]);
+                    let retry = Record::new(&token, &retry, record.timestamp, cx.no_headers());
+                    return deliver(cx, &self.retries, retry);
+                }
+                Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
+            }
+        }
+        // A caller must not supply its own ticket. Dead letters of the source keep the original headers.
+        let headers = record.headers.clone();
+        headers.remove(TICKET);
+        headers.add(TICKET, ticket.as_deref());
+        self.children.forward(cx, record.with_own_headers(&headers))
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.children.expect(next)
+    }
+}
+
+/// Sends a result to its caller, and then to the reply store. The caller therefore never waits for that store's topic.
+struct Respond<V> {
+    name: Arc<str>,
+    value: SharedSerde<V>,
+    outbox: Outbox,
+    last_token: RefCell<Vec<u8>>,
+    warning: RefCell<Throttle>,
+    store: Children<Vec<u8>, Outcome>,
+}
+
+pub(super) fn respond<K: 'static, V: 'static>(value: SharedSerde<V>, topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
+    factory(move |scope| {
+        Ok(port::<K, V>(Respond {
+            name: scope.name().clone(),
+            value: value.clone(),
+            outbox: Outbox::take(scope, &topics)?,
+            last_token: RefCell::default(),
+            warning: RefCell::default(),
+            store: scope.children()?,
+        }))
+    })
+}
+
+impl<V> Respond<V> {
+    fn serialize(&self, cx: &TaskContext, result: &V, address: &Address) -> Result<Reply, Failure> {
+        let (headers, mut bytes) = (Headers::new(), Vec::new());
+        let at = SerdeContext::value(self.outbox.topic(address), &headers);
+        let is_present = cx
+            .call(&self.name, || write_at(&*self.value, result, &at, &mut bytes))?
+            .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))?;
+        let value = is_present.then_some(bytes);
+        Ok(Reply { value, headers })
+    }
+}
+
+impl<K, V> Receiver<K, V> for Respond<V> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        let ticket = match record.headers.last(TICKET).map(|header| header.value) {
+            Some(None) => return Ok(()),
+            ticket => ticket.flatten().and_then(|bytes| Ticket::decode(&bytes).ok()),
+        };
+        let Some(Ticket { token, address }) = ticket else {
+            let why = "they belong to no request; a processor before reply() must forward the headers of its input";
+            discard(cx, &self.warning, &self.name, why);
+            return Ok(());
+        };
+        if self.last_token.replace(token.clone()) == token {
+            discard(cx, &self.warning, &self.name, SECOND_RESULT);
+            return Ok(());
+        }
+        let reply = match self.serialize(cx, record.value, &address) {
+            Ok(reply) => reply,
+            Err(error) => return cx.production_failed(error.in_sink(), record.timestamp, record.headers),
+        };
+        self.outbox.send(cx, &address, &reply, record.timestamp)?;
+        let replied = Outcome::Replied(reply);
+        let replied = Record::new(&token, &replied, record.timestamp, cx.no_headers());
+        self.store.forward(cx, replied)
+    }
+}
+
+/// Keeps each reply, and answers retries as soon as it has theirs.
+struct Repeat {
+    name: Arc<str>,
+    rows: KeyValueStore<Vec<u8>, Outcome>,
+    outbox: Outbox,
+    warning: RefCell<Throttle>,
+}
+
+pub(super) fn repeat(topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
+    factory(move |scope| {
+        Ok(port(Repeat {
+            name: scope.name().clone(),
+            rows: own_store(scope)?,
+            outbox: Outbox::take(scope, &topics)?,
+            warning: RefCell::default(),
+        }))
+    })
+}
+
+impl Repeat {
+    /// Applies an update. Returns the reply and its addresses if retries can now be answered.
+    fn update(
+        &self,
+        cx: &TaskContext,
+        token: &Vec<u8>,
+        update: &Outcome,
+    ) -> Result<Option<(Reply, Vec<Address>)>, StoreFailure> {
+        match (self.rows.get(token)?, update) {
+            (None, Outcome::Awaited(_)) if is_injected("WaitingRetryDropped") => {}
+            (None, _) => self.rows.put(token, update)?,
+            (Some(Outcome::Replied(reply)), Outcome::Awaited(retries)) => return Ok(Some((reply, retries.clone()))),
+            (Some(Outcome::Awaited(retries)), Outcome::Replied(reply)) => {
+                self.rows.put(token, update)?;
+                return Ok(Some((reply.clone(), retries)));
+            }
+            (Some(Outcome::Awaited(mut retries)), Outcome::Awaited(more)) => {
+                retries.extend_from_slice(more);
+                let replaced = retries.drain(..retries.len().saturating_sub(MAX_WAITING));
+                replaced.for_each(|_| cx.count_dropped_as(DropReason::Superseded));
+                self.rows.put(token, &Outcome::Awaited(retries))?;
+            }
+            (Some(Outcome::Replied(first)), Outcome::Replied(second)) if first != *second => {
+                discard(cx, &self.warning, &self.name, SECOND_RESULT);
+            }
+            (Some(Outcome::Replied(_)), Outcome::Replied(_)) => {}
+        }
+        Ok(None)
+    }
+}
+
+impl Receiver<Vec<u8>, Outcome> for Repeat {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, Vec<u8>, Outcome>) -> ProcessResult {
+        match cx.at(record.timestamp, None, || self.update(cx, record.key, record.value)) {
+            Ok(None) => Ok(()),
+            Ok(Some((reply, retries))) => retries
+                .iter()
+                .try_for_each(|address| self.outbox.send(cx, address, &reply, record.timestamp)),
+            Err(failure) => cx.operator_failed(failed(&self.name, failure), record.timestamp, record.headers),
+        }
+    }
+}

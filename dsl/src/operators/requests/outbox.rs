@@ -1,0 +1,129 @@
+//! Writes replies, through one sink for each reply topic that the application allows.
+use std::sync::Arc;
+
+use super::{
+    format::{Address, Reply},
+    headers::{CORRELATION_ID, REPLY_PARTITION, REPLY_TOPIC},
+};
+use crate::{
+    engine::{NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, SinkTopic, StreamPort, TaskContext},
+    serde::{Serde, SerdeError, UnitSerde},
+    stream::{SinkOptions, sink_factory},
+    topology::{SinkTarget, TopologyWriter},
+};
+
+struct Delivery {
+    value: Option<Vec<u8>>,
+    address: Address,
+    task_partition: i32,
+}
+
+struct DeliverySerde;
+
+impl Serde<Delivery> for DeliverySerde {
+    fn serialize(&self, delivery: &Delivery, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        out.extend_from_slice(delivery.value.as_deref().unwrap_or_default());
+        Ok(())
+    }
+    fn deserialize(&self, _: &[u8]) -> Result<Delivery, SerdeError> {
+        Err(SerdeError::new("a topology does not read its replies"))
+    }
+    fn is_null(&self, delivery: &Delivery) -> bool {
+        delivery.value.is_none()
+    }
+}
+
+/// By default a task writes to its own partition number, so the open transaction of a crashed task blocks few others.
+fn partition(_: &str, (): &(), delivery: &Delivery, count: i32) -> Option<Vec<i32>> {
+    let own = delivery.task_partition.rem_euclid(count.max(1));
+    Some(vec![delivery.address.partition_among(count).unwrap_or(own)])
+}
+
+fn sink_name(node: &str, topic: &str) -> Arc<str> {
+    format!("{node}-to-{topic}").into()
+}
+
+/// Adds the sinks that the [`Outbox`] of `node` uses.
+pub(super) fn add_sinks(writer: &mut TopologyWriter, node: &Arc<str>, topics: &[Arc<str>]) {
+    for topic in topics {
+        let sink = sink_factory::<(), Delivery>(SinkOptions {
+            key: Arc::new(UnitSerde),
+            value: Arc::new(DeliverySerde),
+            reuse_key_bytes: false,
+            topic: topic.clone(),
+            topic_fn: None,
+            partitioner: Some(Arc::new(partition)),
+        });
+        let target = SinkTarget::Topic(topic.clone());
+        writer.add_sink(&sink_name(node, topic), target, std::slice::from_ref(node), sink);
+    }
+}
+
+/// Removes a child that takes other types than the remaining ones.
+pub(super) fn take_child<K: 'static, V: 'static>(
+    scope: &mut NodeScope<'_>,
+    name: &str,
+) -> Result<StreamPort<K, V>, Box<ProcessError>> {
+    let others;
+    (scope.children, others) = scope.children.drain(..).partition(|(child, _)| **child == *name);
+    let taken = scope.named_children();
+    scope.children = others;
+    let missing = || ProcessError::new(ProcessErrorKind::UnknownChild, scope.name(), name);
+    taken?.pop().map(|(_, port)| port).ok_or_else(missing)
+}
+
+/// The sinks of one node. The first is the default.
+pub(super) struct Outbox(Vec<(Arc<str>, StreamPort<(), Delivery>)>);
+
+impl Outbox {
+    pub(super) fn take(scope: &mut NodeScope<'_>, topics: &[Arc<str>]) -> Result<Self, Box<ProcessError>> {
+        let node = scope.name().clone();
+        let sink = |topic: &Arc<str>| Ok((topic.clone(), take_child(scope, &sink_name(&node, topic))?));
+        topics.iter().map(sink).collect::<Result<_, _>>().map(Self)
+    }
+
+    fn position(&self, address: &Address) -> Option<usize> {
+        let Some(wanted) = &address.topic else { return Some(0) };
+        self.0.iter().position(|(topic, _)| topic.as_bytes() == wanted)
+    }
+
+    /// A topic that is not allowed, or no longer after a deployment, is replaced by the default.
+    fn sink(&self, address: &Address) -> &(Arc<str>, StreamPort<(), Delivery>) {
+        &self.0[self.position(address).unwrap_or(0)]
+    }
+
+    pub(super) fn topic(&self, address: &Address) -> &str {
+        &self.sink(address).0
+    }
+
+    /// Returns why a caller may not use this address.
+    pub(super) fn check(&self, cx: &TaskContext, address: &Address) -> Result<(), String> {
+        if self.position(address).is_none() {
+            return Err(format!(
+                "{REPLY_TOPIC} names a topic that the application does not allow; add it with Replies::or_to"
+            ));
+        }
+        if address.partition.is_none() {
+            return Ok(());
+        }
+        // If the topic cannot be used at all, the sink reports that.
+        match cx.collector().partition_count(SinkTopic::Dynamic(self.topic(address))) {
+            Ok(count) if address.partition_among(count).is_none() => Err(format!(
+                "{REPLY_PARTITION} must be four big-endian bytes, and below the reply topic's {count} partitions"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn send(&self, cx: &TaskContext, address: &Address, reply: &Reply, timestamp: i64) -> ProcessResult {
+        let headers = reply.headers.clone();
+        headers.add(CORRELATION_ID, Some(&address.correlation));
+        let delivery = Delivery {
+            value: reply.value.clone(),
+            address: address.clone(),
+            task_partition: cx.task_partition(),
+        };
+        let record = Record::new(&(), &delivery, timestamp, &headers);
+        crate::engine::receiver::deliver(cx, &self.sink(address).1, record)
+    }
+}

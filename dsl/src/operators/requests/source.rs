@@ -1,0 +1,139 @@
+//! Checks each request before its source reads it, and answers an invalid one with an error reply.
+use std::{cell::RefCell, rc::Rc, sync::Arc};
+
+use millstream_state::Headers;
+
+use super::{
+    format::{Address, Reply, request_id},
+    headers::ERROR,
+    outbox::Outbox,
+};
+use crate::{
+    engine::{
+        DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext,
+        Upcoming, warnings::Throttle,
+    },
+    serde::{SerdeContext, SerdeError, SharedSerde, read_at},
+};
+
+pub(super) struct Checks<K, V> {
+    pub(super) key: SharedSerde<K>,
+    pub(super) value: SharedSerde<V>,
+    pub(super) max_bytes: usize,
+    pub(super) reply_topics: Vec<Arc<str>>,
+}
+
+impl<K: 'static, V: 'static> Checks<K, V> {
+    pub(super) fn around(self: Arc<Self>, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+        Arc::new(
+            move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+                Ok(Rc::new(Checked {
+                    outbox: Outbox::take(scope, &self.reply_topics)?,
+                    inner: source.instantiate(scope)?,
+                    name: scope.name().clone(),
+                    checks: self.clone(),
+                    warning: RefCell::default(),
+                }))
+            },
+        )
+    }
+
+    fn read(&self, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), (&'static str, SerdeError)> {
+        let (topic, headers) = (raw.topic.unwrap_or_default(), headers.clone());
+        read_at(&*self.key, raw.key, &SerdeContext::key(topic, &headers), &mut None).map_err(|error| ("key", error))?;
+        let at = SerdeContext::value(topic, &headers);
+        read_at(&*self.value, raw.value, &at, &mut None).map_err(|error| ("value", error))
+    }
+}
+
+struct Checked<K, V> {
+    name: Arc<str>,
+    checks: Arc<Checks<K, V>>,
+    inner: Rc<dyn SourcePort>,
+    outbox: Outbox,
+    warning: RefCell<Throttle>,
+}
+
+impl<K, V> Checked<K, V>
+where
+    K: 'static,
+    V: 'static,
+{
+    fn check_record(&self, cx: &TaskContext, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), String> {
+        let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
+        let (mut bytes, limit) = (length(raw.key) + length(raw.value), self.checks.max_bytes);
+        headers.for_each(|name, value| bytes += name.len() + length(value));
+        if bytes > limit {
+            return Err(format!("the request has {bytes} bytes, but the limit is {limit}"));
+        }
+        if self.inner.can_read(cx, raw) {
+            return Ok(());
+        }
+        match cx.call(&self.name, || self.checks.read(raw, headers)) {
+            // The request may be valid, so the source stops the task.
+            Ok(Err((_, error))) if error.is_unavailable() => Ok(()),
+            Ok(Err((part, error))) => Err(format!("the {part} cannot be deserialized: {error}")),
+            Ok(Ok(())) => Ok(()),
+            Err(_) => Err("the request cannot be deserialized: its serde has panicked".to_owned()),
+        }
+    }
+
+    #[cold]
+    fn reject(&self, cx: &TaskContext, address: &Address, why: &str, timestamp: i64) -> ProcessResult {
+        let now = cx.wall_clock_ms().max(0);
+        cx.count_dropped_as(DropReason::Deserialization);
+        if let Some(count) = self.warning.borrow_mut().add(now) {
+            let (task, offset) = (cx.task_id(), cx.offset());
+            tracing::warn!(task, offset, count, "requests got an error reply: {why}");
+        }
+        let (value, headers) = (None, Headers::new());
+        headers.add(ERROR, Some(why.as_bytes()));
+        // The broker could reject the caller's timestamp.
+        let timestamp = Some(timestamp).filter(|time| (0..now).contains(time)).unwrap_or(now);
+        self.outbox.send(cx, address, &Reply { value, headers }, timestamp)
+    }
+}
+
+impl<K: 'static, V: 'static> SourcePort for Checked<K, V> {
+    fn extract_timestamp(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        partition_time: i64,
+    ) -> Result<i64, Box<ProcessError>> {
+        self.inner.extract_timestamp(cx, raw, partition_time).or_else(|error| {
+            let headers = Headers::new();
+            raw.headers.read_into(&headers);
+            request_id(&headers).map(|_| -1).ok_or(error)
+        })
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.inner.expect(next)
+    }
+
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        self.inner.reencoded_key(cx, raw)
+    }
+
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.inner.can_read(cx, raw)
+    }
+
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        if let Some(id) = request_id(headers) {
+            let mut address = Address::of(headers, &id);
+            let checked = (address.check_ids(&id))
+                .and_then(|()| self.outbox.check(cx, &address))
+                .and_then(|()| self.check_record(cx, raw, headers));
+            if let Err(why) = checked {
+                return self.reject(cx, &address, &why, raw.timestamp);
+            }
+            if timestamp < 0 && self.inner.can_read(cx, raw) {
+                let why = "the request has no valid event time, or one beyond max_ahead";
+                return self.reject(cx, &address, why, raw.timestamp);
+            }
+        }
+        self.inner.process(cx, raw, timestamp, headers)
+    }
+}

@@ -1,0 +1,107 @@
+//! Pairs each source of requests with its `reply`, and ensures that no operator between them merges or holds requests.
+use std::{collections::BTreeSet, sync::Arc};
+
+use super::{
+    StoreBuilder, TopologyWriter,
+    holding::{beyond, holding},
+    manifest::Kind,
+    node::users,
+    ordering::internal_sink,
+    time_flow::{parts, timing},
+};
+
+/// A topic of requests. The first three fields are node names.
+#[derive(Clone)]
+pub(crate) struct RequestSource {
+    /// Forwards first attempts.
+    pub(crate) admit: Arc<str>,
+    /// Forwards retries.
+    pub(crate) retries: Arc<str>,
+    /// Sends results, once `reply` has been written.
+    pub(crate) respond: Arc<str>,
+    pub(crate) replies: StoreBuilder,
+    pub(crate) reply_topics: Vec<Arc<str>>,
+}
+
+impl TopologyWriter {
+    /// Returns the source whose requests a `reply` with these parents answers, or records a violation.
+    pub(crate) fn requests_before(&mut self, reply: &Arc<str>, parents: &[Arc<str>]) -> Option<RequestSource> {
+        let reaches = |source: &&RequestSource| parents.iter().any(|end| !self.path(&source.admit, end).is_empty());
+        let problem = match self.requests.iter().filter(reaches).collect::<Vec<_>>()[..] {
+            [source] if !self.by_name.contains_key(&source.respond) => return Some(source.clone()),
+            [_] => "its requests already have a reply(): merge the branches, and call it once",
+            [] => "no requests reach it: read the topic with builder.requests(..)",
+            _ => "the requests of several topics reach it: call reply() for each topic before merging them",
+        };
+        self.violation(reply, problem);
+        None
+    }
+
+    /// Returns the nodes that records pass from one node to another, including both.
+    fn path(&self, from: &str, to: &str) -> BTreeSet<usize> {
+        let (Some(&from), Some(&to)) = (self.by_name.get(from), self.by_name.get(to)) else {
+            return BTreeSet::new();
+        };
+        let after = beyond(&self.nodes, from).into_iter().chain([from]);
+        after
+            .filter(|n| *n == to || beyond(&self.nodes, *n).contains(&to))
+            .collect()
+    }
+
+    /// Whether a request is answered in its own task, before the next one is read.
+    pub(crate) fn replies_at_once(&self, source: &RequestSource) -> bool {
+        let path = self.path(&source.admit, &source.respond);
+        let mut nodes = path.iter().map(|n| &self.nodes[*n]);
+        nodes.all(|node| internal_sink(node).is_none() && holding(node).is_none())
+    }
+
+    pub(super) fn check_requests(&mut self) {
+        for source in self.requests.clone() {
+            let path = self.path(&source.admit, &source.respond);
+            if path.is_empty() {
+                let problem = "its callers would never get a reply: end the stream with reply()";
+                self.violation(&source.admit, problem);
+            }
+            let mut reported = BTreeSet::new();
+            for index in path {
+                if let Some(problem) = self.prepare_for_requests(index)
+                    && reported.insert(problem)
+                {
+                    let name = self.nodes[index].name.clone();
+                    self.violation(
+                        &name,
+                        format!("it is between requests and their reply(), but {problem}"),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Disables the record caches of a node. Returns why it cannot pass on each request, if there is a reason.
+    fn prepare_for_requests(&mut self, index: usize) -> Option<&'static str> {
+        let nodes = &self.nodes;
+        if timing(&nodes[index]).is_some_and(|timing| timing.holds) {
+            return Some(
+                "holds records until event time advances, and may merge them; use rolling(), or compute this in a table \
+                 and join the requests with it",
+            );
+        }
+        let is_own = |store: &&mut StoreBuilder| {
+            let owner = users(nodes, &store.spec.name).next();
+            parts(nodes, index).any(|part| owner == Some(part))
+        };
+        for store in self.stores.iter_mut().filter(is_own) {
+            match store.settings.kind() {
+                Kind::Suppression | Kind::Ranking | Kind::Subscriptions => {
+                    return Some("does not give one result for each record; join the requests with its table instead");
+                }
+                Kind::Table | Kind::WindowedAggregation if store.spec.caching && !store.default_caching => {
+                    return Some("its record cache would merge requests; remove caching(true)");
+                }
+                Kind::Table | Kind::WindowedAggregation => store.spec.caching = false,
+                _ => {}
+            }
+        }
+        None
+    }
+}

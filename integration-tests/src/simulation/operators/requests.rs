@@ -1,0 +1,154 @@
+//! Requests with retries: each ID changes the state once, and every attempt gets the same reply at its own address.
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+use millstream::testing::{Run, Simulator};
+
+use super::{Case, INPUT, OUTPUT, Setup, Suite, same};
+
+pub(super) const SUITE: Suite = Suite {
+    name: "requests",
+    case,
+    mutants: &["RetryProcessedAgain", "WaitingRetryDropped"],
+};
+
+/// A second reply topic. Its callers choose their partitions.
+const OWN: &str = "own";
+const OWN_PARTITIONS: i32 = 2;
+const REQUESTS: i64 = 50;
+
+/// A request is its number. Its key and its group are derived from that.
+struct Attempt {
+    request: i64,
+    /// Its partition of [`OWN`], or `None` for the default topic.
+    own: Option<i32>,
+    is_readable: bool,
+}
+
+/// Retries follow at once, soon, or long after.
+fn draw_attempts(setup: &mut Setup) -> Vec<Attempt> {
+    let mut attempts = Vec::new();
+    for request in 0..REQUESTS {
+        for number in 0..setup.pick(&[1, 1, 2, 2, 3, 5]) {
+            let delay = if number == 0 { 0 } else { setup.pick(&[0, 0, 1, 3, 40]) };
+            let attempt = Attempt {
+                request,
+                own: setup.pick(&[None, None, Some(0), Some(1)]),
+                is_readable: number == 0 || setup.below(10) > 0,
+            };
+            attempts.push((request + delay, attempt));
+        }
+    }
+    attempts.sort_by_key(|(position, _)| *position);
+    attempts.into_iter().map(|(_, attempt)| attempt).collect()
+}
+
+async fn echo(call: Call<i64, i64>) -> Result<i64, BoxError> {
+    Ok(call.value)
+}
+
+/// Replies with the number of the request and its position in its group. Returns the number of groups.
+fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
+    let ordered = EventTime::ordered().max_delay(millis(200));
+    let unordered = EventTime::default();
+    builder.event_time(setup.pick(&[unordered, unordered, ordered, ordered.slack(seconds(2))]));
+    let mut requests = builder.requests::<i64, i64>(INPUT, Replies::to(OUTPUT).or_to(OWN));
+    let mut groups = 7;
+    for modulus in [5, 3].into_iter().take(setup.pick(&[0, 0, 1, 1, 2])) {
+        requests = requests.select_key(move |_, n| n % modulus).repartition();
+        groups = modulus;
+    }
+    if setup.below(4) == 0 {
+        requests = requests.map_values_async(echo, Async::named("echo"));
+    }
+    if setup.below(2) == 0 {
+        let count = |last: &str| last.split(' ').nth(1).and_then(|count| count.parse().ok());
+        let next = move |_: &i64, n: &i64, last: String| format!("{n} {}", count(&last).unwrap_or(0) + 1);
+        requests.group_by_key().aggregate(String::new, next).to_stream().reply();
+    } else {
+        let counts = Keyed::named("counts");
+        let counted = requests.process_keyed(counts, |count: &mut i64, event, out| {
+            if let KeyedEvent::Record(n) = event {
+                *count += 1;
+                out.emit(format!("{n} {count}"));
+            }
+        });
+        counted.reply();
+    }
+    groups
+}
+
+fn feed(simulator: Simulator, (number, attempt): (usize, &Attempt)) -> Simulator {
+    let mut value = attempt.request.to_be_bytes().to_vec();
+    value.truncate(if attempt.is_readable { 8 } else { 3 });
+    let simulator = simulator
+        .records(INPUT, I64Serde, BytesSerde, [(attempt.request % 7, value)])
+        .header("millstream.request-id", attempt.request.to_string())
+        .header("kafka_correlationId", number.to_string());
+    match attempt.own {
+        Some(partition) => simulator
+            .header("kafka_replyTopic", OWN)
+            .header("kafka_replyPartition", partition.to_be_bytes()),
+        None => simulator,
+    }
+}
+
+fn case(setup: &mut Setup) -> Result<Case, String> {
+    let builder = StreamsBuilder::new();
+    let (groups, attempts) = (define(setup, &builder), draw_attempts(setup));
+    let simulator = setup.simulator(&builder)?.topic(OWN, OWN_PARTITIONS);
+    let simulator = attempts.iter().enumerate().fold(simulator, feed);
+    let exactly_once = setup.exactly_once;
+    Ok(Case::new(simulator, move |run| {
+        check(run, &attempts, groups, exactly_once)
+    }))
+}
+
+/// The request (`None` in an error reply), the partition of [`OWN`], and the position in the group.
+type Reply = (Option<i64>, Option<i32>, Option<i64>);
+
+fn replies(run: &Run) -> Vec<Reply> {
+    let all = run.records(OUTPUT).iter().chain(run.records(OWN)).map(|record| {
+        let text = String::from_utf8_lossy(record.value.as_deref().unwrap_or_default());
+        let mut numbers = text.split(' ').map(|number| number.parse().ok());
+        let own = (&*record.topic == OWN).then_some(record.partition);
+        (numbers.next().flatten(), own, numbers.next().flatten())
+    });
+    all.collect()
+}
+
+fn check(run: &Run, attempts: &[Attempt], groups: i64, exactly_once: bool) -> Result<u64, String> {
+    let replies = replies(run);
+    let mut balance = BTreeMap::new();
+    for attempt in attempts {
+        let request = attempt.is_readable.then_some(attempt.request);
+        *balance.entry((request, attempt.own)).or_insert(0) -= 1;
+    }
+    for (request, own, _) in &replies {
+        *balance.get_mut(&(*request, *own)).ok_or("a reply has no attempt")? += 1;
+    }
+    // At-least-once processing promises only that each attempt has a reply.
+    if let Some((attempt, surplus)) = balance.iter().find(|(_, n)| **n < 0 || (exactly_once && **n > 0)) {
+        return Err(format!(
+            "the replies for {attempt:?} differ from the attempts by {surplus}"
+        ));
+    }
+    if !exactly_once {
+        return Ok(replies.len() as u64);
+    }
+    let mut positions = BTreeMap::new();
+    for (request, position) in replies
+        .iter()
+        .filter_map(|(request, _, position)| request.zip(*position))
+    {
+        let first = *positions.entry(request).or_insert(position);
+        if first != position {
+            return Err(format!("request {request} has the replies {first} and {position}"));
+        }
+    }
+    let mut found: Vec<_> = positions.iter().map(|(n, position)| (n % groups, *position)).collect();
+    let mut expected: Vec<_> = (0..REQUESTS).map(|n| (n % groups, n / groups + 1)).collect();
+    found.sort_unstable();
+    expected.sort_unstable();
+    same(&found, &expected).map(|_| replies.len() as u64)
+}

@@ -1,0 +1,180 @@
+//! Request and reply with Spring's client, with killed instances and callers, and across a restart of the broker.
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    path::Path,
+    process::{Child, Command},
+};
+
+use millstream::{Client, client::RequestError, prelude::*};
+use millstream_integration_tests::kafka::KafkaServer;
+use millstream_test_broker::spring_kafka_libs;
+
+use crate::support::{TIMEOUT, unique, until};
+
+/// Replies with the sum of the numbers of a key.
+async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStreams {
+    let [input, shared, own] = ["in", "shared", "own"].map(|topic| format!("{name}-{topic}"));
+    let cluster = server.access().connect().unwrap();
+    cluster.create_topics(&[&input, &shared, &own], 3).unwrap();
+    let builder = StreamsBuilder::new();
+    let source = Consumed::<String, i64>::topic(input).value_serde(json());
+    let numbers = builder.requests(source, Replies::to(shared).or_to(own));
+    let totals = numbers.repartition().group_by_key().reduce(|a, b| a + b);
+    totals.to_stream().reply_with(json());
+    let starting = server.access().application(name).state_dir(dir);
+    let starting = starting.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let app = starting.start(builder.build().unwrap()).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
+    app
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_spring_client_gets_its_replies() {
+    let (libs, server) = (spring_kafka_libs().unwrap(), KafkaServer::shared().unwrap());
+    let (name, dir) = (unique("spring"), tempfile::tempdir().unwrap());
+    let app = start_totals(&server, &name, dir.path()).await;
+    let output = Command::new("java")
+        .args(["-Xmx256m", "-cp"])
+        .arg(libs.join("*"))
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("java/SpringCaller.java"))
+        .args([server.bootstrap(), &name])
+        .output()
+        .unwrap();
+    let [replies, log] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let rejected = "the value cannot be deserialized";
+    let expected = ["1", "11", "11", rejected, "11", "111", "11", "211"];
+    assert_eq!(replies.lines().collect::<Vec<_>>(), expected, "{log}");
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_was_not_sent_during_an_outage_is_never_processed() {
+    let (mut server, dir) = (KafkaServer::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let app = start_totals(&server, "outage", dir.path()).await;
+    let clients = [("native", Client::Native), ("librdkafka", Client::Rdkafka)].map(|(key, client)| {
+        let cluster = server.access().connect_with(client, &[]).unwrap();
+        let client = cluster.requester_with("outage-in", "outage-own", StringSerde, json::<i64>(), json::<i64>());
+        (key, client.unwrap().timeout(TIMEOUT))
+    });
+    for (key, client) in &clients {
+        assert_eq!(client.request(*key, 1).await, Ok(1));
+        let too_large = client.request("k".repeat(2 << 20), 1).await;
+        assert!(matches!(too_large, Err(RequestError::Rejected(_))), "{too_large:?}");
+    }
+    server.stop_broker(0).unwrap();
+    for (key, client) in &clients {
+        let unknown = client.request(*key, 10).id("a").timeout(seconds(1)).await;
+        assert!(matches!(unknown, Err(RequestError::Unknown(_))), "{unknown:?}");
+        let not_sent = client.request(*key, 100).timeout(millis(200)).await;
+        assert!(matches!(not_sent, Err(RequestError::NotSent(_))), "{not_sent:?}");
+    }
+    server.start_broker(0).unwrap();
+    for (key, client) in &clients {
+        assert_eq!(client.request(*key, 10).id("a").await, Ok(11));
+        assert_eq!(client.request(*key, 1_000).await, Ok(1_011));
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+/// Dropping it is `kill -9`.
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+const REQUESTS: i64 = 1_500;
+
+/// Starts a process that appends its output to the file `role`.
+fn spawn(server: &KafkaServer, dir: &Path, role: &str, arguments: &[&str]) -> Process {
+    let output = File::options().create(true).append(true).open(dir.join(role));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_requests-app"));
+    command.args(server.access().arguments()).args(arguments);
+    command.args([
+        "--exactly-once",
+        "--threads",
+        "1",
+        "--instance-name",
+        role,
+        "--state-dir",
+    ]);
+    command.arg(dir.join(format!("{role}-state"))).stdout(output.unwrap());
+    Process(command.spawn().unwrap())
+}
+
+/// Returns the position of each request in its group. All replies to a request must agree.
+fn positions<'a>(replies: impl Iterator<Item = &'a str>) -> BTreeMap<i64, i64> {
+    let mut positions = BTreeMap::new();
+    for (request, position) in replies.filter_map(|reply| reply.split_once(' ')) {
+        // The lines of a log are not numbers.
+        if let (Ok(request), Ok(position)) = (request.parse(), position.parse()) {
+            assert_eq!(
+                *positions.entry(request).or_insert(position),
+                position,
+                "request {request}"
+            );
+        }
+    }
+    positions
+}
+
+fn survives_kills(groups: i64, options: &[&str]) {
+    let (server, dir, name) = (
+        KafkaServer::shared().unwrap(),
+        tempfile::tempdir().unwrap(),
+        unique("kill"),
+    );
+    let (observer, [input, output]) = (server.observer().unwrap(), ["in", "out"].map(|t| format!("{name}-{t}")));
+    for topic in [&input, &output] {
+        observer.create_topic(topic, 4).unwrap();
+    }
+    // A new caller starts again with the first request.
+    let (roles, count) = (
+        ["instance-a", "caller-a", "instance-b", "caller-b"],
+        REQUESTS.to_string(),
+    );
+    let start = |role: &str| {
+        let more = if role.starts_with("caller") {
+            &["--call", &count]
+        } else {
+            options
+        };
+        Some(spawn(&server, dir.path(), role, &[&["--name", &name], more].concat()))
+    };
+    let received = || ["caller-a", "caller-b"].map(|role| fs::read_to_string(dir.path().join(role)).unwrap());
+    let answered = || positions(received().iter().flat_map(|text| text.lines())).len() as i64;
+    let mut processes = roles.map(start);
+    for round in 0..12 {
+        until("further requests are answered", || {
+            answered() > (round + 1) * REQUESTS / 15
+        });
+        let victim = round as usize % roles.len();
+        processes[victim] = None;
+        processes[victim] = start(roles[victim]);
+    }
+    for Process(caller) in processes.iter_mut().skip(1).step_by(2).flatten() {
+        until("a caller has all replies", || caller.try_wait().unwrap().is_some());
+        assert!(caller.wait().unwrap().success());
+    }
+
+    let (received, written) = (received(), observer.read_committed(&output).unwrap());
+    let replies = written.iter().map(|reply| reply.value_text());
+    let positions = positions(replies.chain(received.iter().flat_map(|text| text.lines())));
+    let mut found: Vec<_> = positions.iter().map(|(n, position)| (n % groups, *position)).collect();
+    let mut expected: Vec<_> = (0..REQUESTS).map(|n| (n % groups, n / groups + 1)).collect();
+    found.sort_unstable();
+    expected.sort_unstable();
+    assert_eq!(found, expected);
+    assert!(written.len() as i64 > 2 * REQUESTS, "most replies are repeated ones");
+    println!("{REQUESTS} requests had {} replies", written.len());
+}
+
+#[test]
+fn each_id_counts_once_while_instances_and_callers_are_killed() {
+    survives_kills(7, &["--group-protocol", "classic"]);
+    survives_kills(3, &["--repartition"]);
+}

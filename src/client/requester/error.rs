@@ -1,0 +1,36 @@
+//! Why a request has no reply, and whether it may have been processed.
+use std::fmt;
+
+/// The failure of a [request](super::Requester::request). No text contains the key or the value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// The client has reached its limit of pending requests or bytes. The request was not sent.
+    Overloaded,
+    /// The timeout passed before the request left the client. This attempt will never be processed.
+    NotSent(String),
+    /// The timeout passed after the request was sent. It may have been processed, or may still be. To get its reply,
+    /// send it again with the same key and ID.
+    Unknown(String),
+    /// The request is invalid or too large, and was not processed.
+    Rejected(String),
+    /// The request was processed, but the client's serde cannot read its reply.
+    UnreadableReply(String),
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Overloaded => f.write_str(
+                "too many requests are pending, so this one was not sent; try again later, or raise max_pending and \
+                 max_pending_bytes",
+            ),
+            Self::NotSent(why) => write!(f, "the request was not sent: {why}"),
+            Self::Unknown(why) => write!(f, "the outcome of the request is unknown: {why}"),
+            Self::Rejected(why) => write!(f, "the request was rejected: {why}"),
+            Self::UnreadableReply(why) => write!(f, "the reply cannot be deserialized: {why}"),
+        }
+    }
+}
+
+impl std::error::Error for RequestError {}

@@ -1,0 +1,267 @@
+//! The thread of a requester: it produces requests, consumes replies, and replaces a client that has failed.
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use super::{
+    RequestError,
+    pending::{Message, Pending},
+};
+use crate::{
+    client::{POLL_INTERVAL, TIMEOUT, no_topic},
+    cluster::{
+        Admin, Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
+        ProducerRecord, Result as Polled, Sent, StartOffset, TopicHandle, TopicPartition,
+    },
+    dsl::operators::request_headers::{CORRELATION_ID, ERROR},
+    error::{Error, ErrorKind, Result},
+    runtime::wake::Park,
+};
+
+/// A partition that acknowledges nothing for this long gets no further requests. They can then fail as not sent, and
+/// are not processed long after their callers have stopped waiting.
+const STALLED_AFTER: Duration = Duration::from_millis(500);
+/// The pause before a failed client is replaced, between searches for new reply partitions, and their timeout.
+const BACKOFF: Duration = Duration::from_secs(1);
+const BATCH: usize = 500;
+
+struct Sender {
+    producer: Box<dyn Producer>,
+    topic: TopicHandle,
+    /// Since when each partition owes an acknowledgement.
+    owes_since: BTreeMap<i32, Instant>,
+}
+
+impl Sender {
+    /// Also returns the partition count.
+    fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<(Self, i32)> {
+        let config = ProducerConfig {
+            client_id: format!("millstream-requester-{name}"),
+            transactional_id: None,
+            transaction_timeout: TIMEOUT,
+        };
+        let mut producer = cluster.producer(&config, pending.waker.clone())?;
+        producer.serve()?;
+        let found = producer
+            .topic(name)
+            .and_then(|topic| Ok((topic, producer.partition_count(topic)?)));
+        let (topic, partitions) = found.map_err(|e| match e.is_unknown_topic() {
+            true => no_topic(name).caused_by(e),
+            false => e.into(),
+        })?;
+        let sender = Self {
+            producer,
+            topic,
+            owes_since: BTreeMap::new(),
+        };
+        Ok((sender, partitions))
+    }
+
+    fn step(&mut self, pending: &Pending) -> Polled<()> {
+        self.producer.serve()?;
+        self.producer.take_acknowledged(&mut |_, partition, _| {
+            self.owes_since.remove(&partition);
+        });
+        let (mut from, mut has_sent, now) = (0, false, Instant::now());
+        loop {
+            let mut table = pending.table();
+            let Some((&(partition, number), request)) = table.unsent.range((from, 0)..).next() else {
+                break;
+            };
+            if (self.owes_since.get(&partition)).is_some_and(|since| now > *since + STALLED_AFTER) {
+                from = partition + 1;
+                continue;
+            }
+            match self.send(partition, request, &pending.correlation_id(number)) {
+                Ok(Sent::Queued) => {
+                    self.owes_since.entry(partition).or_insert(now);
+                    has_sent = true;
+                }
+                Ok(Sent::Full) => break,
+                Err(error) if error.class == ErrorClass::Refused => {
+                    table.complete(number, Err(RequestError::Rejected(error.message)));
+                }
+                Err(error) => return Err(error),
+            }
+            table.unsent.remove(&(partition, number));
+        }
+        if has_sent {
+            // Ends the linger. The next step sees the outcome.
+            self.producer.poll_flush()?;
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, partition: i32, request: &Message, correlation_id: &[u8]) -> Polled<Sent> {
+        let headers = request.headers();
+        headers.add(CORRELATION_ID, Some(correlation_id));
+        self.producer.send(&ProducerRecord {
+            topic: self.topic,
+            partition,
+            key: request.key.as_deref(),
+            value: request.value.as_deref(),
+            timestamp: None,
+            headers: Some(&headers),
+        })
+    }
+}
+
+struct Listener {
+    consumer: Box<dyn Consumer>,
+    admin: Box<dyn Admin>,
+    topic: [String; 1],
+    partitions: Vec<TopicPartition>,
+    examined_at: Instant,
+}
+
+impl Listener {
+    fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
+        let config = ConsumerConfig {
+            client_id: format!("millstream-requester-{name}"),
+            isolation: Isolation::ReadCommitted,
+        };
+        let mut consumer = cluster.consumer(&config, pending.waker.clone())?;
+        let (mut admin, topic) = (cluster.admin(&config.client_id)?, [name.to_owned()]);
+        let partitions = admin.partitions(&topic, TIMEOUT)?;
+        if partitions.is_empty() {
+            return Err(no_topic(name));
+        }
+        // The end is resolved before the first request, so that no reply can precede it.
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, TIMEOUT)?;
+        for (partition, (_, end)) in partitions.iter().zip(bounds) {
+            consumer.assign(partition, StartOffset::At(end))?;
+        }
+        Ok(Self {
+            consumer,
+            admin,
+            topic,
+            partitions,
+            examined_at: Instant::now(),
+        })
+    }
+
+    /// Returns whether records have arrived.
+    fn step(&mut self, pending: &Pending) -> Polled<bool> {
+        self.consumer.serve()?;
+        let (headers, mut has_records) = (Headers::new(), false);
+        for partition in &self.partitions {
+            let Fetched::Records(batch) = self.consumer.fetch(partition, BATCH)? else {
+                continue;
+            };
+            has_records = true;
+            for record in (0..batch.len()).map(|index| batch.get(index)) {
+                record.headers.read_into(&headers);
+                deliver(pending, record.value, &headers);
+            }
+        }
+        if self.examined_at.elapsed() > BACKOFF && std::mem::take(&mut pending.table().has_missed) {
+            self.follow_new_partitions()?;
+        }
+        Ok(has_records)
+    }
+
+    fn follow_new_partitions(&mut self) -> Polled<()> {
+        // Without a response, the next missed reply leads here again.
+        let all = self.admin.partitions(&self.topic, BACKOFF / 10).unwrap_or_default();
+        self.examined_at = Instant::now();
+        for partition in all.into_iter().skip(self.partitions.len()) {
+            self.consumer.assign(&partition, StartOffset::Earliest)?;
+            self.partitions.push(partition);
+        }
+        Ok(())
+    }
+}
+
+fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
+    let header = |name| headers.last(name).and_then(|header| header.value);
+    let Some(number) = header(CORRELATION_ID).and_then(|id| pending.number_of(&id)) else {
+        return;
+    };
+    let outcome = match header(ERROR) {
+        Some(why) => Err(RequestError::Rejected(String::from_utf8_lossy(&why).into_owned())),
+        None => Ok(Message::new(None, value, headers)),
+    };
+    let mut table = pending.table();
+    table.last_error = None;
+    table.complete(number, outcome);
+}
+
+struct Io {
+    cluster: Box<dyn Cluster>,
+    pending: Arc<Pending>,
+    requests: Arc<str>,
+    replies: Arc<str>,
+    sender: Option<Sender>,
+    listener: Option<Listener>,
+    failed_at: Instant,
+}
+
+/// Connects, starts the thread, and returns the partition count of the request topic.
+pub(super) fn start(
+    cluster: Box<dyn Cluster>,
+    (requests, replies): (Arc<str>, Arc<str>),
+    pending: Arc<Pending>,
+) -> Result<i32> {
+    let (sender, partitions) = Sender::open(&*cluster, &requests, &pending)?;
+    let io = Io {
+        listener: Some(Listener::open(&*cluster, &replies, &pending)?),
+        sender: Some(sender),
+        cluster,
+        pending,
+        requests,
+        replies,
+        failed_at: Instant::now(),
+    };
+    let thread = std::thread::Builder::new().name("millstream-requester".into());
+    match thread.spawn(move || io.run()) {
+        Ok(_) => Ok(partitions),
+        Err(error) => Err(Error::new(ErrorKind::Fatal, "cannot start the thread of a requester").caused_by(error)),
+    }
+}
+
+impl Io {
+    fn run(mut self) {
+        while !self.pending.is_closed() {
+            let has_records = self.step().unwrap_or_else(|error| {
+                let topic = &*self.requests;
+                tracing::warn!(topic, %error, "a client of the requester has failed, and will be replaced");
+                self.pending.table().last_error = Some(format!("the last error was: {error}"));
+                self.failed_at = Instant::now();
+                false
+            });
+            if !has_records {
+                self.pending.waker.wait(POLL_INTERVAL);
+            }
+        }
+    }
+
+    fn step(&mut self) -> Result<bool> {
+        let may_open = self.failed_at.elapsed() > BACKOFF;
+        if self.listener.is_none() && may_open {
+            self.listener = Some(Listener::open(&*self.cluster, &self.replies, &self.pending)?);
+        }
+        // No request is sent while its reply would be missed.
+        if self.listener.is_none() {
+            return Ok(false);
+        }
+        let has_records = use_or_drop(&mut self.listener, |listener| listener.step(&self.pending))?;
+        if self.sender.is_none() && may_open {
+            self.sender = Some(Sender::open(&*self.cluster, &self.requests, &self.pending)?.0);
+        }
+        use_or_drop(&mut self.sender, |sender| sender.step(&self.pending))?;
+        Ok(has_records)
+    }
+}
+
+fn use_or_drop<C, T: Default>(client: &mut Option<C>, f: impl FnOnce(&mut C) -> Polled<T>) -> Result<T> {
+    match client.as_mut().map(f) {
+        Some(Ok(result)) => Ok(result),
+        Some(Err(error)) if error.class != ErrorClass::Retry => {
+            *client = None;
+            Err(error.into())
+        }
+        _ => Ok(T::default()),
+    }
+}

@@ -1,0 +1,205 @@
+//! Sends requests to an application and awaits their replies.
+mod error;
+mod io;
+mod pending;
+
+use std::{borrow::Borrow, fmt, sync::Arc, time::Duration};
+
+use futures::future::BoxFuture;
+
+pub use self::error::RequestError;
+use self::pending::{Limits, Message, Pending};
+use super::{decode, writer::encode};
+use crate::{
+    cluster::{Cluster, Headers},
+    dsl::{
+        operators::request_headers::{REPLY_TOPIC, REQUEST_ID},
+        serde::{SerdeContext, SharedSerde},
+    },
+    error::{Error, Result},
+    task::partition_of,
+};
+
+/// Calls a topology that reads [requests](crate::prelude::StreamsBuilder::requests) with keys `K` and values `V`, and
+/// replies with `R`. Created by [`ClusterExt::requester`](super::ClusterExt::requester).
+///
+/// It has a thread, a producer and a consumer, so create one per process and clone it. It joins no group.
+///
+/// ```
+/// use millstream::prelude::*;
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let builder = StreamsBuilder::new();
+/// builder.requests::<String, i64>("payments", "counts").group_by_key().count().to_stream().reply();
+/// let cluster = MemoryCluster::new();
+/// cluster.create_topics(&["payments", "counts"], 3)?;
+/// let app = KafkaStreams::builder("cards").start_on(cluster.clone(), builder.build()?).await?;
+///
+/// let client = cluster.requester::<String, i64, i64>("payments", "counts")?;
+/// assert_eq!(client.request("card", 500).id("payment-1").await?, 1);
+/// assert_eq!(client.request("card", 500).id("payment-1").await?, 1, "a retry is not counted");
+/// # app.close(CloseOptions::default()).await?;
+/// # Ok(())
+/// # }
+/// ```
+pub struct Requester<K, V, R> {
+    inner: Arc<Inner<K, V, R>>,
+    limits: Limits,
+}
+
+/// The serdes of the keys, the values and the replies.
+pub(crate) type Serdes<K, V, R> = (SharedSerde<K>, SharedSerde<V>, SharedSerde<R>);
+
+struct Inner<K, V, R> {
+    pending: Arc<Pending>,
+    requests: Arc<str>,
+    replies: Arc<str>,
+    /// Of the request topic. It stays fixed, so that a retry follows its first attempt.
+    partitions: i32,
+    serdes: Serdes<K, V, R>,
+}
+
+impl<K, V, R> Drop for Inner<K, V, R> {
+    fn drop(&mut self) {
+        self.pending.close();
+    }
+}
+
+impl<K, V, R> Clone for Requester<K, V, R> {
+    fn clone(&self) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            limits: self.limits,
+        }
+    }
+}
+
+impl<K, V, R> fmt::Debug for Requester<K, V, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Requester");
+        fields.field("topic", &self.inner.requests).finish_non_exhaustive()
+    }
+}
+
+impl<K, V, R> Requester<K, V, R> {
+    pub(super) fn open(
+        cluster: Box<dyn Cluster>,
+        requests: &str,
+        replies: &str,
+        serdes: Serdes<K, V, R>,
+    ) -> Result<Self> {
+        let (pending, requests, replies) = (Arc::new(Pending::new()), Arc::from(requests), Arc::from(replies));
+        let partitions = io::start(cluster, (Arc::clone(&requests), Arc::clone(&replies)), pending.clone())?;
+        let inner = Arc::new(Inner {
+            pending,
+            requests,
+            replies,
+            partitions,
+            serdes,
+        });
+        let limits = Limits {
+            requests: 10_000,
+            bytes: 16 << 20,
+            timeout: Duration::from_secs(5),
+        };
+        Ok(Self { inner, limits })
+    }
+
+    /// Sets how many requests may await their replies, counting those of all clones. A further one fails with
+    /// [`Overloaded`](RequestError::Overloaded). Default: 10,000.
+    #[must_use]
+    pub fn max_pending(mut self, requests: usize) -> Self {
+        self.limits.requests = requests;
+        self
+    }
+
+    /// Like [`max_pending`](Self::max_pending), for the size of their keys, values and headers. Default: 16 MiB.
+    #[must_use]
+    pub fn max_pending_bytes(mut self, bytes: usize) -> Self {
+        self.limits.bytes = bytes;
+        self
+    }
+
+    /// Sets the timeout of requests that have [none of their own](Request::timeout). Default: 5 s.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.limits.timeout = timeout;
+        self
+    }
+
+    /// Prepares a request. Awaiting it, in a Tokio runtime, sends it and returns the reply or a [`RequestError`].
+    pub fn request(&self, key: impl Into<K>, value: impl Borrow<V>) -> Request<K, V, R> {
+        Request {
+            message: self.serialize(&key.into(), value.borrow()),
+            id: None,
+            client: self.clone(),
+        }
+    }
+
+    fn serialize(&self, key: &K, value: &V) -> Result<Message> {
+        let (topic, (keys, values, _)) = (&*self.inner.requests, &self.inner.serdes);
+        let (headers, mut key_bytes, mut value_bytes) = (Headers::new(), Vec::new(), Vec::new());
+        let key = encode(&**keys, key, &SerdeContext::key(topic, &headers), &mut key_bytes)?;
+        let at = SerdeContext::value(topic, &headers);
+        let value = encode(&**values, value, &at, &mut value_bytes)?;
+        headers.add(REPLY_TOPIC, Some(self.inner.replies.as_bytes()));
+        Ok(Message::new(key, value, &headers))
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn parts(&self) -> (&str, &Serdes<K, V, R>) {
+        (&self.inner.requests, &self.inner.serdes)
+    }
+}
+
+/// A request that has not been sent yet. Await it. Dropping its future frees its place among the pending requests.
+#[must_use = "nothing is sent before the request is awaited"]
+pub struct Request<K, V, R> {
+    client: Requester<K, V, R>,
+    message: Result<Message>,
+    id: Option<Vec<u8>>,
+}
+
+impl<K, V, R> Request<K, V, R> {
+    /// Identifies the request, with 1 to 256 bytes. Any process can then repeat it with the same key and ID: it is
+    /// processed once, and every attempt gets the same reply. Default: each attempt is a new request.
+    pub fn id(mut self, id: impl AsRef<[u8]>) -> Self {
+        self.id = Some(id.as_ref().to_vec());
+        self
+    }
+
+    /// Sets how long to wait for the reply. Default: [that of the requester](Requester::timeout).
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.client.limits.timeout = timeout;
+        self
+    }
+
+    async fn call(self) -> std::result::Result<R, RequestError> {
+        let text = |error: Error| error.message().to_owned();
+        let (inner, mut message) = (
+            &self.client.inner,
+            self.message.map_err(text).map_err(RequestError::Rejected)?,
+        );
+        let (keys, _, replies) = &inner.serdes;
+        let partition = match (&message.key, &self.id) {
+            (Some(key), _) => partition_of(keys.partition_bytes(key).unwrap_or(key), inner.partitions),
+            (None, Some(id)) => partition_of(id, inner.partitions),
+            (None, None) => partition_of(uuid::Uuid::new_v4().as_bytes(), inner.partitions),
+        };
+        (message.headers).extend(self.id.map(|id| (REQUEST_ID.to_owned(), Some(id))));
+        let reply = inner.pending.call(partition, message, self.client.limits).await?;
+        let headers = reply.headers();
+        let at = SerdeContext::value(&inner.replies, &headers);
+        decode(&**replies, reply.value.as_deref(), &at).map_err(|error| RequestError::UnreadableReply(text(error)))
+    }
+}
+
+impl<K: 'static, V: 'static, R: 'static> IntoFuture for Request<K, V, R> {
+    type Output = std::result::Result<R, RequestError>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.call())
+    }
+}

@@ -1,0 +1,201 @@
+//! The requests that await a reply, shared by the callers and the I/O thread.
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use rustc_hash::FxHashMap;
+use tokio::sync::oneshot;
+
+use super::RequestError;
+use crate::{
+    cluster::{Headers, Waker},
+    runtime::wake::ThreadWaker,
+};
+
+/// A serialized request or reply that can move between threads.
+pub(super) struct Message {
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) value: Option<Vec<u8>>,
+    pub(super) headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl Message {
+    pub(super) fn new(key: Option<&[u8]>, value: Option<&[u8]>, from: &Headers) -> Self {
+        let mut headers = Vec::new();
+        from.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+        Self {
+            key: key.map(<[u8]>::to_vec),
+            value: value.map(<[u8]>::to_vec),
+            headers,
+        }
+    }
+
+    pub(super) fn headers(&self) -> Headers {
+        let headers = Headers::new();
+        (self.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
+        headers
+    }
+
+    fn bytes(&self) -> usize {
+        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+        let headers = self.headers.iter().map(|(name, value)| name.len() + length(value));
+        length(&self.key) + length(&self.value) + headers.sum::<usize>()
+    }
+}
+
+type Outcome = Result<Message, RequestError>;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) requests: usize,
+    pub(super) bytes: usize,
+    pub(super) timeout: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    next: u64,
+    /// The size and the caller of each attempt, by its number.
+    waiting: FxHashMap<u64, (usize, oneshot::Sender<Outcome>)>,
+    bytes: usize,
+    /// What the producer has not taken yet, by partition and number.
+    pub(super) unsent: BTreeMap<(i32, u64), Message>,
+    /// The last error of the producer or the consumer, until a reply arrives.
+    pub(super) last_error: Option<String>,
+    /// Whether a reply was missed since the reply topic was last examined.
+    pub(super) has_missed: bool,
+}
+
+impl Table {
+    fn remove(&mut self, number: u64) -> Option<oneshot::Sender<Outcome>> {
+        let (bytes, caller) = self.waiting.remove(&number)?;
+        self.bytes -= bytes;
+        Some(caller)
+    }
+
+    pub(super) fn complete(&mut self, number: u64, outcome: Outcome) {
+        if let Some(caller) = self.remove(number) {
+            // The caller may have stopped waiting.
+            let _ = caller.send(outcome);
+        }
+    }
+}
+
+pub(super) struct Pending {
+    /// Random. A correlation ID is this and the number of the attempt.
+    client: [u8; 16],
+    table: Mutex<Table>,
+    pub(super) waker: Arc<ThreadWaker>,
+    is_closed: AtomicBool,
+}
+
+impl Pending {
+    pub(super) fn new() -> Self {
+        Self {
+            client: uuid::Uuid::new_v4().into_bytes(),
+            table: Mutex::default(),
+            waker: Arc::default(),
+            is_closed: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn correlation_id(&self, number: u64) -> Vec<u8> {
+        [&self.client[..], &number.to_be_bytes()].concat()
+    }
+
+    /// Returns `None` for the correlation ID of another client.
+    pub(super) fn number_of(&self, correlation_id: &[u8]) -> Option<u64> {
+        let number = correlation_id.strip_prefix(&self.client)?;
+        number.try_into().ok().map(u64::from_be_bytes)
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// Queues a request and waits for its reply. Dropping the future withdraws the request if it is still unsent.
+    pub(super) async fn call(&self, partition: i32, request: Message, limits: Limits) -> Outcome {
+        let (caller, mut reply) = oneshot::channel();
+        let slot = self.queue(partition, request, limits, caller)?;
+        if let Ok(Ok(outcome)) = tokio::time::timeout(limits.timeout, &mut reply).await {
+            return outcome;
+        }
+        let error = slot.expire(limits.timeout);
+        reply.try_recv().unwrap_or(Err(error))
+    }
+
+    fn queue(
+        &self,
+        partition: i32,
+        request: Message,
+        limits: Limits,
+        caller: oneshot::Sender<Outcome>,
+    ) -> Result<Slot<'_>, RequestError> {
+        let bytes = request.bytes();
+        if bytes > limits.bytes {
+            let why = format!("it has {bytes} bytes, but max_pending_bytes is {}", limits.bytes);
+            return Err(RequestError::Rejected(why));
+        }
+        let mut table = self.table();
+        if table.waiting.len() >= limits.requests || table.bytes + bytes > limits.bytes {
+            return Err(RequestError::Overloaded);
+        }
+        let number = table.next;
+        table.next += 1;
+        table.bytes += bytes;
+        table.waiting.insert(number, (bytes, caller));
+        table.unsent.insert((partition, number), request);
+        drop(table);
+        self.waker.wake();
+        Ok(Slot {
+            pending: self,
+            partition,
+            number,
+        })
+    }
+}
+
+/// The place of one attempt in the table.
+struct Slot<'a> {
+    pending: &'a Pending,
+    partition: i32,
+    number: u64,
+}
+
+impl Slot<'_> {
+    /// The I/O thread holds the lock while it passes a request to the producer, so an unsent one can never leave.
+    fn expire(&self, timeout: Duration) -> RequestError {
+        let mut table = self.pending.table();
+        let is_unsent = table.unsent.remove(&(self.partition, self.number)).is_some();
+        table.has_missed |= !is_unsent;
+        let cause = table.last_error.as_deref();
+        if is_unsent {
+            let cause = cause.unwrap_or("check the brokers and the network");
+            return RequestError::NotSent(format!("the producer has not accepted it within {timeout:?}; {cause}"));
+        }
+        let cause = cause.unwrap_or("check that the application is running and allows this reply topic");
+        RequestError::Unknown(format!("no reply within {timeout:?}; {cause}"))
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let mut table = self.pending.table();
+        table.unsent.remove(&(self.partition, self.number));
+        table.remove(self.number);
+    }
+}
