@@ -18,7 +18,8 @@ pub enum GroupProtocol {
 /// The group settings. `None` selects the protocol's default.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {
-    pub(crate) protocol: GroupProtocol,
+    /// `None` until start-up has chosen one, unless it is set.
+    pub(crate) protocol: Option<GroupProtocol>,
     pub(crate) instance_name: Option<String>,
     pub(crate) standby_replicas: Option<usize>,
     pub(crate) session_timeout: Option<Duration>,
@@ -35,7 +36,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 impl Default for GroupSettings {
     fn default() -> Self {
         Self {
-            protocol: GroupProtocol::default(),
+            protocol: None,
             instance_name: None,
             standby_replicas: None,
             session_timeout: None,
@@ -50,11 +51,11 @@ impl Default for GroupSettings {
 
 impl GroupSettings {
     pub(crate) fn is_classic(&self) -> bool {
-        self.protocol == GroupProtocol::Classic
+        self.protocol == Some(GroupProtocol::Classic)
     }
 
     /// Warns about settings that only classic groups use.
-    pub(super) fn warn_of_unused(&self) {
+    pub(crate) fn warn_of_unused(&self) {
         let default = Self::default();
         for (name, is_set) in [
             ("warmup_replicas", self.warmup_replicas != default.warmup_replicas),
@@ -90,11 +91,11 @@ impl GroupSettings {
 }
 
 impl StreamsConfig {
-    /// Sets the group protocol. Default: streams groups. To switch, stop all instances and restart them with the other
-    /// protocol. Offsets and state are kept.
+    /// Sets the group protocol. Default: that of the existing group, or else streams groups if the cluster has them.
+    /// To switch, stop all instances and restart them with the other protocol. Offsets and state are kept.
     #[doc(alias = "group.protocol")]
     pub fn group_protocol(mut self, protocol: GroupProtocol) -> Self {
-        self.group.protocol = protocol;
+        self.group.protocol = Some(protocol);
         self
     }
 

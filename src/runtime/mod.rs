@@ -19,6 +19,7 @@ pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;
 pub(crate) mod positions;
+pub(crate) mod protocol;
 mod restore_consumer;
 pub(crate) mod source_counts;
 mod source_tables;

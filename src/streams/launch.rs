@@ -9,7 +9,7 @@ use crate::{
     application_scope,
     client::Progress,
     clock::Clock,
-    cluster::Cluster,
+    cluster::{Admin, Cluster},
     config::StreamsConfig,
     dsl::engine::{Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
@@ -22,6 +22,7 @@ use crate::{
         output_topics,
         pace::Ticks,
         patterns::Patterns,
+        protocol::Choice,
         source_counts::SourceCounts,
         spawn::{Instance, blocking, is_one_ending},
         startup::{self, Startup, StartupCheck},
@@ -55,18 +56,9 @@ impl KafkaStreamsBuilder {
     }
 
     async fn launch(self, cluster: Arc<dyn Cluster>, topology: Topology) -> Result<KafkaStreams> {
-        let timeout = self.join_timeout();
         let app = self.create(cluster, topology, Arc::default()).await?;
-        let in_time = app.until_joined(timeout).await;
-        app.started(in_time, timeout).await
-    }
-
-    pub(super) fn join_timeout(&self) -> Duration {
-        match self.config.group.is_classic() {
-            // A join waits for all members, also for one that was killed.
-            true => self.config.startup_timeout + self.config.group.session_timeout(),
-            false => self.config.startup_timeout,
-        }
+        let in_time = app.until_joined().await;
+        app.started(in_time).await
     }
 
     /// Checks the setup and starts the threads.
@@ -92,22 +84,19 @@ impl KafkaStreamsBuilder {
         calls: Arc<CallRuntime>,
         cancelled: &AtomicBool,
     ) -> Result<KafkaStreams> {
-        let config = Arc::new(self.config);
+        let config = self.config;
         let engine = state_of(&config, &topology)?;
         let process_id = engine.process_id().to_owned();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
         let clock = Clock::new();
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
-        if !patterns.is_empty() && !config.group.is_classic() {
-            return Err(startup::patterns_unsupported());
-        }
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         let steps = Startup { clock, cancelled };
         steps.repeat(|now| check.step(admin.as_mut(), now))?;
         state_dir::belong_to_cluster(&engine, admin.as_mut())?;
         output_topics::request(&topology, admin.as_mut());
-        let mut deployment = Deployment::new(&topology, &config, cluster.clone());
-        steps.deploy(&mut deployment, cluster.as_ref(), admin.as_mut(), &config)?;
+        let (config, deployment) = deploy(&steps, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
+        let join_timeout = join_timeout(&config);
         state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), &topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(
@@ -159,6 +148,7 @@ impl KafkaStreamsBuilder {
             state,
             metrics,
             process_id,
+            join_timeout,
             handle: self.handle,
         })
     }
@@ -166,17 +156,19 @@ impl KafkaStreamsBuilder {
 
 impl KafkaStreams {
     /// Waits until the instance has joined the group or has failed. Returns false after a timeout.
-    pub(super) async fn until_joined(&self, limit: Duration) -> bool {
+    pub(super) async fn until_joined(&self) -> bool {
         let over = |s: &StateMachine| s.error().is_some() || s.state().is_final();
         // No timeout, because loading time depends on the size of the global topics. The global thread detects a
         // stalled load.
         self.state.until(|s| s.are_globals_ready() || over(s)).await;
         let known = |s: &StateMachine| s.all_joined() || over(s);
-        tokio::time::timeout(limit, self.state.until(known)).await.is_ok()
+        tokio::time::timeout(self.join_timeout, self.state.until(known))
+            .await
+            .is_ok()
     }
 
     /// Closes the instance if its start has failed.
-    pub(super) async fn started(self, in_time: bool, limit: Duration) -> Result<Self> {
+    pub(super) async fn started(self, in_time: bool) -> Result<Self> {
         match self.state.error() {
             // A stream thread joined and then failed on a record. Whether the caller gets a handle must not depend on
             // that timing.
@@ -204,10 +196,51 @@ impl KafkaStreams {
                     .ok();
                 Err(Error::new(
                     ErrorKind::BrokerUnavailable,
-                    format!("the group coordinator did not respond within {limit:?}{cause}"),
+                    format!(
+                        "the group coordinator did not respond within {:?}{cause}",
+                        self.join_timeout
+                    ),
                 ))
             }
         }
+    }
+}
+
+/// Chooses the group protocol and prepares the group. Returns the settings with that protocol.
+fn deploy(
+    steps: &Startup<'_>,
+    (cluster, admin): (&Arc<dyn Cluster>, &mut dyn Admin),
+    topology: &Topology,
+    patterns: &Patterns,
+    given: &StreamsConfig,
+) -> Result<(Arc<StreamsConfig>, Deployment)> {
+    let mut choice = Choice::new(steps, cluster.as_ref(), given, given.startup_timeout)?;
+    loop {
+        let config = Arc::new(given.clone().group_protocol(choice.protocol));
+        config.validate_for_given_cluster()?;
+        if !patterns.is_empty() && !config.group.is_classic() {
+            return Err(startup::patterns_unsupported());
+        }
+        let mut deployment = Deployment::new(topology, &config, cluster.clone());
+        let deployed = steps.deploy(&mut deployment, cluster.as_ref(), admin, &config);
+        // Streams groups may have been enabled meanwhile, or another instance may have created the group.
+        match Choice::new(steps, cluster.as_ref(), given, Duration::ZERO) {
+            Ok(later) if later.protocol != choice.protocol => choice = later,
+            _ => {
+                deployed?;
+                choice.log(&config.application_id);
+                config.group.warn_of_unused();
+                return Ok((config, deployment));
+            }
+        }
+    }
+}
+
+fn join_timeout(config: &StreamsConfig) -> Duration {
+    match config.group.is_classic() {
+        // A join waits for all members, also for one that was killed.
+        true => config.startup_timeout + config.group.session_timeout(),
+        false => config.startup_timeout,
     }
 }
 

@@ -67,6 +67,7 @@ pub struct KafkaStreams {
     state: Arc<StateMachine>,
     metrics: Arc<Metrics>,
     process_id: String,
+    join_timeout: Duration,
     handle: StreamsHandle,
 }
 

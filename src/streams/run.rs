@@ -44,7 +44,7 @@ impl KafkaStreamsBuilder {
     async fn serve(self, cluster: Arc<dyn Cluster>, topology: Topology, options: CloseOptions) -> Result<()> {
         // One listener covers all phases, so that no signal is lost between them.
         let mut signal = pin!(stop_signal().map(|name| tracing::info!("{name} received, closing")));
-        let (timeout, cancelled) = (self.join_timeout(), Arc::new(AtomicBool::new(false)));
+        let cancelled = Arc::new(AtomicBool::new(false));
         let mut creating = pin!(self.create(cluster, topology, cancelled.clone()));
         let app = tokio::select! {
             // The first poll installs the signal handlers.
@@ -65,7 +65,7 @@ impl KafkaStreamsBuilder {
         };
         let app = tokio::select! {
             () = &mut signal => return app.close(options).await,
-            in_time = app.until_joined(timeout) => app.started(in_time, timeout).await?,
+            in_time = app.until_joined() => app.started(in_time).await?,
         };
         tokio::select! {
             () = signal => app.close(options).await,

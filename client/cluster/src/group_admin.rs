@@ -54,11 +54,16 @@ pub trait GroupAdmin: Send {
     /// Lists the members of a group of either kind, or returns `None` if it does not exist. The default implementation
     /// fails.
     fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
-        Err(ClusterError::new(
-            ErrorClass::Fatal,
-            UNSUPPORTED_VERSION,
-            format!("this client cannot list the members of group {group}"),
-        ))
+        Err(unsupported(&format!("list the members of group {group}")))
+    }
+    /// Returns the protocol that a group's members use or last used. Returns `None` if the group does not exist or has
+    /// only offsets. The default implementation fails.
+    fn protocol(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupKind>> {
+        Err(unsupported(&format!("look up the protocol of group {group}")))
+    }
+    /// Returns the sorted IDs of all groups that the principal may describe. The default implementation fails.
+    fn groups(&mut self, _timeout: Duration) -> Result<Vec<String>> {
+        Err(unsupported("list groups"))
     }
     /// Returns all committed offsets of a group. Fails with `Retry` while a transaction holds one of them.
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
@@ -66,12 +71,16 @@ pub trait GroupAdmin: Send {
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
     /// Changes the given settings, by their broker names, and keeps the others. The default implementation fails.
     fn set_configs(&mut self, group: &str, _configs: &[(String, String)], _timeout: Duration) -> Result<()> {
-        Err(ClusterError::new(
-            ErrorClass::Fatal,
-            UNSUPPORTED_VERSION,
-            format!("this client cannot change the settings of group {group}"),
-        ))
+        Err(unsupported(&format!("change the settings of group {group}")))
     }
     /// Deletes a group and its offsets, if it exists. Fails with `Migrated` if it has members.
     fn delete(&mut self, group: &str, timeout: Duration) -> Result<()>;
+}
+
+fn unsupported(what: &str) -> ClusterError {
+    ClusterError::new(
+        ErrorClass::Fatal,
+        UNSUPPORTED_VERSION,
+        format!("this client cannot {what}"),
+    )
 }

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use millstream_cluster::{
-    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupMembers, OffsetToCommit, Result,
+    ErrorClass, GroupAdmin, GroupDescription, GroupIdentity, GroupKind, GroupMembers, OffsetToCommit, Result,
     codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP},
 };
 
@@ -25,6 +25,14 @@ impl GroupAdmin for MemoryGroupAdmin {
 
     fn members(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupMembers>> {
         admin_request(&self.cluster, |broker| Ok(broker.groups.members_of(group)))
+    }
+
+    fn protocol(&mut self, group: &str, _timeout: Duration) -> Result<Option<GroupKind>> {
+        admin_request(&self.cluster, |broker| Ok(broker.groups.protocol_of(group)))
+    }
+
+    fn groups(&mut self, _timeout: Duration) -> Result<Vec<String>> {
+        admin_request(&self.cluster, |broker| Ok(broker.groups.ids()))
     }
 
     fn committed(&mut self, group: &str, _timeout: Duration) -> Result<Vec<OffsetToCommit>> {

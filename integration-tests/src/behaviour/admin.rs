@@ -74,6 +74,7 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
     create(cluster, &[(names.topic("in"), 2)])?;
     let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;
     assert_eq!(retried("members", || groups.members(&names.group(), LIMIT))?, None);
+    assert_eq!(groups.protocol(&names.group(), LIMIT)?, None);
     let mut standbys = |count: &str| {
         let setting = [("streams.num.standby.replicas".to_owned(), count.to_owned())];
         groups.set_configs(&names.group(), &setting, LIMIT)
@@ -96,6 +97,8 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
 
     let mut group = groups.members(&names.group(), LIMIT)?.ok_or("no group")?;
     assert_eq!((group.kind, group.members.len()), (GroupKind::Streams, 1));
+    assert_eq!(groups.protocol(&names.group(), LIMIT)?, Some(GroupKind::Streams));
+    assert!(retried("groups", || groups.groups(LIMIT))?.contains(&names.group()));
     group.members[0].tasks.active.sort_unstable();
     assert_eq!(group.members[0].tasks.active, tasks(0..2));
     Ok(())

@@ -59,10 +59,10 @@ settings! { |c, v|
             => c.guarantee = v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
             ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
             ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?;
-        /// Or `classic`; see [group protocols](operations.md#group-protocols).
-        group_protocol ["group.protocol"] = "`streams`", "streams or classic"
-            => c.group.protocol = v.one_of(&[("streams", GroupProtocol::Streams),
-            ("classic", GroupProtocol::Classic)])?;
+        /// Or `streams`, `classic`; see [group protocols](operations.md#group-protocols).
+        group_protocol ["group.protocol"] = "`auto`", "auto, streams or classic"
+            => c.group.protocol = v.one_of(&[("auto", None), ("streams", Some(GroupProtocol::Streams)),
+            ("classic", Some(GroupProtocol::Classic))])?;
         /// Directory for local state.
         state_dir ["state.dir"] = "under the system's temporary directory", "a folder" => c.state_dir = v.text.into();
         /// Processing threads, up to 1,024.

@@ -1,9 +1,9 @@
 //! Blocking group administration: describes and deletes groups, and reads and writes their offsets.
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures::FutureExt;
 use kafka_protocol::{
-    messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, OffsetFetchRequest},
+    messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest},
     protocol::StrBytes,
 };
 use millstream_cluster::{
@@ -25,6 +25,7 @@ use crate::{
 
 const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
+const LIST_GROUPS: (i16, i16) = (0, 5);
 
 /// Describes a streams group. Returns `None` if there is no streams group with this ID.
 pub(crate) async fn describe_streams_group(
@@ -70,13 +71,16 @@ async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescrip
     }))
 }
 
-async fn members(pool: &mut Pool, group_id: &str) -> Result<Option<GroupMembers>> {
+/// The members of a group, and whether it has ever had any.
+type Membership = Option<(GroupMembers, bool)>;
+
+async fn members(pool: &mut Pool, group_id: &str) -> Result<Membership> {
     let address = find_coordinator(pool, group_id).await?;
     let members = describe_members(pool.at(&address).await?, group_id).await;
     members.inspect_err(|_| pool.forget(&address))
 }
 
-async fn describe_members(connection: &mut Connection, group_id: &str) -> Result<Option<GroupMembers>> {
+async fn describe_members(connection: &mut Connection, group_id: &str) -> Result<Membership> {
     match describe_streams_group(connection, group_id).await {
         Ok(Some(group)) => {
             let member = |member: describe::Member| GroupMember {
@@ -85,10 +89,8 @@ async fn describe_members(connection: &mut Connection, group_id: &str) -> Result
                 tasks: member.description.assigned,
                 assignment: Vec::new(),
             };
-            return Ok(Some(GroupMembers {
-                kind: GroupKind::Streams,
-                members: group.members.into_iter().map(member).collect(),
-            }));
+            let (kind, members) = (GroupKind::Streams, group.members.into_iter().map(member).collect());
+            return Ok(Some((GroupMembers { kind, members }, true)));
         }
         Ok(None) => {}
         // A broker without streams groups still has classic groups.
@@ -104,23 +106,44 @@ async fn describe_members(connection: &mut Connection, group_id: &str) -> Result
         // Older brokers report a missing group as `Dead`.
         GROUP_ID_NOT_FOUND => Ok(None),
         0 if &*group.group_state == "Dead" => Ok(None),
-        0 => Ok(Some(GroupMembers {
-            kind: GroupKind::Classic,
-            members: (group.members.iter())
-                .map(|member| GroupMember {
-                    id: member.member_id.to_string(),
-                    host: member.client_host.to_string(),
-                    assignment: member.member_assignment.to_vec(),
-                    ..GroupMember::default()
-                })
-                .collect(),
-        })),
+        0 => {
+            let members = group.members.iter().map(|member| GroupMember {
+                id: member.member_id.to_string(),
+                host: member.client_host.to_string(),
+                assignment: member.member_assignment.to_vec(),
+                ..GroupMember::default()
+            });
+            let (kind, members) = (GroupKind::Classic, members.collect());
+            // The first member sets the protocol type, which remains after the last has left.
+            Ok(Some((GroupMembers { kind, members }, !group.protocol_type.is_empty())))
+        }
         code => {
             let what = format!("description of group {group_id}");
             let detail = group.error_message.as_deref();
             Err(broker_error(Call::DescribeGroup, code, &what, detail))
         }
     }
+}
+
+/// Each broker lists only the groups that it coordinates.
+async fn all_groups(pool: &mut Pool) -> Result<Vec<String>> {
+    let mut groups = BTreeSet::new();
+    for broker in pool.metadata([]).await?.brokers {
+        let address = pool.broker(broker.node_id.0)?;
+        let request = ListGroupsRequest::default();
+        let response = pool.at(&address).await?.request(&request, LIST_GROUPS).await;
+        let response = response.inspect_err(|_| pool.forget(&address))?;
+        if response.error_code != 0 {
+            return Err(broker_error(
+                Call::DescribeGroup,
+                response.error_code,
+                "listing groups",
+                None,
+            ));
+        }
+        groups.extend(response.groups.iter().map(|group| group.group_id.to_string()));
+    }
+    Ok(groups.into_iter().collect())
 }
 
 /// Fetches the committed offsets of `partitions`, or all offsets of the group if it is `None`.
@@ -177,9 +200,17 @@ impl GroupAdmin for WireAdmin {
     }
 
     fn members(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupMembers>> {
-        self.run(timeout, group.to_owned(), move |pool, group| {
-            members(pool, group).boxed()
-        })
+        let found = self.run(timeout, group.to_owned(), |pool, group| members(pool, group).boxed())?;
+        Ok(found.map(|(members, _)| members))
+    }
+
+    fn protocol(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupKind>> {
+        let found = self.run(timeout, group.to_owned(), |pool, group| members(pool, group).boxed())?;
+        Ok(found.and_then(|(members, was_joined)| was_joined.then_some(members.kind)))
+    }
+
+    fn groups(&mut self, timeout: Duration) -> Result<Vec<String>> {
+        self.run(timeout, (), |pool, ()| all_groups(pool).boxed())
     }
 
     fn committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {

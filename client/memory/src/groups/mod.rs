@@ -185,6 +185,19 @@ impl Groups {
         Some(GroupMembers { kind, members })
     }
 
+    pub(crate) fn protocol_of(&self, group: &str) -> Option<GroupKind> {
+        match self.by_id.get(group)?.membership {
+            Membership::None => None,
+            Membership::Streams(_) => Some(GroupKind::Streams),
+            Membership::Classic(_) => Some(GroupKind::Classic),
+        }
+    }
+
+    /// ListGroups.
+    pub(crate) fn ids(&self) -> Vec<String> {
+        self.by_id.keys().cloned().collect()
+    }
+
     /// Returns all offsets, or fails while a transaction holds one.
     pub(crate) fn all_committed(&self, group: &str) -> Result<Vec<OffsetToCommit>> {
         self.by_id.get(group).map_or(Ok(Vec::new()), |g| g.offsets.all_stable())

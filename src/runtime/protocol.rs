@@ -1,0 +1,76 @@
+//! Chooses the group protocol of an instance that has no setting for it.
+//!
+//! The group's coordinator supplies both facts that decide, so instances that start together agree. A group keeps its
+//! protocol while it is empty, so neither a broker upgrade nor an outage changes it.
+
+use std::time::Duration;
+
+use super::startup::Startup;
+use crate::{
+    cluster::{self, Cluster, ErrorClass, GroupKind, codes::UNSUPPORTED_VERSION},
+    config::{GroupProtocol, StreamsConfig},
+    error::Result,
+};
+
+const REQUEST_LIMIT: Duration = Duration::from_secs(3);
+const BACKOFF: Duration = Duration::from_millis(200);
+
+/// A protocol, and the reason for choosing it.
+pub(crate) struct Choice {
+    pub(crate) protocol: GroupProtocol,
+    reason: &'static str,
+}
+
+impl Choice {
+    /// Chooses a protocol, and retries for `timeout`.
+    pub(crate) fn new(
+        steps: &Startup<'_>,
+        cluster: &dyn Cluster,
+        config: &StreamsConfig,
+        timeout: Duration,
+    ) -> Result<Self> {
+        if let Some(protocol) = config.group.protocol {
+            let reason = "group_protocol is set";
+            return Ok(Self { protocol, reason });
+        }
+        let deadline = steps.clock.now().elapsed + timeout;
+        let mut choice = UNKNOWN;
+        steps.repeat(|now| {
+            choice = match look_up(cluster, &config.application_id) {
+                Err(error) if error.class != ErrorClass::Fatal && now.elapsed < deadline => return Ok(Some(BACKOFF)),
+                Err(error) if error.code == UNSUPPORTED_VERSION => UNKNOWN,
+                found => found?,
+            };
+            Ok(None)
+        })?;
+        Ok(choice)
+    }
+
+    pub(crate) fn log(&self, group: &str) {
+        tracing::info!(group, protocol = ?self.protocol, "joining with this protocol because {}", self.reason);
+    }
+}
+
+const UNKNOWN: Choice = Choice {
+    protocol: GroupProtocol::Streams,
+    reason: "the cluster does not describe its groups",
+};
+
+fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
+    // A new connection, because a broker reports its features only when one opens.
+    let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
+        return Ok(UNKNOWN);
+    };
+    let (protocol, reason) = match groups.protocol(group, REQUEST_LIMIT)? {
+        Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
+        Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
+        None => match groups.describe(group, REQUEST_LIMIT) {
+            Ok(_) => (GroupProtocol::Streams, "the cluster has streams groups"),
+            Err(error) if error.code == UNSUPPORTED_VERSION => {
+                (GroupProtocol::Classic, "the cluster has no streams groups")
+            }
+            Err(error) => return Err(error),
+        },
+    };
+    Ok(Choice { protocol, reason })
+}
