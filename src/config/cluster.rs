@@ -23,6 +23,6 @@ impl StreamsConfig {
             .collect();
         let tokens = self.sasl_tokens.clone();
         KafkaCluster::open(self.client, &self.bootstrap_servers, &properties, tokens)
-            .map_err(|e| Error::new(ErrorKind::Configuration, e.message.clone()).caused_by(e))
+            .map_err(|e| Error::new(ErrorKind::Configuration, self.with_origins(e.message.clone())).caused_by(e))
     }
 }

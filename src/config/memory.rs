@@ -92,18 +92,38 @@ impl StreamsConfig {
             .saturating_add(buffer(FETCH).saturating_mul(self.consumers()))
     }
 
+    fn all_budgets(&self) -> usize {
+        self.other_budgets().saturating_add(self.state_memory_limit())
+    }
+
+    /// Returns the lowest `memory_bytes`, in MiB, that holds the budgets. Those that are not set grow with it.
+    fn sufficient_mib(&self) -> usize {
+        let mut config = self.clone();
+        let (mut low, mut high) = (MIN_BYTES / MIB, usize::MAX / MIB);
+        while low < high {
+            let middle = low.midpoint(high);
+            config.memory.total = Some(middle * MIB);
+            match config.memory.divisible() >= Some(config.all_budgets()) {
+                true => high = middle,
+                false => low = middle + 1,
+            }
+        }
+        high
+    }
+
     /// Describes the budgets if they do not fit into `memory_bytes`.
     pub(super) fn excess_of_budgets(&self) -> Option<String> {
-        let all = self.other_budgets().saturating_add(self.state_memory_limit());
+        let all = self.all_budgets();
         let available = self.memory.divisible().filter(|available| *available < all)?;
         // A bound below the minimum is reported on its own.
         self.memory.total.filter(|total| *total >= MIN_BYTES)?;
         let mib = |bytes: usize| bytes.div_ceil(MIB);
         let (state, cache) = (self.state_memory_limit(), self.record_cache_limit());
         Some(format!(
-            "memory_bytes must be raised, or the budgets lowered: it leaves {} MiB for them, but they need {} MiB \
-             (state_memory_bytes {} MiB, record_cache_bytes {} MiB, and {} MiB for uncommitted_bytes, {FETCH} and \
+            "memory_bytes must be raised to {} MiB, or the budgets lowered: it leaves {} MiB for them, but they need \
+             {} MiB (state_memory_bytes {} MiB, record_cache_bytes {} MiB, and {} MiB for uncommitted_bytes, {FETCH} and \
              buffer.memory with {} stream_threads)",
+            self.sufficient_mib(),
             available / MIB,
             mib(all),
             mib(state),

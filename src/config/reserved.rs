@@ -1,6 +1,7 @@
 //! Properties that cannot be set directly, their alternatives, and the values that a Java application's file may still
 //! have.
 use super::{StreamsConfig, load::SETTINGS};
+use crate::cluster::connection::same;
 
 /// A property that Millstream sets itself, or that does not apply to its design.
 pub(crate) struct Reserved {
@@ -42,7 +43,7 @@ pub(crate) const RESERVED: &[Reserved] = &[
     row("enable.idempotence", "nothing: producers are always idempotent", ANYTHING),
     row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
         ANYTHING),
-    row("isolation.level", "read_committed(..), or isolation.level without a prefix in a file", |config, value| {
+    row("isolation.level", "read_committed(..)", |config, value| {
         config.exactly_once() || is(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
     }),
     row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANYTHING),
@@ -71,7 +72,8 @@ pub(crate) const RESERVED: &[Reserved] = &[
         |_, value| is(value, "NoOpProcessorWrapper")),
     row("default.client.supplier", "nothing: Java classes cannot be loaded",
         |_, value| is(value, "DefaultKafkaClientSupplier")),
-    row("config.providers", "environment variables; references in values are not looked up", NOTHING),
+    row("config.providers", "${NAME} or ${env:NAME} in a value, which read the environment",
+        |_, value| value == "env"),
     row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",
         |_, value| value == "86400000"),
     row("rocksdb.config.setter", "state_memory_bytes(..)", ANYTHING),
@@ -96,6 +98,16 @@ pub(crate) const PREFIXES: [&str; 6] = [
     "restore.consumer.",
     "main.consumer.",
 ];
+
+/// Returns whether a property is the isolation level of the consumers that read the input.
+pub(super) fn is_input_isolation(key: &str) -> bool {
+    let names = [
+        "isolation.level",
+        "consumer.isolation.level",
+        "main.consumer.isolation.level",
+    ];
+    names.iter().any(|name| same(name, key))
+}
 
 /// Returns the alternative to a reserved property, with or without a client prefix.
 pub(crate) fn instead_of(key: &str) -> Option<&'static str> {

@@ -12,6 +12,12 @@ struct Rule {
     holds: fn(&StreamsConfig) -> bool,
 }
 
+fn bare_name(word: &str) -> &str {
+    let word = word.trim_end_matches('.');
+    let bare = reserved::PREFIXES.iter().find_map(|prefix| word.strip_prefix(prefix));
+    bare.unwrap_or(word)
+}
+
 const MAX_NAME: usize = 249;
 
 fn is_name(s: &str) -> bool {
@@ -221,12 +227,26 @@ pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()>
         format!(
             "the configuration violates {} rule(s): {}",
             violated.len(),
-            violated.join("; ")
+            config.with_origins(violated.join("; "))
         ),
     ))
 }
 
 impl StreamsConfig {
+    /// Appends where the settings that a message names were loaded from.
+    pub(super) fn with_origins(&self, message: String) -> String {
+        let words = || message.split(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '_' | '.'));
+        let named = self
+            .origins
+            .iter()
+            .filter(|(name, _)| words().any(|word| bare_name(word) == **name));
+        let places: Vec<&str> = named.map(|(_, place)| place.as_str()).collect();
+        match places.is_empty() {
+            true => message,
+            false => format!("{message} (loaded from {})", places.join(", ")),
+        }
+    }
+
     pub(crate) fn validate_for_given_cluster(&self) -> Result<()> {
         check(self, false)
     }

@@ -77,6 +77,8 @@ pub struct StreamsConfig {
     pub(crate) http_token: Option<String>,
     /// The loaded entries that had no effect.
     pub(crate) notes: Vec<String>,
+    /// The file and line, or the variable, from which each setting or client property was last loaded.
+    pub(super) origins: std::collections::BTreeMap<&'static str, String>,
 }
 
 impl StreamsConfig {
@@ -117,6 +119,7 @@ impl StreamsConfig {
             registry: Vec::new(),
             http_token: None,
             notes: Vec::new(),
+            origins: Default::default(),
         }
     }
 
@@ -342,10 +345,11 @@ impl StreamsConfig {
     /// Sets a Kafka client property by its librdkafka or Java name (`security.protocol`, `sasl.password`, `linger.ms`,
     /// `sasl.jaas.config` ...). `validate` rejects properties that Millstream manages and names the alternative.
     pub fn property(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
-        self.properties.push(Property {
-            key: key.into(),
-            value: value.into(),
-        });
+        let (key, value) = (key.into(), value.into());
+        if super::reserved::is_input_isolation(&key) && value.eq_ignore_ascii_case("read_committed") {
+            return self.read_committed(true);
+        }
+        self.properties.push(Property { key, value });
         self
     }
 

@@ -4,8 +4,8 @@ use super::{
     values::Given,
 };
 use crate::{
-    cluster::connection::{Verdict, judge, same},
-    config::{Property, StreamsConfig, registry, rules},
+    cluster::connection::{Verdict, judge},
+    config::{Property, StreamsConfig, registry, reserved, rules},
     error::{Error, ErrorKind, Result},
 };
 
@@ -26,7 +26,8 @@ pub(super) struct Entry {
     /// The location for messages, including the name if it is safe to show.
     pub(super) place: String,
     pub(super) name: String,
-    pub(super) value: String,
+    /// The error is that of a reference that cannot be expanded.
+    pub(super) value: std::result::Result<String, String>,
 }
 
 /// Bounds the time spent searching for similar names. A larger input is certainly a mistake.
@@ -71,16 +72,29 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
 }
 
 fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &Source) -> Outcome {
-    let text = entry.value.as_str();
+    let is_used = match &meaning {
+        Meaning::Unknown(_) => registry::is_setting(&entry.name),
+        Meaning::Elsewhere(..) => false,
+        // These are acceptable whatever their value is.
+        Meaning::Reserved(found) => !(found.fits)(config, "${}"),
+        _ => true,
+    };
+    let text = match &entry.value {
+        Ok(text) => text.as_str(),
+        Err(problem) if is_used => return Err(problem.clone()),
+        // The entry may be meant for another library, with its own references.
+        Err(_) => "${}",
+    };
     match meaning {
         Meaning::Setting(setting, name) => {
             let given = Given { name, text };
             (setting.take)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
-            // Start-up validates this too, but no longer knows where a value came from.
+            // Rules that involve other settings must wait for `validate`, because later sources may change those.
             let mut alone = StreamsConfig::new("application");
             (setting.take)(&mut alone, &given);
-            let broken = setting.names.first().and_then(|own| rules::broken_by(&alone, own));
-            broken.map_or(Ok(None), |must| Err(must.into()))
+            let own = setting.names.first().copied().unwrap_or(name);
+            config.origins.insert(own, entry.place.clone());
+            rules::broken_by(&alone, own).map_or(Ok(None), |must| Err(must.into()))
         }
         Meaning::Tag(tag) => {
             config.client_tags.retain(|(known, _)| *known != tag);
@@ -88,7 +102,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
             Ok(None)
         }
         Meaning::Reserved(_) if text.is_empty() => Ok(None),
-        Meaning::Reserved(_) if same(&entry.name, "isolation.level") => isolation_level(config, text),
+        Meaning::Reserved(_) if reserved::is_input_isolation(&entry.name) => isolation_level(config, text),
         Meaning::Reserved(found) if (found.fits)(config, text) => Ok(Some(without_effect(found.instead))),
         Meaning::Reserved(found) => {
             let instead = found.instead;
@@ -101,6 +115,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         }
         Meaning::Client(prefix, name) => match judge(name, text) {
             Verdict::Taken => {
+                config.origins.insert(name, entry.place.clone());
                 config.properties.push(Property {
                     key: format!("{prefix}{name}"),
                     value: text.into(),

@@ -3,8 +3,11 @@ use std::ffi::OsString;
 
 use super::{
     apply::{Entry, Source},
+    references,
     settings::HTTP_TOKEN,
 };
+
+const UNEXPANDED: &str = "is a `${NAME}` that was not expanded: set the variable to the value itself";
 
 /// Returns the variables that start with `prefix`, sorted by name. Empty ones count as unset.
 pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsString)>) -> Source {
@@ -22,7 +25,10 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
                 line: 0,
                 place: name.to_owned(),
                 name: own.to_ascii_lowercase(),
-                value: super::unquoted(value).to_owned(),
+                value: match super::unquoted(value) {
+                    value if references::is_unexpanded(value) => Err(UNEXPANDED.into()),
+                    value => Ok(value.to_owned()),
+                },
             }),
             None => errors.push((0, format!("{name}: is not UTF-8"))),
         }

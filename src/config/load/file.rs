@@ -5,7 +5,7 @@ use super::{
     Found,
     apply::{Entry, Source},
     names::{Meaning, meaning},
-    properties, text,
+    properties, references, text,
 };
 
 /// Reads a `.toml` file as TOML, and any other as Java properties. An error message starts with the path.
@@ -22,6 +22,8 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
         .errors
         .iter()
         .map(|(line, what)| (*line, format!("{place}:{line}: {what}")));
+    // A secret often ends in a line break.
+    let variable = |name: &str| Some(std::env::var(name).ok()?.trim().to_owned());
     let pairs = found.pairs.into_iter();
     let entries = pairs.map(|(line, name, value)| Entry {
         line,
@@ -29,11 +31,7 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
             true => format!("{place}:{line}: {name}"),
             false => format!("{place}:{line}"),
         },
-        value: if is_toml {
-            value
-        } else {
-            super::unquoted(&value).to_owned()
-        },
+        value: references::expand(if is_toml { &value } else { super::unquoted(&value) }, variable),
         name,
     });
     Ok(Source {

@@ -4,6 +4,7 @@ mod environment;
 mod file;
 mod names;
 mod properties;
+mod references;
 mod settings;
 #[cfg(test)]
 mod table_tests;
@@ -12,6 +13,7 @@ mod tests;
 mod text;
 #[cfg(feature = "toml")]
 mod toml;
+mod units;
 mod values;
 
 use std::path::Path;
@@ -32,7 +34,7 @@ struct Found {
 /// environment, code.
 ///
 /// Names are those of the methods (`stream_threads`), of Kafka Streams (`num.stream.threads`), or of client properties
-/// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, as in `100ms`, `5min` or `64 MiB`.
+/// (`security.protocol`, `producer.linger.ms`). Durations and sizes have a unit, as in `1.5s`, `PT5M` or `512Mi`.
 /// Names that end in `.ms` also take plain milliseconds, and all sizes plain bytes. [`notes`](Self::notes) lists the
 /// entries that had no effect.
 impl StreamsConfig {
@@ -66,7 +68,8 @@ impl StreamsConfig {
 
     /// Overrides these settings from a file of at most 1 MiB. A `.toml` file (Cargo feature `toml`) is read from its
     /// `[millstream]` table, or whole if it has none, with nested table names joined by dots. Any other file is read as
-    /// Java properties, and quotes around a value are removed.
+    /// Java properties, and quotes around a value are removed. `${NAME}` and `${NAME:-default}` in a value are replaced
+    /// from the environment, and `$${` is a literal `${`.
     ///
     /// # Errors
     /// One `Configuration` error lists every problem with its line and remedy, but never a value: an unreadable file,

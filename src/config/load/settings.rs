@@ -77,7 +77,7 @@ settings! { |c, v|
         /// The broker aborts a transaction that stays open longer. Under both guarantees it also [bounds cache
         /// flushes](operations.md#slow-functions).
         transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;
-        /// Skips aborted input under at-least-once too. In a file or the environment, `isolation.level` also sets it.
+        /// Skips aborted input under at-least-once too. `isolation.level` and `consumer.isolation.level` also set it.
         read_committed [] = "`false`", YES_OR_NO => c.read_committed = v.yes_or_no()?;
         /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
         max_task_idle ["max.task.idle.ms"] = "`0ms`",

@@ -227,7 +227,7 @@ fn all_problems_are_reported_with_their_location_and_no_value() {
         sasl.pasword=canary\n\
         topology.optimization=canary\n\
         auto.offset.reset=latest\n\
-        consumer.isolation.level=read_committed\n\
+        consumer.isolation.level=canary\n\
         admin.sasl.jaas.config=canary\n\
         sasl.jaas.config=canary required password=canary;\n\
         canary\n\

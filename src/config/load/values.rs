@@ -1,15 +1,17 @@
 //! Parses the values of settings.
 use std::{str::FromStr, time::Duration};
 
+use super::units;
+
 /// A raw value and the name under which it was set, which in Java may imply a unit.
 pub(super) struct Given<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
 }
 
-pub(super) const DURATION: &str =
-    "a duration like 100ms, 30 s, 5min, 2h or 1d; under a name that ends in .ms also a plain number of milliseconds";
-pub(super) const SIZE: &str = "a size: a number of bytes, or one like 512 KiB, 64 MiB, 1 GiB";
+pub(super) const DURATION: &str = "a duration like 100ms, 1.5s, 5min, 1h 30m or PT5M; under a name that ends in .ms \
+     also a plain number of milliseconds";
+pub(super) const SIZE: &str = "a size: a number of bytes, or one like 512Mi, 64 MiB, 1.5 GB";
 pub(super) const NUMBER: &str = "a whole number";
 pub(super) const YES_OR_NO: &str = "true or false";
 
@@ -23,32 +25,14 @@ impl Given<'_> {
     }
 
     pub(super) fn duration(&self) -> Option<Duration> {
-        let (number, unit) = self.with_unit()?;
-        let milliseconds = match unit {
-            "" if number == 0 || self.name.ends_with(".ms") => 1,
-            "ms" => 1,
-            "s" | "sec" | "second" | "seconds" => 1_000,
-            "m" | "min" | "minute" | "minutes" => 60_000,
-            "h" | "hour" | "hours" => 3_600_000,
-            "d" | "day" | "days" => 86_400_000,
-            _ => return None,
-        };
-        number.checked_mul(milliseconds).map(Duration::from_millis)
+        match self.number() {
+            Some(number) if number == 0 || self.name.ends_with(".ms") => Some(Duration::from_millis(number)),
+            _ => units::duration(self.text),
+        }
     }
 
     pub(super) fn bytes(&self) -> Option<usize> {
-        let (number, unit) = self.with_unit()?;
-        let bytes = match unit.to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "kb" => 1_000,
-            "mb" => 1_000_000,
-            "gb" => 1_000_000_000,
-            "kib" => 1 << 10,
-            "mib" => 1 << 20,
-            "gib" => 1 << 30,
-            _ => return None,
-        };
-        number.checked_mul(bytes)?.try_into().ok()
+        self.number().or_else(|| units::bytes(self.text))
     }
 
     /// Matches the value against `words`, ignoring case and treating `-` and spaces as `_`.
@@ -74,12 +58,6 @@ impl Given<'_> {
     pub(super) fn address(&self) -> Option<(String, u16)> {
         let (host, port) = self.text.rsplit_once(':')?;
         Some((host.into(), port.parse().ok()?))
-    }
-
-    fn with_unit(&self) -> Option<(u64, &str)> {
-        let end = self.text.find(|c: char| !c.is_ascii_digit() && c != '_');
-        let (number, unit) = self.text.split_at(end.unwrap_or(self.text.len()));
-        Some((number.replace('_', "").parse().ok()?, unit.trim_start()))
     }
 }
 
