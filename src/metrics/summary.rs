@@ -1,16 +1,20 @@
-//! A periodic summary in the log, for deployments without a metrics system.
+//! Summaries in the log, after a rebalance and periodically, for deployments without a metrics system.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::MetricsReport;
 use crate::{clock::Now, metrics::counters::Metrics};
 
 const EVERY: Duration = Duration::from_secs(120);
+/// How long an instance must have run before its assignment is logged. Tasks arrive in several steps.
+const SETTLED: Duration = Duration::from_secs(1);
 
 /// Logs the activity of the last two minutes, if there was any.
 pub(crate) struct Summary {
     due: Duration,
     before: MetricsReport,
+    /// When to log the assignment, unless that was done since the last rebalance.
+    settled_at: Option<Duration>,
 }
 
 /// The fields of one summary.
@@ -29,10 +33,16 @@ impl Summary {
         Self {
             due: now.elapsed + EVERY,
             before: metrics.report(now.wall_ms),
+            settled_at: Some(now.elapsed + SETTLED),
         }
     }
 
-    pub(crate) fn step(&mut self, metrics: &Metrics, now: Now) {
+    pub(crate) fn step(&mut self, metrics: &Metrics, is_running: bool, now: Now) {
+        if !is_running {
+            self.settled_at = Some(now.elapsed + SETTLED);
+        } else if self.settled_at.take_if(|at| *at <= now.elapsed).is_some() {
+            log_assignment(&metrics.report(now.wall_ms));
+        }
         if now.elapsed < self.due {
             return;
         }
@@ -51,6 +61,17 @@ impl Summary {
         }
         self.before = report;
     }
+}
+
+fn log_assignment(report: &MetricsReport) {
+    let standbys = report.stores.iter().filter(|store| store.is_copy);
+    tracing::info!(
+        tasks = report.tasks.len(),
+        standby_tasks = standbys.map(|store| &store.task).collect::<BTreeSet<_>>().len(),
+        threads = report.threads.len(),
+        records_restored = report.counters.records_restored,
+        "all assigned tasks are running"
+    );
 }
 
 fn line(before: &MetricsReport, report: &MetricsReport) -> Option<Line> {

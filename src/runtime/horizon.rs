@@ -19,6 +19,7 @@ use crate::{
     cluster::{
         self, Admin, GroupClient, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition, Waker,
     },
+    dsl::engine::repeats,
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind, Result},
     log_throttle,
@@ -194,13 +195,11 @@ impl HorizonTracker {
                 .find(|o| o.partition == place)
                 .map_or(first, |o| o.offset.max(first));
             if from < end {
-                tracing::warn!(
-                    topic = &*place.topic,
-                    partition = place.partition,
-                    from,
-                    end,
-                    "a repartition topic from before EventTime::ordered() was not read to its end, and this version does not read \
-                     it; run the previous version until its lag is zero, or reset the application"
+                let message = "a repartition topic from before EventTime::ordered() was not read to its end, and this version does not read \
+                     it; run the previous version until its lag is zero, or reset the application";
+                repeats::warn(
+                    &format!("{}: {message}", place.topic),
+                    format!("partition {}, offsets {from} to {end}", place.partition),
                 );
             }
         }

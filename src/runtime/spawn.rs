@@ -20,6 +20,7 @@ use super::{
 use crate::{
     clock::{Clock, Now},
     cluster::Waker,
+    dsl::engine::repeats::Repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
     metrics::summary::Summary,
@@ -78,6 +79,9 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(blueprint: Blueprint, clock: Clock) -> Result<Self> {
+        // The calling thread ends with the start-up. Those that it spawns inherit the collector.
+        let warnings = Repeats::default();
+        warnings.install();
         let [control_waker, updater_waker, leader_waker] = [(); 3].map(|()| Arc::new(ThreadWaker::default()));
         let wakers = ServiceWakers {
             control: control_waker.clone(),
@@ -126,7 +130,7 @@ impl Instance {
             threads.spawn(index)?;
         }
         let supervisor = spawn(&format!("{name}-supervisor"), move || {
-            threads.supervise();
+            threads.supervise(&warnings);
             let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
             for thread in services {
@@ -136,6 +140,7 @@ impl Instance {
             }
             let state = assembly.b.state.clone();
             drop(assembly);
+            warnings.log_due(Duration::MAX);
             state.end();
         })?;
         Ok(Self {
@@ -277,7 +282,7 @@ impl StreamThreads {
     }
 
     /// Monitors the stream threads until all have ended.
-    fn supervise(&mut self) {
+    fn supervise(&mut self, warnings: &Repeats) {
         let b = self.assembly.b.clone();
         let mut check_at = Duration::ZERO;
         let mut summary = Summary::new(&b.metrics, self.clock.now());
@@ -287,7 +292,8 @@ impl StreamThreads {
             b.pace.tick();
             let now = self.clock.now();
             log_stall(&b, now.elapsed, &mut check_at);
-            summary.step(&b.metrics, now);
+            summary.step(&b.metrics, b.state.state() == State::Running, now);
+            warnings.log_due(now.elapsed);
             #[cfg(feature = "http")]
             b.metrics.record_history(now, self.controls.is_paused());
             if b.stop.requested() {
@@ -326,9 +332,13 @@ impl StreamThreads {
 
 fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>> {
     let application_id = crate::application_scope::current_application_id();
+    let warnings = Repeats::current();
     std::thread::Builder::new()
         .name(name.to_owned())
-        .spawn(|| crate::application_scope::within(application_id, f))
+        .spawn(move || {
+            warnings.iter().for_each(Repeats::install);
+            crate::application_scope::within(application_id, f);
+        })
         .map_err(|e| Error::new(ErrorKind::Fatal, "a thread cannot be started").caused_by(e))
 }
 

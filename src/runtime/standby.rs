@@ -18,6 +18,7 @@ use super::{
 use crate::{
     clock::Now,
     cluster::{Isolation, TaskId, TopicPartition},
+    dsl::engine::repeats,
     dsl::engine::{Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
@@ -62,7 +63,7 @@ pub(super) struct Standbys {
 
 impl Standbys {
     pub(super) fn keep(&mut self, task: TaskId, owner: usize, now: Now) {
-        tracing::info!(task = task_name(task), "started a standby replica");
+        tracing::debug!(task = task_name(task), "started a standby replica");
         let standby = self.tasks.entry(task).or_insert(Standby {
             owner,
             stage: Stage::Opening(now.elapsed),
@@ -326,7 +327,10 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
 
 fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts: &mut UpdaterParts) {
     let name = task_name(task);
-    tracing::warn!(task = name, error = %error, "could not update the standby replica; reopening it");
+    repeats::warn(
+        "could not update the standby replica; reopening it",
+        format!("task {name}: {error}"),
+    );
     let database = replica.finish(parts.consumer.as_mut());
     parts.close(&name, database);
     if error.state_error().is_some_and(StateError::is_corruption) {

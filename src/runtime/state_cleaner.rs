@@ -50,7 +50,7 @@ impl StateCleaner {
                 continue;
             }
             match engine.wipe_idle_task(&task) {
-                Ok(()) => tracing::info!(task, "deleted the local state of an unassigned task"),
+                Ok(()) => tracing::debug!(task, "deleted the local state of an unassigned task"),
                 Err(e) => tracing::warn!(task, error = %e, "could not delete the local state of an unassigned task"),
             }
             self.idle.remove(&task);

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{
     cluster::Admin,
+    dsl::engine::repeats,
     error::{Error, ErrorKind, Result},
     restore::{Changelog, DELETIONS_KEPT_MS, is_too_old},
     state::{StateError, TaskDatabase},
@@ -61,12 +62,10 @@ impl TombstoneRetention {
             };
             let topic = &changelog.partition.topic;
             if whole_at_ms.is_some() && changelog.may_have_gaps(stored) && is_too_old(age_ms, self.of(topic, admin)) {
-                tracing::warn!(
-                    task,
-                    topic = &**topic,
-                    age_s = age_ms / 1000,
+                repeats::warn(
                     "the local state is so old that tombstones may have been compacted out of its changelog; it is \
-                     restored from the beginning"
+                     restored from the beginning",
+                    format!("task {task}, topic {topic}, {} s old", age_ms / 1000),
                 );
                 database.wipe(changelog.store).map_err(failed)?;
             } else {

@@ -31,6 +31,7 @@ use crate::{
     clock::{Now, before},
     cluster::{Admin, ClusterError, Consumer, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
     config::StreamsConfig,
+    dsl::engine::repeats,
     dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
@@ -322,7 +323,7 @@ impl StateUpdater {
     fn done(&mut self, request: &OpenRequest, task: RestoringTask, prepared: Prepared) {
         self.opened = true;
         let restored = task.restored();
-        tracing::info!(task = &**task.task(), records = restored, "state restored");
+        tracing::debug!(task = &**task.task(), records = restored, "state restored");
         add(&self.parts.metrics.tasks_restored, 1);
         let mut database = task.finish(self.parts.consumer.as_mut());
         if let Err(e) = database.set_whole_at_ms(prepared.since_ms) {
@@ -594,7 +595,10 @@ pub(super) fn soft(error: ClusterError) -> Error {
 pub(super) fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
     let opened = match engine.open_task(name, specs) {
         Err(corruption) if corruption.is_corruption() => {
-            tracing::warn!(task = name, error = %corruption, "the state of the task is restored from its changelogs");
+            repeats::warn(
+                "the state of the task is restored from its changelogs",
+                format!("task {name}: {corruption}"),
+            );
             engine.wipe_task(name).and_then(|()| engine.open_task(name, specs))
         }
         other => other,
@@ -612,9 +616,9 @@ pub(super) fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec
 }
 
 pub(super) fn wipe(engine: &StateEngine, name: &str) {
-    tracing::warn!(
-        task = name,
-        "the task's state is corrupt; it is restored from its changelogs"
+    repeats::warn(
+        "the task's state is corrupt; it is restored from its changelogs",
+        format!("task {name}"),
     );
     if let Err(e) = engine.wipe_task(name) {
         tracing::warn!(task = name, error = %e, "could not remove the corrupt state");
@@ -623,7 +627,10 @@ pub(super) fn wipe(engine: &StateEngine, name: &str) {
 
 pub(super) fn close(name: &str, mut database: TaskDatabase) {
     if let Err(e) = database.flush().and_then(|()| database.close()) {
-        tracing::warn!(task = name, error = %e, "the state was not closed cleanly; the next start restores what is missing");
+        repeats::warn(
+            "the state was not closed cleanly; the next start restores what is missing",
+            format!("task {name}: {e}"),
+        );
     }
 }
 

@@ -7,6 +7,7 @@ use std::{collections::VecDeque, rc::Rc};
 
 use crate::{
     cluster::RecordBatch,
+    dsl::engine::repeats,
     dsl::{
         engine::{RawRecord, Topology},
         serde::SerdeError,
@@ -199,11 +200,12 @@ impl KeyMigration {
             }
             let name = &*store.keys.spec.name;
             if store.misplaced > 0 {
-                tracing::warn!(
-                    store = name,
-                    rows = store.misplaced,
-                    "records with the keys of these rows go to other partitions; if the processor stores rows by record \
-                     key, it no longer finds them (see docs/keys.md)"
+                let message = "records with the keys of these rows go to other partitions; if the processor stores rows by record \
+                     key, it no longer finds them (see docs/keys.md)";
+                repeats::warn_times(
+                    store.misplaced,
+                    &format!("store {name}: {message}"),
+                    format!("{} rows", store.misplaced),
                 );
             }
             if store.outdated > 0 {
@@ -228,7 +230,11 @@ impl KeyMigration {
         if !store.migrate(now_ms).map_err(|failure| failure.in_store(&store.keys))? {
             let (name, rows) = (&*store.keys.spec.name, store.collisions);
             if rows > 0 && store.keys.keeps_newer {
-                tracing::warn!(store = name, rows, "rows were replaced by newer rows with equal keys");
+                repeats::warn_times(
+                    rows,
+                    &format!("store {name}: rows were replaced by newer rows with equal keys"),
+                    format!("{rows} rows"),
+                );
             }
             tracing::info!(store = name, equal_keys = rows, "stored keys migrated");
             self.outdated.pop_front();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{ChangelogBounds, Lost, Replay, StorePlan, keys::with_current_keys};
 use crate::{
     cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TopicPartition},
+    dsl::engine::repeats,
     dsl::topology::StoreKeys,
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -157,14 +158,12 @@ impl RestoringTask {
             } = changelog;
             if plan.wipe {
                 if let Some(stored) = database.offset(store) {
-                    tracing::warn!(
-                        task = &*task,
-                        topic = &*partition.topic,
-                        partition = partition.partition,
-                        stored,
-                        first = bounds.first,
-                        end = bounds.end,
-                        "the local state does not match its changelog; it is restored from the beginning"
+                    repeats::warn(
+                        "the local state does not match its changelog; it is restored from the beginning",
+                        format!(
+                            "task {task}, {}-{} at offset {stored}, outside {} to {}",
+                            partition.topic, partition.partition, bounds.first, bounds.end
+                        ),
                     );
                 }
                 // Wiping an empty store is free.

@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     cluster::OffsetToCommit,
+    dsl::engine::repeats,
     dsl::engine::{
         TaskGraph,
         calls::{CallRuntime, Notify},
@@ -37,10 +38,9 @@ impl Task {
         let reported = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
         if let Some(Held { records, .. }) = reported.filter(|_| !self.graph.has_async()) {
             let task = &*self.name;
-            tracing::warn!(
-                task,
-                records,
-                "an async operator was removed from this task while it held records; they are not processed here"
+            repeats::warn(
+                "an async operator was removed from this task while it held records; they are not processed here",
+                format!("task {task}, {records} records"),
             );
         }
         // Waiting for the application to catch up must not depend on another record.

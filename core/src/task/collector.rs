@@ -18,6 +18,7 @@ use super::{
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, ProducerRecord, TaskId, TopicPartition},
+    dsl::engine::repeats,
     dsl::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, Topology},
     state::{Admission, ChangeLogger, Headers, StateError, StoreIndex},
 };
@@ -281,11 +282,11 @@ impl TaskCollector {
         if guard.may_write {
             return self.log(store, &tombstone_key(now_ms), None, Some(now_ms), None);
         }
-        tracing::warn!(
-            topic,
-            partition = self.task.partition,
-            "changelog records are so old that the broker may delete them before a restore needs them; use \
-             EventTime::ordered(), or raise retention.ms of the topic for the back-fill"
+        let message = "changelog records are so old that the broker may delete them before a restore needs them; use \
+             EventTime::ordered(), or raise retention.ms of the topic for the back-fill";
+        repeats::warn(
+            &format!("{topic}: {message}"),
+            format!("partition {}", self.task.partition),
         );
         Ok(())
     }

@@ -6,6 +6,7 @@ use super::{Lineage, LogId, LogPosition, Task, input::Input};
 use crate::{
     cluster::{Consumer, TopicPartition},
     dsl::engine::OffsetReset,
+    dsl::engine::repeats,
     error::{Error, ErrorKind, Result},
 };
 
@@ -68,10 +69,10 @@ impl SourceLog {
         if self.policy == Some(OffsetReset::None) {
             return Err(self.stop(partition, "the source topic was deleted and recreated"));
         }
-        tracing::warn!(
-            topic = &*partition.topic,
-            partition = partition.partition,
-            "the source topic was recreated; reading it from its beginning"
+        let message = "the source topic was recreated; reading it from its beginning";
+        repeats::warn(
+            &format!("{}: {message}", partition.topic),
+            format!("partition {}", partition.partition),
         );
         Ok(())
     }
@@ -306,10 +307,10 @@ impl Task {
             if has_state && log.policy != Some(OffsetReset::Latest) {
                 return Err(log.stop(&input.partition, &message));
             }
-            tracing::warn!(
-                topic = &*input.partition.topic,
-                partition = input.partition.partition,
-                "{message}; applying the source's reset policy"
+            let TopicPartition { topic, partition } = &input.partition;
+            repeats::warn(
+                &format!("{topic}: an offset does not exist (OFFSET_OUT_OF_RANGE); applying the source's reset policy"),
+                format!("partition {partition}, offset {position}"),
             );
             self.forget_position(index);
             return Ok(());
@@ -355,6 +356,7 @@ impl Task {
     }
 }
 
+/// Logs each partition, because the offsets identify the records that were lost.
 fn warn(partition: &TopicPartition, event: &str, next: i64) {
     tracing::warn!(
         topic = &*partition.topic,

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     cluster::TopicPartition,
+    dsl::engine::repeats,
     dsl::engine::{SourceIndex, TopicRef},
     error::{Error, ErrorKind, Result},
 };
@@ -136,14 +137,20 @@ impl Task {
             .filter_map(|input| input.committed.as_ref())
             .all(is_done)
         {
-            tracing::warn!(%task, from, "stream time is in the future, but this value of rewind_stream_time was already used; set a new one");
+            repeats::warn(
+                "stream time is in the future, but this value of rewind_stream_time was already used; set a new one",
+                format!("task {task}, at {from}"),
+            );
             return Ok(());
         }
         self.graph().rewind_time(wall_ms, to).map_err(|e| self.failure(*e))?;
         for input in self.inputs.iter_mut().filter(|input| input.partition_time > wall_ms) {
             input.partition_time = to;
         }
-        tracing::warn!(%task, from, to, "stream time was rewound; windows that are open at the new time may be emitted again");
+        repeats::warn(
+            "stream time was rewound; windows that are open at the new time may be emitted again",
+            format!("task {task}, from {from} to {to}"),
+        );
         self.require_commit();
         self.logs.wants_commit = true;
         Ok(())

@@ -28,6 +28,8 @@ mod punctuation;
 mod raw;
 pub(crate) mod receiver;
 mod record;
+#[doc(hidden)]
+pub mod repeats;
 mod saved_time;
 pub(crate) mod schedule;
 mod shared;

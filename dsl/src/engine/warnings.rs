@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{DropReason, TaskContext, TaskGraph};
+use super::{DropReason, TaskContext, TaskGraph, repeats};
 
 /// A task repeats a warning at most this often.
 const INTERVAL_MS: i64 = 60_000;
@@ -146,16 +146,22 @@ impl TaskContext {
             let Some(count) = drops.throttle.take(now) else {
                 continue;
             };
-            tracing::warn!(
-                task = self.task_id(),
-                operator = &*drops.operator,
-                reason = drops.reason.name(),
+            let jump = self.last_jump().filter(|_| drops.reason == DropReason::Late);
+            let jump = jump.map(|jump| format!("; {jump}")).unwrap_or_default();
+            let (operator, reason, remedy) = (
+                &drops.operator,
+                drops.reason.name(),
+                remedy(drops.reason).unwrap_or_default(),
+            );
+            repeats::warn_times(
                 count,
-                last_input = %drops.last,
-                stream_time = self.stream_time(),
-                last_jump = self.last_jump().filter(|_| drops.reason == DropReason::Late),
-                "an operator dropped records: {}",
-                remedy(drops.reason).unwrap_or_default()
+                &format!("an operator dropped records ({operator}, {reason}): {remedy}"),
+                format!(
+                    "task {}, {} at stream time {}{jump}",
+                    self.task_id(),
+                    drops.last,
+                    self.stream_time()
+                ),
             );
         }
     }
@@ -186,17 +192,14 @@ impl TaskContext {
         let mut jumps = self.warnings.jumps.borrow_mut();
         jumps.count += 1;
         if let Some(count) = jumps.take(now) {
-            tracing::warn!(
-                task = self.task_id(),
-                operator = source,
-                count,
-                input = %self.position(),
-                from,
-                to = timestamp,
-                wall_clock = now,
+            let (task, input) = (self.task_id(), self.position());
+            let place =
+                format!("task {task}, operator {source}, {input} from {from} to {timestamp} at wall-clock time {now}");
+            let message = format!(
                 "stream time jumped, so older records may be dropped as late{hint}; if the timestamp is wrong, correct \
                  the producer or the extractor; if it is in the future, set Consumed::max_ahead and recover with rewind_stream_time"
             );
+            repeats::warn_times(count, &message, place);
         }
     }
 

@@ -54,7 +54,15 @@ impl StatusMonitor {
         let mut shutdown = false;
         let mut pending = None;
         for s in status {
-            tracing::info!(member, code = ?s.code, "group status: {}", s.detail);
+            // Every member of a new group passes through these.
+            if matches!(
+                s.code,
+                StatusCode::AssignmentDelayed | StatusCode::MissingInternalTopics
+            ) {
+                tracing::debug!(member, code = ?s.code, "group status: {}", s.detail);
+            } else {
+                tracing::info!(member, code = ?s.code, "group status: {}", s.detail);
+            }
             let kind = match s.code {
                 StatusCode::ShutdownApplication => {
                     shutdown = true;

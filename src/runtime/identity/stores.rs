@@ -2,6 +2,7 @@
 
 use super::{Survey, TopicIds};
 use crate::{
+    dsl::engine::repeats,
     error::{Error, ErrorKind},
     restore::Changelog,
     state::{StateError, StoreIndex, TaskDatabase},
@@ -25,10 +26,11 @@ impl Survey<'_> {
             let is_recreated = LogId::differ(known.id, self.ids.of(topic));
             // A task stops when its changelog is truncated, so it cannot have written this much itself.
             if is_recreated && end >= known.offset.max(1) {
-                tracing::warn!(
-                    topic = &**topic,
-                    partition = changelog.partition.partition,
-                    "the changelog was recreated and filled; restoring from it as a copy of the original"
+                repeats::warn(
+                    &format!(
+                        "{topic}: the changelog was recreated and filled; restoring from it as a copy of the original"
+                    ),
+                    format!("partition {}", changelog.partition.partition),
                 );
                 continue;
             }
@@ -103,10 +105,13 @@ pub(super) fn discard_foreign(
         foreign = (0..).map(StoreIndex).take(database.specs().len()).collect();
     }
     for store in &foreign {
-        tracing::warn!(
-            store = database.specs().get(store.0 as usize).map(|spec| &*spec.name),
-            partition = changelogs.first().map(|c| c.partition.partition),
-            "discarding local state from before a reset, a recreated topic or a change of task numbers"
+        let name = database.specs().get(store.0 as usize).map_or("", |spec| &*spec.name);
+        let partition = changelogs
+            .first()
+            .map(|c| format!(", partition {}", c.partition.partition));
+        repeats::warn(
+            "discarding local state from before a reset, a recreated topic or a change of task numbers",
+            format!("store {name}{}", partition.unwrap_or_default()),
         );
         database.wipe(*store)?;
     }

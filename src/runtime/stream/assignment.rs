@@ -9,6 +9,7 @@ use crate::{
         ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TaskLists, TopicPartition,
         codes::{FENCED_MEMBER_EPOCH, UNSTABLE_OFFSET_COMMIT},
     },
+    dsl::engine::repeats,
     dsl::engine::{ProcessError, Subtopology, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
@@ -80,7 +81,7 @@ impl StreamThread {
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in lists.active {
-            tracing::info!(thread = self.cx.index, task = task_name(id), "task assigned");
+            tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
             self.slots.entry(id).or_insert(Slot::Created);
         }
         self.share_memory();
@@ -118,10 +119,9 @@ impl StreamThread {
         let tasks = self.threads() * all().count();
         if let Some(needed) = self.cx.config.memory_needed_for(tasks) {
             let needed_mib = needed.div_ceil(1 << 20);
-            tracing::warn!(
-                tasks,
-                needed_mib,
-                "memory_bytes is too low for so many tasks; raise it, or add instances"
+            repeats::warn(
+                "memory_bytes is too low for so many tasks; raise it, or add instances",
+                format!("{tasks} tasks need {needed_mib} MiB"),
             );
         }
     }
@@ -155,7 +155,7 @@ impl StreamThread {
         let span = self.notes.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in &lists.active {
-            tracing::info!(thread = self.cx.index, task = task_name(*id), "task revoked");
+            tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");
             self.close_task(*id, true);
         }
         self.share_memory();

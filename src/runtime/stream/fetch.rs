@@ -8,6 +8,7 @@ use crate::{
         self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
         codes::UNKNOWN_TOPIC_OR_PARTITION,
     },
+    dsl::engine::repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::identity::has_state,
@@ -153,9 +154,12 @@ fn wait_for(
         return Err(missing.at(partition.topic, partition.partition).caused_by(error));
     }
     if missing_for.is_zero() {
-        tracing::warn!(
-            task = &**task.name(), topic = &*partition.topic, partition = partition.partition, %error,
-            "the partition is unknown to the brokers; waiting for it"
+        repeats::warn(
+            &format!(
+                "{}: a partition is unknown to the brokers; waiting for it",
+                partition.topic
+            ),
+            format!("partition {}: {error}", partition.partition),
         );
     }
     Ok(())

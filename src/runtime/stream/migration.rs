@@ -9,6 +9,7 @@ use super::{BATCH, StreamThread, ThreadContext, assignment::not_built, slot::Slo
 use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
+    dsl::engine::repeats,
     dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
     error::{Error, ErrorKind, Result},
     task::{CommittedMetadata, Task},
@@ -182,7 +183,10 @@ fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Resu
         if cx.config.topology_changes != TopologyChanges::Always {
             return Err(error);
         }
-        tracing::warn!(%error, "accepted by TopologyChanges::Always");
+        repeats::warn(
+            &format!("accepted by TopologyChanges::Always: {}", error.message()),
+            format!("task {}", task.name()),
+        );
     }
     let is_needed = task.graph().needs_backfill();
     if is_needed {

@@ -6,6 +6,7 @@ use super::{BACKOFF, StreamThread};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
+    dsl::engine::repeats,
     dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
@@ -61,10 +62,9 @@ impl StreamThread {
             let keys = self.cx.topology.store_keys(&store.spec, &self.cx.config.application_id);
             if keys.is_some_and(|keys| keys.repartition_topic().is_some()) {
                 let (name, store) = (task_name(id), &*store.spec.name);
-                tracing::warn!(
-                    task = name,
-                    store,
-                    "the store has no changelog, so it is empty after the move"
+                repeats::warn(
+                    &format!("store {store} has no changelog, so it is empty after the move"),
+                    format!("task {name}"),
                 );
                 let failed = |cause| Error::new(ErrorKind::State, "the store cannot be emptied").caused_by(cause);
                 task.database.wipe(StoreIndex(index)).map_err(failed)?;

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     cluster::RecordBatch,
+    dsl::engine::repeats,
     error::Result,
     state::Headers,
     task::{Task, TaskLogs, input::Input, metadata::take},
@@ -77,11 +78,10 @@ pub(super) fn open(input: &Input, logs: &TaskLogs, store: Rc<dyn ChunkStore>) ->
         return Merge::new(store, input.position, metadata.checkpoint.unwrap_or_default());
     };
     if let Some((checkpoint, (_, own))) = metadata.checkpoint.zip(metadata.lineages().next()) {
-        tracing::warn!(
-            topic = &*input.partition.topic,
-            partition = input.partition.partition,
+        repeats::warn(
             "the offset of an ordered topic was copied from another cluster; unless it was translated exactly, some records are \
-             processed again"
+             processed again",
+            format!("{}-{}", input.partition.topic, input.partition.partition),
         );
         return Merge::new(store, Some(offset), checkpoint.translated((own.offset, offset), end));
     }

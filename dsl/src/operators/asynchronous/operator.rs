@@ -21,6 +21,7 @@ use super::{
     storage::Storage,
 };
 use crate::{
+    engine::repeats,
     engine::{
         AnyPort, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
         calls::{CallRuntime, Notify},
@@ -315,13 +316,11 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                     CallError::Panicked(_) => "panic",
                     CallError::BatchLength { .. } => "batch length",
                 };
-                tracing::warn!(
-                    task = cx.task_id(),
-                    operator = &*self.name,
-                    count,
-                    cause,
-                    "async calls failed and their fallback was used; check the service"
+                let message = format!(
+                    "async calls of {} failed and their fallback was used; check the service",
+                    self.name
                 );
+                repeats::warn_times(count, &message, format!("task {}, cause: {cause}", cx.task_id()));
             }
             let value = self.deserialize(&self.plan.value, &held.input.value)?;
             return cx.call(&self.name, || fallback(key, &value, &error));

@@ -136,10 +136,9 @@ impl Update {
         let since = times.filter(|time| *time >= 0 && [now, first].contains(time)).max();
         if let Some(since_ms) = since.filter(|_| catalog.is_some()) {
             let operator = &*plan.name;
-            tracing::warn!(
-                operator,
-                since_ms,
-                "new rolling features are incomplete until their horizon has passed"
+            crate::engine::repeats::warn(
+                "new rolling features are incomplete until their horizon has passed",
+                format!("operator {operator}, since {since_ms}"),
             );
         }
         Ok(Box::new(Self {

@@ -1,0 +1,82 @@
+//! Logs a warning that many tasks or partitions have in common once, with a count.
+//!
+//! The threads of an instance share one [`Repeats`]. Other threads, such as that of the test driver, log immediately.
+use std::{
+    cell::RefCell,
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+/// How long a new warning waits for the same one from other tasks.
+const GATHERING: Duration = Duration::from_secs(2);
+/// The interval at which a warning is logged while its cause lasts.
+const INTERVAL: Duration = Duration::from_secs(60);
+
+thread_local! {
+    static CURRENT: RefCell<Option<Repeats>> = const { RefCell::new(None) };
+}
+
+/// The recent warnings of an instance, by message.
+#[derive(Clone, Default)]
+pub struct Repeats(Arc<Mutex<BTreeMap<String, Pending>>>);
+
+#[derive(Default)]
+struct Pending {
+    count: u64,
+    first: String,
+    due: Option<Duration>,
+}
+
+/// Warns about one occurrence. `message` must be equal for all partitions; `place` describes this one.
+pub fn warn(message: &str, place: String) {
+    warn_times(1, message, place);
+}
+
+/// Like [`warn`], for several occurrences.
+pub fn warn_times(count: u64, message: &str, place: String) {
+    let Some(repeats) = Repeats::current() else {
+        return log(message, count, &place);
+    };
+    let mut all = repeats.lock();
+    let pending = all.entry(message.to_owned()).or_default();
+    if pending.count == 0 {
+        pending.first = place;
+    }
+    pending.count += count;
+}
+
+fn log(message: &str, count: u64, first: &str) {
+    tracing::warn!(count, first, "{message}");
+}
+
+impl Repeats {
+    /// Returns the collector of this thread.
+    pub fn current() -> Option<Self> {
+        CURRENT.with_borrow(Clone::clone)
+    }
+
+    /// Collects the warnings of this thread from now on.
+    pub fn install(&self) {
+        CURRENT.set(Some(self.clone()));
+    }
+
+    /// Logs the warnings that are due. `Duration::MAX` logs all.
+    pub fn log_due(&self, now: Duration) {
+        self.lock().retain(|message, pending| {
+            if now < *pending.due.get_or_insert(now.saturating_add(GATHERING)) {
+                return true;
+            }
+            let count = std::mem::take(&mut pending.count);
+            if count > 0 {
+                log(message, count, &pending.first);
+            }
+            pending.due = Some(now.saturating_add(INTERVAL));
+            count > 0
+        });
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Pending>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
