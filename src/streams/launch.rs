@@ -169,6 +169,7 @@ impl KafkaStreams {
 
     /// Closes the instance if its start has failed.
     pub(super) async fn started(self, in_time: bool) -> Result<Self> {
+        let limit = self.join_timeout;
         match self.state.error() {
             // A stream thread joined and then failed on a record. Whether the caller gets a handle must not depend on
             // that timing.
@@ -196,10 +197,7 @@ impl KafkaStreams {
                     .ok();
                 Err(Error::new(
                     ErrorKind::BrokerUnavailable,
-                    format!(
-                        "the group coordinator did not respond within {:?}{cause}",
-                        self.join_timeout
-                    ),
+                    format!("the group coordinator did not respond within {limit:?}{cause}"),
                 ))
             }
         }

@@ -49,6 +49,7 @@ requests! {
     InitProducerId: InitProducerIdRequest -> InitProducerIdResponse,
     JoinGroup: JoinGroupRequest -> JoinGroupResponse,
     LeaveGroup: LeaveGroupRequest -> LeaveGroupResponse,
+    ListGroups: ListGroupsRequest -> ListGroupsResponse,
     ListOffsets: ListOffsetsRequest -> ListOffsetsResponse,
     Metadata: MetadataRequest -> MetadataResponse,
     OffsetCommit: OffsetCommitRequest -> OffsetCommitResponse,

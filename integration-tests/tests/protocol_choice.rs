@@ -1,0 +1,54 @@
+//! Real Kafka: the group protocol of an application that has no setting for it.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod extended {
+    use millstream::cluster::{Cluster, GroupKind};
+    use millstream::prelude::*;
+    use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
+
+    /// Starts two instances together, checks that both join a group of this kind, and closes them.
+    async fn run(server: &KafkaServer, id: &str, first: Option<GroupProtocol>, expected: GroupKind) {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let start = |index: usize, protocol: Option<GroupProtocol>| {
+            let builder = StreamsBuilder::new();
+            let _ = builder
+                .stream::<String, String>("in")
+                .group_by_key()
+                .count_with("counts");
+            let app = server.access().application(id).state_dir(dirs[index].path());
+            let app = protocol.into_iter().fold(app, KafkaStreamsBuilder::group_protocol);
+            app.start(builder.build().unwrap())
+        };
+        let apps = match first {
+            Some(_) => (start(0, first).await, start(1, None).await),
+            None => tokio::join!(start(0, None), start(1, None)),
+        };
+        let apps = [apps.0.unwrap(), apps.1.unwrap()];
+        let mut groups = server.access().connect().unwrap().group_admin("test").unwrap().unwrap();
+        let group = groups.members(id, seconds(10)).unwrap().unwrap();
+        assert_eq!((group.kind, group.members.len()), (expected, 2));
+        assert!(groups.groups(seconds(10)).unwrap().contains(&id.to_owned()));
+        for app in apps {
+            app.close(CloseOptions::default()).await.unwrap();
+        }
+    }
+
+    fn server(version: &str) -> KafkaServer {
+        let server = KafkaServer::start_with(&ServerConfig::new(1).version(version.parse().unwrap())).unwrap();
+        server.observer().unwrap().create_topic("in", 2).unwrap();
+        server
+    }
+
+    #[test]
+    fn protocol_follows_the_group_or_else_the_cluster() {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        runtime.block_on(run(&server("3.9.1"), "new", None, GroupKind::Classic));
+        let server = server("4.3.1");
+        runtime.block_on(async {
+            run(&server, "new", None, GroupKind::Streams).await;
+            run(&server, "old", Some(GroupProtocol::Classic), GroupKind::Classic).await;
+            // The group is empty now.
+            run(&server, "old", None, GroupKind::Classic).await;
+        });
+    }
+}
