@@ -28,6 +28,9 @@ pub struct Outcome {
     pub recovery_ms: Vec<u64>,
     /// Counts of events that must occur at least once. Zero is a violation.
     pub sometimes: BTreeMap<&'static str, u64>,
+    /// The events of `sometimes` that the current injection has looked for.
+    #[serde(skip)]
+    pub(super) checked: Vec<&'static str>,
     /// The number of injections of each fault variant.
     pub variants: BTreeMap<&'static str, u64>,
     /// The peak resident set size among the instances running at the end.
@@ -49,6 +52,7 @@ impl Outcome {
             violations: Vec::new(),
             recovery_ms: Vec::new(),
             sometimes: BTreeMap::new(),
+            checked: Vec::new(),
             variants: BTreeMap::new(),
             peak_memory_bytes: 0,
             notes: Vec::new(),
@@ -63,6 +67,12 @@ impl Outcome {
     /// Counts an event that must occur at least once in the scenario.
     pub(super) fn sometimes(&mut self, what: &'static str, happened: bool) {
         *self.sometimes.entry(what).or_default() += u64::from(happened);
+        self.checked.push(what);
+    }
+
+    /// Returns the required events that have not occurred.
+    pub(super) fn missed(&self) -> impl Iterator<Item = &'static str> {
+        self.sometimes.iter().filter(|(_, n)| **n == 0).map(|(what, _)| *what)
     }
 
     /// Counts an injection of this fault variant.
@@ -87,13 +97,7 @@ impl Outcome {
         if self.compared == 0 {
             self.violation("nothing was compared");
         }
-        let never: Vec<_> = self
-            .sometimes
-            .iter()
-            .filter(|(_, n)| **n == 0)
-            .map(|(what, _)| *what)
-            .collect();
-        for what in never {
+        for what in self.missed().collect::<Vec<_>>() {
             self.violation(format!("never happened: {what}"));
         }
         self.recovery_ms.sort_unstable();

@@ -1,5 +1,6 @@
 //! An application under faults, with its processes, feeder, output checker and recovery checks.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,6 +25,8 @@ const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Further restarts would not fix a broker whose coordinator keeps failing.
 const MAX_BROKER_RESTARTS: u32 = 3;
 const BROKER_RESTARTED: &str = "a broker that had given up a group it coordinates was restarted";
+/// The limit on injections that repeat a fault which has missed the path that it tests.
+const MAX_REPEATS: u64 = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
 
@@ -107,7 +110,8 @@ impl Execution<'_> {
     }
 
     /// Injects the scenario's number of faults, waiting for recovery after each. `inject` receives the injection index,
-    /// which selects the variant, and returns once the fault is cleared.
+    /// which selects the variant, and returns once the fault is cleared. A variant whose required event has not
+    /// occurred by then is repeated.
     #[expect(clippy::print_stdout, reason = "reports the progress of a long scenario")]
     pub(super) fn rounds(
         &mut self,
@@ -115,8 +119,13 @@ impl Execution<'_> {
         mut inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
     ) -> Attempt {
         let mut last_progress = Instant::now();
-        for done in 0..self.count {
-            let round = self.first + done;
+        // The last injection in which each required event was possible.
+        let mut variants = BTreeMap::new();
+        for done in 0..self.count + MAX_REPEATS {
+            let missed = || self.outcome.missed().find_map(|event| variants.get(event).copied());
+            let Some(round) = (done < self.count).then_some(self.first + done).or_else(missed) else {
+                break;
+            };
             if last_progress.elapsed() >= PROGRESS_INTERVAL {
                 last_progress = Instant::now();
                 println!("    {}: {done} of {} injections", self.outcome.id, self.count);
@@ -127,6 +136,7 @@ impl Execution<'_> {
             };
             scene.history.add(fault)?;
             inject(self, scene, round)?;
+            variants.extend(self.outcome.checked.drain(..).map(|event| (event, round)));
             self.outcome.injected += 1;
             scene.history.add(Event::Cleared)?;
             if !self.recovers(scene)? {

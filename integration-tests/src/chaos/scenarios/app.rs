@@ -78,7 +78,8 @@ fn hard_kill(s: &mut Execution<'_>) -> Attempt {
         Ok(())
     })?;
     s.close(scene)?;
-    if open * 10 < s.outcome.injected * 3 {
+    // The ratio of a few kills is a matter of chance.
+    if s.count >= 20 && open * 10 < s.outcome.injected * 3 {
         let sentence = format!("only {open} kills hit an open transaction: the row proves little");
         s.outcome.violation(sentence);
     }
