@@ -96,6 +96,9 @@ pub use millstream_dsl::json_serde;
 pub use millstream_state as state;
 pub use runtime::{Stall, State};
 pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtAction};
+/// For the command-line tool.
+#[doc(hidden)]
+pub use task::order::{is_marker, unstamped};
 #[doc(inline)]
 pub use task::partition_of;
 
@@ -109,7 +112,7 @@ pub mod prelude {
         CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, MetricsHandle, MetricsSnapshot,
         ProcessingGuarantee, State, StreamsConfig, StreamsHandle, UncaughtAction,
         client::ClusterExt,
-        cluster::{kafka::KafkaCluster, memory::MemoryCluster},
+        cluster::{StartOffset, kafka::KafkaCluster, memory::MemoryCluster},
         dsl::prelude::*,
     };
 }

@@ -29,6 +29,10 @@ impl Connection {
     /// # Errors
     /// Fails with `Usage` if a setting is unreadable or unknown. No message contains a property's value.
     pub fn open(&self) -> Result<KafkaCluster> {
+        cluster(&self.config()?)
+    }
+
+    pub(crate) fn config(&self) -> Result<StreamsConfig> {
         let wrong = |error: millstream::error::Error| Failure::new(Exit::Usage, error.to_string());
         let mut config = match &self.properties {
             Some(path) => StreamsConfig::from_file(path).map_err(wrong)?,
@@ -42,11 +46,15 @@ impl Connection {
         if let Some(servers) = &self.bootstrap {
             config = config.bootstrap_servers(servers);
         }
-        config.cluster().map_err(|error| {
-            let advice = "set the connection with --bootstrap HOST:PORT, --property KEY=VALUE or --properties FILE";
-            Failure::new(Exit::Usage, format!("{error}; {advice}"))
-        })
+        Ok(config)
     }
+}
+
+pub(crate) fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
+    config.cluster().map_err(|error| {
+        let advice = "set the connection with --bootstrap HOST:PORT, --property KEY=VALUE or --properties FILE";
+        Failure::new(Exit::Usage, format!("{error}; {advice}"))
+    })
 }
 
 /// The error never quotes the input, which may be a password.

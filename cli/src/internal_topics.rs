@@ -13,7 +13,7 @@ pub(crate) fn is_changelog(topic: &str) -> bool {
 }
 
 /// A foreign-key join has two topics, named after the join or, if it has no name, numbered.
-fn is_subscription(topic: &str) -> bool {
+pub(crate) fn is_subscription(topic: &str) -> bool {
     let Some(name) = topic.strip_suffix("-topic") else {
         return false;
     };

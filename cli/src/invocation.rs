@@ -1,23 +1,49 @@
 //! The complete command line.
 //!
-//! Programs can construct [`Arguments`] and its parts literally, so those cannot gain fields. Further options are
-//! defined here, with private fields.
+//! Programs can construct [`Arguments`] and its parts literally, so those cannot gain fields or variants. Further
+//! options and commands are defined here, in private types.
 use std::ffi::OsString;
 
-use clap::{Args, CommandFactory, FromArgMatches};
-use millstream::cluster::Cluster;
+use clap::{Args, CommandFactory, FromArgMatches, Subcommand};
+use millstream::{StreamsConfig, cluster::Cluster};
 
 use crate::{
     arguments::Arguments,
+    connection::{self, Connection},
     failure::{Exit, Failure},
+    list,
     moment::{Begin, begin},
+    read,
     terminal::Terminal,
 };
 
 /// A parsed command line, including the options that [`Arguments`] does not have.
 pub struct Invocation {
-    arguments: Arguments,
-    options: Options,
+    json: bool,
+    action: Action,
+}
+
+enum Action {
+    Public(Arguments, Options),
+    Private(Connection, PrivateCommand),
+}
+
+#[derive(Subcommand)]
+enum PrivateCommand {
+    /// List the applications of the cluster.
+    List(list::List),
+    /// Print the committed records of a topic.
+    Read(read::Read),
+}
+
+impl PrivateCommand {
+    fn run(&self, cluster: &dyn Cluster, config: &StreamsConfig, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
+        match self {
+            Self::List(list) => list.run(cluster, terminal)?,
+            Self::Read(read) => read.run(cluster, config, terminal)?,
+        }
+        Ok(Exit::Done)
+    }
 }
 
 #[derive(Default)]
@@ -57,12 +83,18 @@ impl Invocation {
     /// # Errors
     /// Fails for invalid arguments, and for `--help` and `--version`.
     pub fn try_parse_from(words: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        let matches = Arguments::command()
+        let matches = PrivateCommand::augment_subcommands(Arguments::command())
             .mut_subcommand("reset", ResetOptions::augment_args)
             .mut_subcommand("dead-letters", |command| {
                 command.mut_subcommand("replay", ReplayOptions::augment_args)
             })
             .try_get_matches_from(words)?;
+        let json = matches.get_flag("json");
+        if matches.subcommand_name().is_some_and(PrivateCommand::has_subcommand) {
+            let command = PrivateCommand::from_arg_matches(&matches)?;
+            let action = Action::Private(Connection::from_arg_matches(&matches)?, command);
+            return Ok(Self { json, action });
+        }
         let mut options = Options::default();
         if let Some(reset) = matches.subcommand_matches("reset") {
             options.reset = ResetOptions::from_arg_matches(reset)?;
@@ -71,13 +103,13 @@ impl Invocation {
         if let Some(replay) = dead_letters.and_then(|matches| matches.subcommand_matches("replay")) {
             options.replay = ReplayOptions::from_arg_matches(replay)?;
         }
-        let arguments = Arguments::from_arg_matches(&matches)?;
-        Ok(Self { arguments, options })
+        let action = Action::Public(Arguments::from_arg_matches(&matches)?, options);
+        Ok(Self { json, action })
     }
 
     /// Returns whether JSON output was requested.
     pub fn json(&self) -> bool {
-        self.arguments.json
+        self.json
     }
 
     /// Runs the command on the cluster that the command line names.
@@ -85,7 +117,13 @@ impl Invocation {
     /// # Errors
     /// Same as [`run_arguments`](crate::run_arguments).
     pub fn run(&self, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
-        crate::connect_and_dispatch(&self.arguments, &self.options, terminal)
+        match &self.action {
+            Action::Public(arguments, options) => crate::connect_and_dispatch(arguments, options, terminal),
+            Action::Private(connection, command) => {
+                let config = connection.config()?;
+                command.run(&connection::cluster(&config)?, &config, terminal)
+            }
+        }
     }
 
     /// Runs the command on the given cluster.
@@ -93,6 +131,9 @@ impl Invocation {
     /// # Errors
     /// Same as [`run`](crate::run).
     pub fn run_on(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result<Exit, Failure> {
-        crate::dispatch(cluster, &self.arguments.command, &self.options, terminal)
+        match &self.action {
+            Action::Public(arguments, options) => crate::dispatch(cluster, &arguments.command, options, terminal),
+            Action::Private(connection, command) => command.run(cluster, &connection.config()?, terminal),
+        }
     }
 }

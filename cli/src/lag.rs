@@ -62,7 +62,7 @@ fn text(positions: &[Position]) -> String {
                 p.lag.to_string(),
             ]
         }));
-        rows.push([topic, "-", "-", "-", &sum.to_string()].map(str::to_owned));
+        rows.push([topic, "total", "-", "-", &sum.to_string()].map(str::to_owned));
     }
     let all: i64 = positions.iter().map(|p| p.lag).sum();
     format!("{}lag of all topics: {all}\n", table(&rows))

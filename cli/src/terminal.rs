@@ -97,7 +97,7 @@ pub(crate) fn table<const N: usize>(rows: &[[String; N]]) -> String {
         .collect();
     let column = |n: usize| rows.iter().filter_map(move |row| row.get(n));
     let widths: [usize; N] = std::array::from_fn(|n| column(n).map(|cell| cell.chars().count()).max().unwrap_or(0));
-    let is_number = |cell: &String| cell == "-" || cell.parse::<i64>().is_ok();
+    let is_number = |cell: &String| cell == "-" || cell == "total" || cell.parse::<i64>().is_ok();
     let numeric: [bool; N] = std::array::from_fn(|n| column(n).skip(1).all(is_number));
     let mut text = String::new();
     for row in &rows {

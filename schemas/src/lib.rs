@@ -38,6 +38,8 @@
 mod avro;
 mod connect;
 mod framing;
+#[cfg(feature = "generic")]
+mod generic;
 mod json;
 #[cfg(all(doctest, feature = "avro"))]
 #[doc = include_str!("../../docs/schemas.md")]

@@ -50,6 +50,11 @@ pub trait Format: Send + Sync + 'static {
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
         Ok((&[], bytes))
     }
+    /// Returns that prefix from the bytes after the schema ID in a header.
+    #[doc(hidden)]
+    fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
+        Ok(self.split_choice(rest)?.0)
+    }
     /// Appends the payload.
     ///
     /// # Errors
@@ -464,8 +469,10 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
             at.headers.last(header(at.is_key)).and_then(|header| header.value)
         };
         let (id, rest) = SchemaId::split(header_value.as_deref().unwrap_or(bytes))?;
-        let (choice, rest) = self.format.split_choice(rest)?;
-        let payload = if header_value.is_some() { bytes } else { rest };
+        let (choice, payload) = match &header_value {
+            Some(_) => (self.format.split_header(rest)?, bytes),
+            None => self.format.split_choice(rest)?,
+        };
         *value = Some(self.read_with(id, Some(at), choice, payload)?);
         Ok(())
     }

@@ -57,6 +57,20 @@ impl IntoResponse for ErrorResponse {
     }
 }
 
+/// Converts the plain text with which axum rejects a path, a parameter or a body into an [`ErrorResponse`].
+pub(super) async fn rejection_as_json(response: Response) -> Response {
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    let is_text = content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/plain"));
+    let status = response.status();
+    if !status.is_client_error() || !is_text {
+        return response;
+    }
+    let text = axum::body::to_bytes(response.into_body(), usize::MAX)
+        .await
+        .unwrap_or_default();
+    ErrorResponse(status, String::from_utf8_lossy(&text).into_owned()).into_response()
+}
+
 /// Adds the staleness header to a response from a standby replica.
 pub(super) fn with_freshness(freshness: Freshness, response: impl IntoResponse) -> Response {
     (

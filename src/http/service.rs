@@ -5,7 +5,7 @@ use axum::{
     Router,
     extract::{DefaultBodyLimit, Request, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
-    middleware::{Next, from_fn_with_state},
+    middleware::{Next, from_fn_with_state, map_response},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -21,7 +21,11 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{health, instances, page, reply::ErrorResponse, tables};
+use super::{
+    health, instances, page,
+    reply::{ErrorResponse, rejection_as_json},
+    tables,
+};
 use crate::{
     error::{Error, ErrorKind, Result},
     handle::StreamsHandle,
@@ -126,6 +130,7 @@ impl HttpService {
             .route("/tables/{store}/{*key}", get(tables::one))
             .route("/instance/rows/{store}", post(instances::rows))
             .layer(DefaultBodyLimit::max(KEY_BYTES))
+            .layer(map_response(rejection_as_json))
             .layer(from_fn_with_state(shared.clone(), require_token));
         Router::new()
             .route("/live", get(health::live))

@@ -11,6 +11,8 @@ pub(crate) mod assembly;
 pub(crate) mod calls;
 pub(crate) mod control;
 pub(crate) mod deployment;
+#[cfg(feature = "rocksdb")]
+mod exit;
 pub(crate) mod globals;
 mod horizon;
 pub(crate) mod identity;

@@ -43,6 +43,15 @@ impl ThreadControls {
         }
     }
 
+    #[cfg(feature = "rocksdb")]
+    fn kill_at_exit(&self) -> Arc<super::exit::Kill> {
+        let controls = self.clone();
+        super::exit::guard(move || {
+            controls.stop.request_kill();
+            controls.wake();
+        })
+    }
+
     /// Requests a change in the number of stream threads.
     pub(crate) fn want_threads(&self, count: usize) {
         self.stop.want_threads(count);
@@ -129,15 +138,15 @@ impl Instance {
         for index in 0..threads.assembly.stream_threads() {
             threads.spawn(index)?;
         }
+        #[cfg(feature = "rocksdb")]
+        let exit_guard = controls.kill_at_exit();
         let supervisor = spawn(&format!("{name}-supervisor"), move || {
+            #[cfg(feature = "rocksdb")]
+            let _exit_guard = exit_guard;
             threads.supervise(&warnings);
             let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
-            for thread in services {
-                if thread.join().is_err() {
-                    tracing::error!("a service thread has panicked");
-                }
-            }
+            services.into_iter().for_each(join_service);
             let state = assembly.b.state.clone();
             drop(assembly);
             warnings.log_due(Duration::MAX);
@@ -230,6 +239,12 @@ impl Drop for Closing {
             self.0.join_within(Duration::from_secs(2));
         }
         ENDING.fetch_sub(1, SeqCst);
+    }
+}
+
+fn join_service(thread: JoinHandle<()>) {
+    if thread.join().is_err() {
+        tracing::error!("a service thread has panicked");
     }
 }
 

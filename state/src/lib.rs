@@ -53,3 +53,10 @@ pub use self::{
         view::{CommittedStore, CommittedView, StoreSize},
     },
 };
+
+/// Creates RocksDB's process-wide environment.
+#[cfg(feature = "rocksdb")]
+#[doc(hidden)]
+pub fn initialize_rocksdb() {
+    drop(rocksdb::Options::default());
+}

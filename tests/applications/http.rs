@@ -204,9 +204,9 @@ async fn invalid_requests_get_a_clear_error() {
         ),
         ("/tables/count/7", 404, "there are: a-minute, counts"),
         ("/tables/counts/seven", 400, "is no key of store `counts`"),
-        ("/tables/counts/%FF", 400, ""),
+        ("/tables/counts/%FF", 400, r#"{"error":"#),
         ("/tables/counts/7?as_of=1", 404, "keeps no history"),
-        ("/tables/counts?limit=many", 400, ""),
+        ("/tables/counts?limit=many", 400, r#"{"error":"#),
         ("/nothing", 404, ""),
     ] {
         let (seen, body) = get(port, path, "").await;

@@ -5,7 +5,7 @@ mod letter;
 mod list;
 mod plan;
 mod replay;
-mod scan;
+pub(crate) mod scan;
 mod writer;
 
 use millstream::cluster::Cluster;

@@ -7,6 +7,7 @@ use std::{
 
 use indicatif::ProgressBar;
 use millstream::cluster::{Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition, Waker};
+use millstream::dsl::engine::RawRecord;
 
 use super::letter::Letter;
 use crate::{
@@ -35,11 +36,13 @@ impl Waker for Alarm {
     }
 }
 
+type Visitor<'a> = dyn FnMut(&TopicPartition, &RawRecord<'_>) -> Result + 'a;
+
 /// The partitions of a topic with their start and end offsets.
-pub(super) struct Extent(pub(super) Vec<(TopicPartition, (i64, i64))>);
+pub(crate) struct Extent(pub(crate) Vec<(TopicPartition, (i64, i64))>);
 
 impl Extent {
-    pub(super) fn of(operator: &mut Operator, topic: &str) -> Result<Self> {
+    pub(crate) fn of(operator: &mut Operator, topic: &str) -> Result<Self> {
         let partitions = operator.admin.partitions(&[topic.to_owned()], LIMIT)?;
         if partitions.is_empty() {
             let message = format!("there is no topic {}: check its name and --bootstrap", harmless(topic));
@@ -64,6 +67,13 @@ impl Extent {
         bar: &ProgressBar,
         each: &mut dyn FnMut(&TopicPartition, Letter) -> Result,
     ) -> Result {
+        self.read_raw(cluster, bar, &mut |partition, record| {
+            each(partition, Letter::read(partition, record))
+        })
+    }
+
+    /// Visits every committed record, one partition at a time.
+    pub(crate) fn read_raw(&self, cluster: &dyn Cluster, bar: &ProgressBar, each: &mut Visitor<'_>) -> Result {
         let config = ConsumerConfig {
             client_id: "millstream-cli".into(),
             isolation: Isolation::ReadCommitted,
@@ -84,7 +94,7 @@ fn read_partition(
     partition: &TopicPartition,
     (first, end): (i64, i64),
     bar: &ProgressBar,
-    each: &mut dyn FnMut(&TopicPartition, Letter) -> Result,
+    each: &mut Visitor<'_>,
 ) -> Result {
     let (mut next, mut last_progress) = (first, Instant::now());
     while next < end {
@@ -98,7 +108,7 @@ fn read_partition(
                         return Ok(());
                     }
                     next = record.offset + 1;
-                    each(partition, Letter::read(partition, &record))?;
+                    each(partition, &record)?;
                 }
             }
             // Transaction markers may follow the last record.

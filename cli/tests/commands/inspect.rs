@@ -1,4 +1,4 @@
-//! Tests of `millstream describe` and `millstream lag`.
+//! Tests of `millstream describe`, `lag` and `list`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
@@ -69,6 +69,39 @@ async fn lag_counts_records_after_committed_offset() {
     let found = json(&cluster, &["lag", APP]);
     assert_eq!((&found["lag"], &found["topics"]["lines"]), (&3.into(), &3.into()));
     assert!(succeed(&cluster, &["lag", APP]).ends_with("lag of all topics: 3\n"));
+    let text = succeed(&cluster, &["lag", APP]);
+    let is_total = |line: &str| line.split_whitespace().eq(["lines", "total", "-", "-", "3"]);
+    assert!(text.lines().any(is_total), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn list_shows_applications_but_no_plain_consumers() {
+    use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    assert_eq!(succeed(&cluster, &["list"]), "there are no applications\n");
+    write(&cluster, &["a b"]);
+    count(&cluster, dir.path()).await;
+    let builder = StreamsBuilder::new();
+    builder.stream::<Option<String>, String>("lines").for_each(|_, _| ());
+    let stateless = KafkaStreams::builder("stateless").state_dir(dir.path());
+    let stateless = stateless.group_protocol(GroupProtocol::Classic);
+    let app = stateless
+        .start_on(cluster.clone(), builder.build().unwrap())
+        .await
+        .unwrap();
+    app.until_caught_up(support::TIMEOUT).await.unwrap();
+    let offset = OffsetToCommit {
+        partition: TopicPartition::new("lines", 0),
+        offset: 0,
+        metadata: String::new(),
+    };
+    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    groups.commit("plain", &[offset], support::TIMEOUT).unwrap();
+    let text = succeed(&cluster, &["list"]);
+    let words: Vec<&str> = text.split_whitespace().skip(4).collect();
+    assert_eq!(words, ["count", "streams", "0", "0", "stateless", "classic", "1", "0"]);
+    assert_eq!(succeed(&cluster, &["list", "--all", "--json"]).lines().count(), 3);
+    app.close(CloseOptions::default()).await.unwrap();
 }
 
 /// An output that closes after a number of writes.

@@ -2,6 +2,7 @@
 
 mod dead_letters;
 mod inspect;
+mod read;
 mod replay_safety;
 mod reset;
 #[path = "../support/mod.rs"]

@@ -17,11 +17,17 @@ impl SchemaRegistry {
     /// It has no schema to serialize with. Give stores and output topics another serde, such as `json`.
     #[must_use]
     pub fn avro_generic<T: DeserializeOwned + 'static>(&self) -> impl Serde<T> + use<T> {
-        SchemaSerde::new(self, Generic::<T>(Schema::default(), PhantomData))
+        SchemaSerde::new(self, Generic::<T>::new())
     }
 }
 
-struct Generic<T>(Schema, PhantomData<fn() -> T>);
+pub(crate) struct Generic<T>(Schema, PhantomData<fn() -> T>);
+
+impl<T> Generic<T> {
+    pub(crate) fn new() -> Self {
+        Self(Schema::default(), PhantomData)
+    }
+}
 
 pub(super) fn read_only() -> SerdeError {
     SerdeError::wrong_type(

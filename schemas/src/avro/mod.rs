@@ -8,7 +8,7 @@ mod convert;
 mod decode;
 mod defaults;
 mod encode;
-mod generic;
+pub(crate) mod generic;
 mod logical;
 mod resolve;
 mod rewrite;

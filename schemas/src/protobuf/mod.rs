@@ -129,7 +129,7 @@ fn written(path: &[i32]) -> Vec<u8> {
 }
 
 /// Splits the message indexes from the payload.
-fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
+pub(crate) fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
     let short = || SerdeError::new("the record ends within its Protobuf message indexes");
     let mut rest = bytes;
     let mut number = || prost::encoding::decode_varint(&mut rest).map_err(|_| short());
@@ -142,7 +142,7 @@ fn split_indexes(bytes: &[u8]) -> Result<(&[u8], &[u8]), SerdeError> {
 }
 
 /// Parses `.proto` text or an encoded descriptor. Registries return either.
-fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
+pub(crate) fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
     let bytes = BASE64_STANDARD.decode(text.trim()).ok();
     if let Some(file) = bytes.and_then(|bytes| FileDescriptorProto::decode(&*bytes).ok()) {
         return Ok(file);

@@ -155,7 +155,14 @@ impl CommittedView {
         let size = |(family, spec): (usize, &StoreSpec)| {
             let which = usize::from(!spec.is_on_disk());
             let (rows, disk_bytes) = self.shown.with(which, |database| {
-                Ok((database.approximate_count(family)?, database.disk_bytes(family)?))
+                // RocksDB subtracts two rows for each deletion, so a store that deletes often seems to be empty.
+                const COUNTED: usize = 100;
+                let mut rows = database.approximate_count(family)?;
+                if spec.is_on_disk() && rows < COUNTED as u64 {
+                    let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
+                    rows = database.page(family, all, false, COUNTED)?.len() as u64;
+                }
+                Ok((rows, database.disk_bytes(family)?))
             })?;
             let store = Arc::clone(&spec.name);
             let rows = rows

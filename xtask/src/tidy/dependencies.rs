@@ -33,7 +33,7 @@ const ALLOWED: [(&str, &[&str]); 15] = [
             "millstream-memory",
         ],
     ),
-    ("millstream-cli", &["millstream"]),
+    ("millstream-cli", &["millstream", "millstream-schemas"]),
     ("millstream-files", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-examples-common", &["millstream"]),

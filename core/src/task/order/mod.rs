@@ -22,7 +22,7 @@ pub(super) use checkpoint::Checkpoint;
 pub use checkpoint::{has_checkpoint, processed_below, time_seen};
 pub(super) use input::InputOrder;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
-pub use stamp::is_marker;
+pub use stamp::{is_marker, unstamped};
 pub use stamper::Stamper;
 
 /// The former name of [`BlockedTask`].

@@ -136,6 +136,15 @@ impl<'a> Stamped<'a> {
     }
 }
 
+/// Returns the value of a record without the stamp that it has in an ordered topic.
+pub fn unstamped(value: &[u8]) -> Option<&[u8]> {
+    match Stamped::read(value).map(|stamped| stamped.content) {
+        Some(Content::Value(value)) => value,
+        Some(Content::Marker(_)) => None,
+        None => Some(value),
+    }
+}
+
 /// Returns whether a record of an ordered topic carries no data.
 pub fn is_marker(value: Option<&[u8]>) -> bool {
     value

@@ -1,0 +1,95 @@
+//! Removes the envelopes that records have in the internal topics of an application.
+use millstream::{dsl::engine::RawRecord, is_marker, state::TaskDatabase, unstamped};
+use serde_json::{Value, json};
+
+use super::decode::{as_text, guess};
+use crate::{
+    failure::Result,
+    internal_topics::{is_changelog, is_subscription},
+};
+
+type Decode<'a> = &'a dyn Fn(&[u8]) -> Result<Value>;
+
+fn is_repartition(topic: &str) -> bool {
+    topic.ends_with("-repartition") || is_subscription(topic)
+}
+
+/// Returns whether a record carries no data of the application, but its progress or clocks.
+pub(super) fn is_bookkeeping(topic: &str, record: &RawRecord<'_>) -> bool {
+    if is_changelog(topic) {
+        let extends_retention = record.key.is_some_and(|key| key.starts_with(b"millstream-retention-"));
+        return record.value.is_none() && (extends_retention || TaskDatabase::is_clock_record(record.key));
+    }
+    is_repartition(topic) && is_marker(record.value)
+}
+
+pub(super) fn value(topic: &str, bytes: Option<&[u8]>, decode: Decode<'_>) -> Result<Value> {
+    let bytes = if is_repartition(topic) {
+        bytes.and_then(unstamped)
+    } else {
+        bytes
+    };
+    let Some(bytes) = bytes else {
+        return Ok(Value::Null);
+    };
+    let unwrapped = match topic {
+        _ if !is_repartition(topic) => None,
+        _ if !is_subscription(topic) => table_change(bytes, decode),
+        _ if topic.to_lowercase().contains("-subscription-response-") => response(bytes, decode),
+        _ => subscription(bytes),
+    };
+    unwrapped.map_or_else(|| decode(bytes), Ok)
+}
+
+/// An update of a grouped table: `old ++ 0`, `new ++ 1`, or `varint(length) ++ new ++ old ++ 2`. Other values can end
+/// in these bytes too, so the parts must be text or an eight-byte number.
+fn table_change(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
+    let part = |part: &[u8]| {
+        let is_plausible = part.len() == 8 || !part.is_empty() && as_text(part).is_some();
+        is_plausible.then(|| decode(part).ok()).flatten()
+    };
+    // A schema ID starts with a zero byte, and is not zero itself.
+    if matches!(bytes, [0, a, b, c, d, ..] if a | b | c | d != 0) {
+        return None;
+    }
+    match bytes.split_last()? {
+        (0, old) => Some(json!({ "old": part(old)? })),
+        (1, new) => Some(json!({ "new": part(new)? })),
+        (2, both) => {
+            let (length, rest) = both.split_at_checked(both.iter().take(4).position(|byte| *byte < 0x80)? + 1)?;
+            let zigzag = length
+                .iter()
+                .rev()
+                .fold(0, |sum, byte| sum << 7 | usize::from(byte & 0x7f));
+            let (new, old) = rest.split_at_checked(zigzag >> 1)?;
+            Some(json!({ "new": part(new)?, "old": part(old)? }))
+        }
+        _ => None,
+    }
+}
+
+/// Skips the hash of a foreign-key message, which it has unless the top bit of its version is set.
+fn after_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
+    rest.get(if version < 0x80 { 16 } else { 0 }..)
+}
+
+/// `version ++ instruction ++ hash ++ primary key`, and since version 1 its partition.
+fn subscription(bytes: &[u8]) -> Option<Value> {
+    let ([version, instruction], rest) = bytes.split_first_chunk()?;
+    let rest = after_hash(*version, rest)?;
+    let key = if version & 0x7f == 0 {
+        rest
+    } else {
+        rest.split_last_chunk::<4>()?.0
+    };
+    Some(json!({ "subscribed": *instruction >= 2, "primary_key": guess(key) }))
+}
+
+/// `version ++ hash ++ foreign value`.
+fn response(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
+    let (version, rest) = bytes.split_first()?;
+    match after_hash(*version, rest)? {
+        [] => Some(json!({ "foreign_value": null })),
+        value => Some(json!({ "foreign_value": decode(value).ok()? })),
+    }
+}

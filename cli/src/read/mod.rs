@@ -1,0 +1,188 @@
+//! The `read` command, which prints the committed records of a topic.
+mod decode;
+mod internal;
+mod window;
+
+use std::{thread, time::Duration};
+
+use clap::Args;
+use indicatif::ProgressBar;
+use millstream::{StreamsConfig, cluster::Cluster, dsl::engine::RawRecord, state::Headers};
+use millstream_schemas::SchemaRegistry;
+use serde_json::{Value, json};
+
+use self::{
+    decode::{Decoder, Format},
+    window::Windows,
+};
+use crate::{
+    dead_letters::scan::Extent,
+    failure::{Exit, Failure, Result},
+    harmless::{self, harmless},
+    moment::{Begin, begin, shown},
+    operator::{LIMIT, Operator},
+    terminal::Terminal,
+};
+
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+const REGISTRY_URL: &str = "schema.registry.url";
+
+#[derive(Args)]
+pub(crate) struct Read {
+    /// The topic.
+    topic: String,
+    /// Where to start: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration before now (2h).
+    #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = begin)]
+    from: Begin,
+    /// Wait for further records until interrupted.
+    #[arg(long)]
+    follow: bool,
+    /// Stop after this many records.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Only records with this key, as it is printed.
+    #[arg(long)]
+    key: Option<String>,
+    /// The encoding of keys.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
+    key_format: Format,
+    /// The encoding of values.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
+    value_format: Format,
+    /// The window that follows each key.
+    #[arg(long, value_name = "KIND", value_enum, default_value_t)]
+    window: Windows,
+    /// The schema registry [default: schema.registry.url of the settings].
+    #[arg(long, value_name = "URL")]
+    registry: Option<String>,
+}
+
+impl Read {
+    pub(crate) fn run(&self, cluster: &dyn Cluster, config: &StreamsConfig, terminal: &mut Terminal<'_>) -> Result {
+        let decoder = Decoder::new(&self.topic, self.registry(config)?);
+        let mut operator = Operator::open(cluster)?;
+        let mut extent = self.first_extent(&mut operator)?;
+        let mut printed = 0;
+        loop {
+            let outcome = extent.read_raw(cluster, &ProgressBar::hidden(), &mut |partition, record| {
+                let Some(line) = self.line(&decoder, partition.partition, record)? else {
+                    return Ok(());
+                };
+                terminal.say(|| text(&line), || line.clone())?;
+                printed += 1;
+                match self.limit == Some(printed) {
+                    true => Err(Failure::new(Exit::Done, "the limit is reached")),
+                    false => Ok(()),
+                }
+            });
+            if self.limit == Some(printed) {
+                return Ok(());
+            }
+            outcome?;
+            if !self.follow {
+                return Ok(());
+            }
+            extent = self.next_extent(&mut operator, &extent)?;
+        }
+    }
+
+    fn registry(&self, config: &StreamsConfig) -> Result<Option<SchemaRegistry>> {
+        let mut settings: Vec<(&str, &str)> = config.schema_registry_properties().collect();
+        if let Some(url) = &self.registry {
+            settings.retain(|(name, _)| *name != REGISTRY_URL);
+            settings.push((REGISTRY_URL, url));
+        }
+        let is_named = settings.iter().any(|(name, _)| *name == REGISTRY_URL);
+        let registry = is_named.then(|| SchemaRegistry::from_properties(settings)).transpose();
+        registry.map_err(|error| Failure::new(Exit::Usage, error.to_string()))
+    }
+
+    fn first_extent(&self, operator: &mut Operator) -> Result<Extent> {
+        let mut extent = Extent::of(operator, &self.topic)?;
+        let partitions: Vec<_> = extent.0.iter().map(|(partition, _)| partition.clone()).collect();
+        let starts = match self.from {
+            Begin::Earliest => return Ok(extent),
+            Begin::Latest => vec![None; partitions.len()],
+            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, LIMIT)?,
+        };
+        for ((_, (first, end)), start) in extent.0.iter_mut().zip(starts) {
+            *first = start.unwrap_or(*end);
+        }
+        Ok(extent)
+    }
+
+    /// Waits for records after those of `before`, also in new partitions.
+    fn next_extent(&self, operator: &mut Operator, before: &Extent) -> Result<Extent> {
+        loop {
+            thread::sleep(FOLLOW_INTERVAL);
+            let mut extent = Extent::of(operator, &self.topic)?;
+            for (partition, (first, end)) in &mut extent.0 {
+                if let Some((_, (from, to))) = before.0.iter().find(|(known, _)| known == partition) {
+                    *first = (*first).max(*from).max(*to);
+                    // A new leader may briefly report an earlier end.
+                    *end = (*end).max(*first);
+                }
+            }
+            if extent.0.iter().any(|(_, (first, end))| first < end) {
+                return Ok(extent);
+            }
+        }
+    }
+
+    /// Returns the JSON form of a record, or `None` if it is not to be printed.
+    fn line(&self, decoder: &Decoder<'_>, partition: i32, record: &RawRecord<'_>) -> Result<Option<Value>> {
+        if internal::is_bookkeeping(&self.topic, record) {
+            return Ok(None);
+        }
+        let headers = Headers::new();
+        record.headers.read_into(&headers);
+        let place = |failure: Failure| failure.during(&format!("partition {partition}, offset {}", record.offset));
+        let (key, window) = match record
+            .key
+            .and_then(|key| self.window.split(&self.topic, key, self.key_format))
+        {
+            Some((key, window)) => (Some(key), window),
+            None => (record.key, Value::Null),
+        };
+        let key = decoder.key(key, self.key_format, &headers).map_err(place)?;
+        if self.key.as_ref().is_some_and(|wanted| *wanted != plain(&key)) {
+            return Ok(None);
+        }
+        let decode = |bytes: &[u8]| decoder.value(bytes, self.value_format, &headers);
+        let value = internal::value(&self.topic, record.value, &decode).map_err(place)?;
+        let mut pairs = Vec::new();
+        headers.for_each(|name, value| pairs.push(json!([name, value.map(decode::guess)])));
+        Ok(Some(json!({
+            "partition": partition,
+            "offset": record.offset,
+            "timestamp": record.timestamp,
+            "key": key,
+            "window": window,
+            "value": value,
+            "headers": pairs,
+        })))
+    }
+}
+
+/// Formats a value without the quotes of a string.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| harmless::json(value), harmless)
+}
+
+fn text(line: &Value) -> String {
+    let time = |value: &Value| value.as_i64().map(shown);
+    let window = match (time(&line["window"]["start"]), time(&line["window"]["end"])) {
+        (Some(start), Some(end)) => format!("@{start}/{end}"),
+        (Some(start), None) => format!("@{start}"),
+        _ => String::new(),
+    };
+    let (at, key, value) = (
+        time(&line["timestamp"]).unwrap_or_default(),
+        plain(&line["key"]),
+        plain(&line["value"]),
+    );
+    format!(
+        "{}:{}  {at}  {key}{window}  {value}\n",
+        line["partition"], line["offset"]
+    )
+}

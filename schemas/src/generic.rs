@@ -1,0 +1,105 @@
+//! Reads records of every format as JSON, with the writer's schema alone.
+use millstream::dsl::serde::{Serde, SerdeError};
+use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, MessageDescriptor, SerializeOptions};
+use serde_json::Value;
+
+use crate::avro::generic::Generic;
+use crate::protobuf::{file, split_indexes};
+use crate::registry::{Schema, SchemaKind, SchemaRegistry};
+use crate::serde::{Format, SchemaSerde};
+
+impl SchemaRegistry {
+    /// Creates a deserializer for Avro, Protobuf and JSON Schema records of any schema, for tools that display them.
+    /// It cannot serialize. Requires the Cargo feature `generic`.
+    #[must_use]
+    pub fn generic(&self) -> impl Serde<Value> + use<> {
+        SchemaSerde::new(self, AnyFormat(Generic::new()))
+    }
+}
+
+struct AnyFormat(Generic<Value>);
+
+enum Reader {
+    Avro(Box<<Generic<Value> as Format>::Reader>),
+    Protobuf(FileDescriptor),
+    Json,
+}
+
+impl Format for AnyFormat {
+    type Value = Value;
+    type Writer = ();
+    type Reader = Reader;
+
+    fn schema(&self) -> &Schema {
+        self.0.schema()
+    }
+    fn name(&self) -> &str {
+        "JSON"
+    }
+    fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<(), SerdeError> {
+        self.0.writer(other)
+    }
+    fn write(&self, (): &(), value: &Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        self.0.write(&(), value, out)
+    }
+    fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Reader, SerdeError> {
+        Ok(match written.kind {
+            SchemaKind::Avro => Reader::Avro(Box::new(self.0.reader(written, references)?)),
+            SchemaKind::Protobuf => Reader::Protobuf(descriptor(written, references)?),
+            SchemaKind::Json => Reader::Json,
+        })
+    }
+    /// Only the schema tells whether there are message indexes, so those that are not in a header stay in the payload.
+    fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
+        Ok(rest)
+    }
+    fn read(&self, reader: &Reader, choice: &[u8], payload: &[u8]) -> Result<Value, SerdeError> {
+        match reader {
+            Reader::Avro(types) => self.0.read(types, choice, payload),
+            Reader::Json => serde_json::from_slice(payload).map_err(invalid),
+            Reader::Protobuf(file) => {
+                let (indexes, payload) = match choice {
+                    [] => split_indexes(payload)?,
+                    _ => (choice, payload),
+                };
+                let message = message_at(file, indexes).ok_or_else(|| invalid("the schema has no such message"))?;
+                let options = SerializeOptions::new()
+                    .use_proto_field_name(true)
+                    .skip_default_fields(false);
+                let options = options.stringify_64_bit_integers(false);
+                let message = DynamicMessage::decode(message, payload).map_err(invalid)?;
+                message
+                    .serialize_with_options(serde_json::value::Serializer, &options)
+                    .map_err(invalid)
+            }
+        }
+    }
+}
+
+fn invalid(error: impl ToString) -> SerdeError {
+    SerdeError::new(error.to_string())
+}
+
+fn descriptor(written: &Schema, references: &[(String, Schema)]) -> Result<FileDescriptor, SerdeError> {
+    const NAME: &str = "millstream/written.proto";
+    // It starts with Google's well-known types, for which registries have no references.
+    let mut pool = DescriptorPool::global();
+    let references = references.iter().map(|(name, schema)| (name.as_str(), schema));
+    for (name, schema) in references.chain([(NAME, written)]) {
+        let mut file = file(&schema.text)?;
+        file.name = Some(name.to_owned());
+        if pool.get_file_by_name(name).is_none() {
+            pool.add_file_descriptor_proto(file).map_err(invalid)?;
+        }
+    }
+    pool.get_file_by_name(NAME)
+        .ok_or_else(|| invalid("the schema is empty"))
+}
+
+fn message_at(file: &FileDescriptor, mut indexes: &[u8]) -> Option<MessageDescriptor> {
+    let mut next = || usize::try_from(prost::encoding::decode_varint(&mut indexes).ok()? >> 1).ok();
+    // No indexes stand for the first message.
+    let count = next()?;
+    let outermost = file.messages().nth(if count == 0 { 0 } else { next()? })?;
+    (1..count).try_fold(outermost, |outer, _| outer.child_messages().nth(next()?))
+}

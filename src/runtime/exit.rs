@@ -1,0 +1,38 @@
+//! Stops the running instances when the process exits without closing them.
+//!
+//! `exit` destroys RocksDB's static objects while other threads continue, and a thread that then uses one aborts.
+use std::{
+    sync::{Arc, Mutex, Once, PoisonError, Weak},
+    time::{Duration, Instant},
+};
+
+/// Bounds the wait for a thread that is blocked, or that has itself called `exit`.
+const LIMIT: Duration = Duration::from_secs(3);
+
+pub(super) type Kill = dyn Fn() + Send + Sync;
+
+static RUNNING: Mutex<Vec<Weak<Kill>>> = Mutex::new(Vec::new());
+
+/// Makes `exit` call `kill` and wait until the result is dropped.
+pub(super) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<Kill> {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        // Hooks run in reverse order, so RocksDB must have registered the one that stops its own threads.
+        crate::state::initialize_rocksdb();
+        shutdown_hooks::add_shutdown_hook(stop_all);
+    });
+    let kill: Arc<Kill> = Arc::new(kill);
+    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+    running.retain(|instance| instance.strong_count() > 0);
+    running.push(Arc::downgrade(&kill));
+    kill
+}
+
+extern "C" fn stop_all() {
+    let running = std::mem::take(&mut *RUNNING.lock().unwrap_or_else(PoisonError::into_inner));
+    running.iter().filter_map(Weak::upgrade).for_each(|kill| kill());
+    let start = Instant::now();
+    while running.iter().any(|instance| instance.strong_count() > 0) && start.elapsed() < LIMIT {
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}

@@ -1,0 +1,111 @@
+//! What a new user meets first: the log, settings files, store sizes, and an exit without `close`.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+#[path = "../support/log.rs"]
+#[allow(unreachable_pub, reason = "shared with other test programs")]
+mod log;
+mod settings;
+
+use millstream::prelude::*;
+
+/// Runs a test of this program in a process of its own. Returns false in that process.
+fn in_child(test: &str, times: usize) -> bool {
+    if std::env::var_os("IS_CHILD").is_some() {
+        return false;
+    }
+    for _ in 0..times {
+        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+        let output = command.args([test, "--exact"]).env("IS_CHILD", "1").output().unwrap();
+        assert!(
+            output.status.success(),
+            "{}: {}",
+            output.status,
+            String::from_utf8_lossy(&output.stdout)
+        );
+    }
+    true
+}
+
+/// Starts a windowed count whose input has one late record in each partition.
+async fn start(app: KafkaStreamsBuilder, partitions: i32) -> KafkaStreams {
+    let (cluster, builder) = (MemoryCluster::new(), StreamsBuilder::new());
+    cluster.create_topics(&["in"], partitions).unwrap();
+    let mut writer = cluster.writer("in", StringSerde, I64Serde).unwrap();
+    for (key, time) in (0..400).flat_map(|key| [(key, 200_000), (key, 0)]) {
+        writer.send_at(format!("key {key}"), 1, time).unwrap();
+    }
+    writer.flush().unwrap();
+    let keys = builder.stream::<String, i64>("in").group_by_key();
+    let _ = keys.windowed_by(TimeWindows::of(minutes(1))).count_with("counts");
+    app.start_on(cluster, builder.build().unwrap()).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn start_on_many_partitions_logs_few_lines() {
+    if in_child("start_on_many_partitions_logs_few_lines", 1) {
+        return;
+    }
+    log::keep();
+    let dir = tempfile::tempdir().unwrap();
+    let app = start(
+        KafkaStreams::builder("quiet").state_dir(dir.path()).stream_threads(4),
+        24,
+    )
+    .await;
+    app.until_caught_up(seconds(60)).await.unwrap();
+    tokio::time::sleep(millis(2_200)).await;
+    let text = log::kept();
+    let lines = |level| text.lines().filter(|line| line.contains(level)).collect::<Vec<_>>();
+    let (info, warnings) = (lines(" INFO "), lines(" WARN "));
+    assert!(info.len() <= 10, "{info:#?}");
+    assert!(
+        info.concat().contains("tasks=24") && info.concat().contains("protocol=Streams"),
+        "{info:#?}"
+    );
+    let dropped: Vec<_> = warnings
+        .iter()
+        .filter(|line| line.contains("dropped records"))
+        .collect();
+    assert!(dropped.len() == 1 && !dropped[0].contains("count=1 "), "{warnings:#?}");
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exit_while_databases_open_keeps_its_status() {
+    if in_child("exit_while_databases_open_keeps_its_status", 5) {
+        return;
+    }
+    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("exit");
+    std::fs::remove_dir_all(&dir).ok();
+    let _app = start(KafkaStreams::builder("exit").state_dir(dir), 24).await;
+    tokio::time::sleep(millis(30)).await;
+    std::process::exit(0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn store_with_many_deletions_reports_its_rows() {
+    let (cluster, builder, dir) = (
+        MemoryCluster::new(),
+        StreamsBuilder::new(),
+        tempfile::tempdir().unwrap(),
+    );
+    cluster.create_topics(&["in"], 1).unwrap();
+    let _ = builder.table::<String, i64>("in").filter_with(|_, _| true, "rows");
+    let app = KafkaStreams::builder("rows")
+        .state_dir(dir.path())
+        .record_cache_bytes(0);
+    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+    for (keys, value) in [(0..50, Some(1)), (3..50, None)] {
+        let rows = keys.map(|key| (key.to_string(), value));
+        cluster
+            .write("in", StringSerde, OptionSerde::new(I64Serde), rows)
+            .unwrap();
+        app.until_caught_up(seconds(30)).await.unwrap();
+    }
+    let stores = app.metrics_handle().report().stores;
+    assert!(
+        !stores.is_empty() && stores.iter().all(|store| store.rows == Some(3)),
+        "{stores:?}"
+    );
+    app.close(CloseOptions::default()).await.unwrap();
+}
