@@ -100,7 +100,7 @@ mod tests {
 
         #[test]
         fn no_reference_remains_after_an_expansion(text in "(\\$\\{|\\}|:-|HOST|PORT|[a ]){0,10}") {
-            prop_assert!(!expanded(&text).is_ok_and(|value| value.contains("${")));
+            prop_assert!(!expanded(&text).is_ok_and(|value| value.contains("${")), "a reference remains");
         }
     }
 }
