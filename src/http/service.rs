@@ -5,7 +5,7 @@ use axum::{
     Router,
     extract::{DefaultBodyLimit, Request, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
-    middleware::{Next, from_fn_with_state},
+    middleware::{Next, from_fn_with_state, map_response},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
@@ -21,7 +21,12 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{health, instances, page, reply::ErrorResponse, requests::Endpoints, tables};
+use super::{
+    health, instances, page,
+    reply::{ErrorResponse, rejection_as_json},
+    requests::Endpoints,
+    tables,
+};
 use crate::{
     client::Requester,
     error::{Error, ErrorKind, Result},
@@ -146,6 +151,7 @@ impl HttpService {
             .route("/instance/rows/{store}", post(instances::rows))
             .route("/requests/{topic}/{*key}", self.endpoints.route())
             .layer(DefaultBodyLimit::max(KEY_BYTES))
+            .layer(map_response(rejection_as_json))
             .layer(from_fn_with_state(shared.clone(), require_token));
         Router::new()
             .route("/live", get(health::live))

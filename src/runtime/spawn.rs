@@ -20,6 +20,7 @@ use super::{
 use crate::{
     clock::{Clock, Now},
     cluster::Waker,
+    dsl::engine::repeats::Repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
     metrics::summary::Summary,
@@ -40,6 +41,15 @@ impl ThreadControls {
         for waker in self.wakers.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             waker.wake();
         }
+    }
+
+    #[cfg(feature = "rocksdb")]
+    fn kill_at_exit(&self) -> Arc<super::exit::Kill> {
+        let controls = self.clone();
+        super::exit::guard(move || {
+            controls.stop.request_kill();
+            controls.wake();
+        })
     }
 
     /// Requests a change in the number of stream threads.
@@ -78,6 +88,9 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(blueprint: Blueprint, clock: Clock) -> Result<Self> {
+        // The calling thread ends with the start-up. Those that it spawns inherit the collector.
+        let warnings = Repeats::default();
+        warnings.install();
         let [control_waker, updater_waker, leader_waker] = [(); 3].map(|()| Arc::new(ThreadWaker::default()));
         let wakers = ServiceWakers {
             control: control_waker.clone(),
@@ -125,17 +138,18 @@ impl Instance {
         for index in 0..threads.assembly.stream_threads() {
             threads.spawn(index)?;
         }
+        #[cfg(feature = "rocksdb")]
+        let exit_guard = controls.kill_at_exit();
         let supervisor = spawn(&format!("{name}-supervisor"), move || {
-            threads.supervise();
+            #[cfg(feature = "rocksdb")]
+            let _exit_guard = exit_guard;
+            threads.supervise(&warnings);
             let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
-            for thread in services {
-                if thread.join().is_err() {
-                    tracing::error!("a service thread has panicked");
-                }
-            }
+            services.into_iter().for_each(join_service);
             let state = assembly.b.state.clone();
             drop(assembly);
+            warnings.log_due(Duration::MAX);
             state.end();
         })?;
         Ok(Self {
@@ -228,6 +242,12 @@ impl Drop for Closing {
     }
 }
 
+fn join_service(thread: JoinHandle<()>) {
+    if thread.join().is_err() {
+        tracing::error!("a service thread has panicked");
+    }
+}
+
 /// Logs a stall, if there is one. Checks at most once a second.
 fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
     if now < *check_at {
@@ -277,7 +297,7 @@ impl StreamThreads {
     }
 
     /// Monitors the stream threads until all have ended.
-    fn supervise(&mut self) {
+    fn supervise(&mut self, warnings: &Repeats) {
         let b = self.assembly.b.clone();
         let mut check_at = Duration::ZERO;
         let mut summary = Summary::new(&b.metrics, self.clock.now());
@@ -287,7 +307,8 @@ impl StreamThreads {
             b.pace.tick();
             let now = self.clock.now();
             log_stall(&b, now.elapsed, &mut check_at);
-            summary.step(&b.metrics, now);
+            summary.step(&b.metrics, b.state.state() == State::Running, now);
+            warnings.log_due(now.elapsed);
             #[cfg(feature = "http")]
             b.metrics.record_history(now, self.controls.is_paused());
             if b.stop.requested() {
@@ -326,9 +347,13 @@ impl StreamThreads {
 
 fn spawn(name: &str, f: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>> {
     let application_id = crate::application_scope::current_application_id();
+    let warnings = Repeats::current();
     std::thread::Builder::new()
         .name(name.to_owned())
-        .spawn(|| crate::application_scope::within(application_id, f))
+        .spawn(move || {
+            warnings.iter().for_each(Repeats::install);
+            crate::application_scope::within(application_id, f);
+        })
         .map_err(|e| Error::new(ErrorKind::Fatal, "a thread cannot be started").caused_by(e))
 }
 

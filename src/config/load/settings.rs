@@ -59,10 +59,10 @@ settings! { |c, v|
             => c.guarantee = v.one_of(&[("at_least_once", ProcessingGuarantee::AtLeastOnce),
             ("exactly_once", ProcessingGuarantee::ExactlyOnce), ("exactly_once_beta", ProcessingGuarantee::ExactlyOnce),
             ("exactly_once_v2", ProcessingGuarantee::ExactlyOnce)])?;
-        /// Or `classic`; see [group protocols](operations.md#group-protocols).
-        group_protocol ["group.protocol"] = "`streams`", "streams or classic"
-            => c.group.protocol = v.one_of(&[("streams", GroupProtocol::Streams),
-            ("classic", GroupProtocol::Classic)])?;
+        /// Or `streams`, `classic`; see [group protocols](operations.md#group-protocols).
+        group_protocol ["group.protocol"] = "`auto`", "auto, streams or classic"
+            => c.group.protocol = v.one_of(&[("auto", None), ("streams", Some(GroupProtocol::Streams)),
+            ("classic", Some(GroupProtocol::Classic))])?;
         /// Directory for local state.
         state_dir ["state.dir"] = "under the system's temporary directory", "a folder" => c.state_dir = v.text.into();
         /// Processing threads, up to 1,024.
@@ -79,7 +79,7 @@ settings! { |c, v|
         /// The broker aborts a transaction that stays open longer. Under both guarantees it also [bounds cache
         /// flushes](operations.md#slow-functions).
         transaction_timeout ["transaction.timeout.ms"] = "`10s`", DURATION => c.transaction_timeout = v.duration()?;
-        /// Skips aborted input under at-least-once too. In a file or the environment, `isolation.level` also sets it.
+        /// Skips aborted input under at-least-once too. `isolation.level` and `consumer.isolation.level` also set it.
         read_committed [] = "`false`", YES_OR_NO => c.read_committed = v.yes_or_no()?;
         /// Wait for an empty input partition. 0 waits only for records already on the broker; -1 (`None`) never waits.
         max_task_idle ["max.task.idle.ms"] = "`0ms`",
