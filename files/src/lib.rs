@@ -1,1 +1,37 @@
 //! CSV, JSON Lines and Parquet files for replays and warm starts.
+//!
+//! [`FileInput`] and [`FileOutput`] choose the format by the file's extension. [`Csv`], [`JsonLines`] and `Parquet`
+//! (cargo feature `parquet`) name it. Rows are any type that implements serde's traits.
+//!
+//! ```no_run
+//! use millstream_files::{FileInput, FileOutput, Timestamp};
+//!
+//! #[derive(serde::Serialize, serde::Deserialize)]
+//! struct Payment {
+//!     card: String,
+//!     at: Timestamp,
+//!     amount: f64,
+//! }
+//!
+//! let input = FileInput::<Payment>::open("2025/*.csv.gz").key(|p| p.card.clone()).time(|p| p.at);
+//! let output = FileOutput::<Payment>::create("suspicious.jsonl");
+//! ```
+mod format;
+mod problem;
+mod read;
+mod time;
+mod write;
+
+#[cfg(feature = "parquet")]
+pub use format::Parquet;
+pub use format::{Csv, JsonLines};
+pub use read::FileInput;
+pub use time::{TimeUnit, Timestamp};
+pub use write::FileOutput;
+
+/// The maximum size of a CSV row or a JSON line. It also bounds the search for the end of an unclosed quote.
+const MAX_ROW_BYTES: usize = 8 << 20;
+/// The maximum number of columns of a file, or of fields of a struct in it.
+const MAX_COLUMNS: usize = 10_000;
+/// The column of a value that has no fields.
+const VALUE_COLUMN: &str = "value";

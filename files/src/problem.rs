@@ -1,0 +1,161 @@
+//! The internal error type. It never contains a value from a file.
+use std::{fmt, io};
+
+use millstream::{Error, ErrorKind, replay::InputError};
+use serde::{de, ser};
+
+pub(crate) const EXPORT_AGAIN: &str = "export or copy the file again";
+const CORRECT_ROW: &str =
+    "correct the row or the field's type, or install a deserialization handler that skips the row";
+
+/// An error whose file and line are not known yet. It is boxed because each cell's result has room for one.
+#[derive(Debug)]
+pub(crate) struct Problem(Box<Details>);
+
+#[derive(Debug)]
+struct Details {
+    /// `Processing` if only one row is affected.
+    kind: ErrorKind,
+    cause: String,
+    advice: &'static str,
+    column: Option<String>,
+    missing: Option<String>,
+}
+
+impl Problem {
+    fn new(kind: ErrorKind, cause: String, advice: &'static str) -> Self {
+        Self(Box::new(Details {
+            kind,
+            cause,
+            advice,
+            column: None,
+            missing: None,
+        }))
+    }
+
+    /// One row is unreadable.
+    pub(crate) fn row(cause: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
+    }
+
+    /// The program must be told something. Skipping rows would skip most of the file.
+    pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
+        Self::new(ErrorKind::Configuration, cause.into(), advice)
+    }
+
+    /// The rest of the file cannot be read or written.
+    pub(crate) fn file(cause: impl Into<String>, advice: &'static str) -> Self {
+        Self::new(ErrorKind::Fatal, cause.into(), advice)
+    }
+
+    pub(crate) fn missing(name: &str) -> Self {
+        let mut problem = Self::row(format!("the field `{name}` is missing"));
+        problem.0.missing = Some(name.to_owned());
+        problem
+    }
+
+    pub(crate) fn reading(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::UnexpectedEof => Self::file("the file is truncated", EXPORT_AGAIN),
+            io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput => {
+                Self::file(format!("the file is corrupt: {error}"), EXPORT_AGAIN)
+            }
+            _ => Self::file(format!("cannot read: {error}"), "check the path and its permissions"),
+        }
+    }
+
+    pub(crate) fn writing(error: impl fmt::Display) -> Self {
+        Self::file(
+            format!("cannot write: {error}"),
+            "check that the directory exists, is writable and has free space",
+        )
+    }
+
+    /// Adds the name of the enclosing column.
+    pub(crate) fn in_column(mut self, name: &str) -> Self {
+        self.0.column = Some(match self.0.column.take() {
+            Some(inner) => format!("{name}.{inner}"),
+            None => name.to_owned(),
+        });
+        self
+    }
+
+    /// Replaces the name of a field with that of its column. Returns whether the error is about that field.
+    pub(crate) fn rename_column(&mut self, field: &str, column: &str) -> bool {
+        let is_it = self.0.column.as_deref() == Some(field);
+        if is_it {
+            self.0.column = Some(column.to_owned());
+        }
+        is_it
+    }
+
+    /// Returns the name of the absent column, if that is the cause.
+    pub(crate) fn missing_column(&self) -> Option<&str> {
+        self.0.missing.as_deref().filter(|_| self.0.column.is_none())
+    }
+
+    pub(crate) fn is_of_one_row(&self) -> bool {
+        self.0.kind == ErrorKind::Processing
+    }
+
+    pub(crate) fn at(self, place: impl fmt::Display) -> Error {
+        let column = self.0.column.as_ref().map(|name| format!(", column `{name}`"));
+        let message = format!("{place}{}: {}", column.unwrap_or_default(), self.0.cause);
+        Error::new(self.0.kind, message).advised(self.0.advice)
+    }
+
+    pub(crate) fn in_input(self, place: impl fmt::Display) -> InputError {
+        match self.is_of_one_row() {
+            true => InputError::BadRow(self.at(place)),
+            false => InputError::Fatal(self.at(place)),
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.cause)
+    }
+}
+
+impl std::error::Error for Problem {}
+
+/// Serde's own messages, and those of most types, quote the value.
+impl de::Error for Problem {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self::row("the field's type rejects the value")
+    }
+
+    fn invalid_type(_: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        Self::row(format!("expected {expected}"))
+    }
+
+    fn invalid_value(_: de::Unexpected<'_>, expected: &dyn de::Expected) -> Self {
+        Self::row(format!("the value is not valid for {expected}"))
+    }
+
+    fn invalid_length(length: usize, expected: &dyn de::Expected) -> Self {
+        Self::row(format!("expected {expected}, but found {length} elements"))
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Self::row(format!("expected one of {}", expected.join(", ")))
+    }
+
+    fn missing_field(name: &'static str) -> Self {
+        Self::missing(name)
+    }
+
+    fn duplicate_field(name: &'static str) -> Self {
+        Self::row(format!("the field `{name}` occurs twice"))
+    }
+}
+
+impl ser::Error for Problem {
+    fn custom<T: fmt::Display>(message: T) -> Self {
+        Self::file(
+            format!("cannot serialize: {message}"),
+            "correct the `Serialize` implementation of the output type",
+        )
+    }
+}

@@ -1,0 +1,169 @@
+//! Matches the fields of a type with the columns of a file.
+use super::{cell::Cell, settings::Settings, shape::Shape, source::Source};
+use crate::{VALUE_COLUMN, problem::Problem};
+
+/// Compares names without regard to case, spaces and punctuation.
+pub(super) fn same_name(a: &str, b: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        name.chars()
+            .filter(|c| c.is_alphanumeric())
+            .flat_map(char::to_lowercase)
+    }
+    letters(a).eq(letters(b))
+}
+
+/// Where a field gets its value.
+#[derive(Debug)]
+pub(super) enum Binding {
+    Column(usize),
+    /// A column whose type is not guessed.
+    Text(usize),
+    /// The columns `field.a` and `field.b`, as the CSV writer names them.
+    Group(Vec<(String, Binding)>),
+}
+
+impl Binding {
+    pub(super) fn cell<'a>(&'a self, source: &'a dyn Source) -> Result<Cell<'a>, Problem> {
+        match self {
+            Self::Column(index) => source.cell(*index),
+            Self::Text(index) => {
+                let cell = source.cell(*index)?;
+                let text = cell.to_text().filter(|_| !cell.is_null()).map(|text| text.into_owned());
+                Ok(text.map_or(cell, |text| Cell::Text(text.into())))
+            }
+            Self::Group(members) => {
+                let mut entries = Vec::with_capacity(members.len());
+                for (name, binding) in members {
+                    entries.push((Cell::Text(name.into()), binding.cell(source)?));
+                }
+                let is_null = entries.iter().all(|(_, cell)| cell.is_null());
+                Ok(if is_null { Cell::Null } else { Cell::Map(entries) })
+            }
+        }
+    }
+
+    /// Groups columns by the first part of their names, down to a fixed depth.
+    fn group(columns: &[(&str, usize)], depth: usize) -> Self {
+        let split = |name| if depth < 16 { str::split_once(name, '.') } else { None };
+        let mut members: Vec<(String, Binding)> = Vec::new();
+        for &(name, index) in columns {
+            match split(name) {
+                None => members.push((name.to_owned(), Self::Column(index))),
+                Some((first, _)) if members.iter().any(|(name, _)| name == first) => {}
+                Some((first, _)) => {
+                    let inner = within(columns.iter().copied(), |prefix| prefix == first);
+                    members.push((first.to_owned(), Self::group(&inner, depth + 1)));
+                }
+            }
+        }
+        Self::Group(members)
+    }
+}
+
+/// Returns the columns whose names have this first part, without it.
+fn within<'a>(columns: impl Iterator<Item = (&'a str, usize)>, is_it: impl Fn(&str) -> bool) -> Vec<(&'a str, usize)> {
+    let inner = |(name, index): (&'a str, usize)| {
+        let (first, rest) = name.split_once('.')?;
+        is_it(first).then_some((rest, index))
+    };
+    columns.filter_map(inner).collect()
+}
+
+#[derive(Debug)]
+pub(super) struct Bindings {
+    /// The name of each field, and its source.
+    pub(super) fields: Vec<(String, Binding)>,
+    pub(super) key: Option<Binding>,
+    pub(super) time: Option<Binding>,
+}
+
+impl Bindings {
+    pub(super) fn new(names: &[String], settings: &Settings) -> Result<Self, Problem> {
+        let required = |name: &String| find(names, name, &[])?.ok_or_else(|| Problem::missing(name));
+        let mut fields = Vec::new();
+        for (field, column) in &settings.renamed {
+            fields.push((field.clone(), required(column)?));
+        }
+        let is_renamed = |name: &str| settings.renamed.iter().any(|(field, _)| field == name);
+        let wanted = settings.fields();
+        for field in wanted.iter().filter(|field| !is_renamed(field)) {
+            fields.extend(find(names, field, wanted)?.map(|binding| ((*field).to_owned(), binding)));
+        }
+        if settings.shape == Shape::Map {
+            let taken: Vec<_> = fields.iter().filter_map(|(_, binding)| index_of(binding)).collect();
+            let mut seen = std::collections::BTreeSet::new();
+            for (index, name) in names.iter().enumerate() {
+                if !seen.insert(name) {
+                    return Err(ambiguous(name));
+                }
+                if !taken.contains(&index) && !is_renamed(name) {
+                    fields.push((name.clone(), Binding::Column(index)));
+                }
+            }
+        }
+        for name in &settings.texts {
+            let index = index_of(&required(name)?);
+            for (_, binding) in fields.iter_mut().filter(|(_, binding)| index_of(binding) == index) {
+                if let Binding::Column(index) = *binding {
+                    *binding = Binding::Text(index);
+                }
+            }
+        }
+        Ok(Self {
+            fields,
+            key: settings.key_column.as_ref().map(required).transpose()?,
+            time: settings.time_column.as_ref().map(required).transpose()?,
+        })
+    }
+
+    /// Returns the columns to read, in ascending order.
+    #[cfg(feature = "parquet")]
+    pub(super) fn columns(&self) -> Vec<usize> {
+        let fields = self.fields.iter().map(|(_, binding)| binding);
+        let mut left: Vec<_> = fields.chain(&self.key).chain(&self.time).collect();
+        let mut columns = std::collections::BTreeSet::new();
+        while let Some(binding) = left.pop() {
+            columns.extend(index_of(binding));
+            if let Binding::Group(members) = binding {
+                left.extend(members.iter().map(|(_, member)| member));
+            }
+        }
+        columns.into_iter().collect()
+    }
+
+    pub(super) fn single(&self) -> Result<&Binding, Problem> {
+        let first = self.fields.first().map(|(_, binding)| binding);
+        first.ok_or_else(|| Problem::missing(VALUE_COLUMN))
+    }
+}
+
+fn index_of(binding: &Binding) -> Option<usize> {
+    match binding {
+        Binding::Column(index) | Binding::Text(index) => Some(*index),
+        Binding::Group(_) => None,
+    }
+}
+
+/// Prefers the exact name. A column that has the exact name of one of `others` belongs to that field.
+fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Binding>, Problem> {
+    let columns = || names.iter().map(String::as_str).zip(0_usize..);
+    let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();
+    if found.is_empty() {
+        found.extend(columns().filter(|(name, _)| same_name(name, wanted) && !others.contains(name)));
+    }
+    match found[..] {
+        [(_, index)] => Ok(Some(Binding::Column(index))),
+        [] => {
+            let members = within(columns(), |first| same_name(first, wanted));
+            Ok((!members.is_empty()).then(|| Binding::group(&members, 0)))
+        }
+        _ => Err(ambiguous(wanted)),
+    }
+}
+
+fn ambiguous(name: &str) -> Problem {
+    Problem::setting(
+        format!("several columns match the name `{name}`"),
+        "rename one in the file, or give the exact name (`column`)",
+    )
+}

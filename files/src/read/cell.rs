@@ -1,0 +1,149 @@
+//! One value of any format, and its conversions to the type that a field asks for.
+use std::borrow::Cow;
+
+use super::number::{self, Mark};
+use crate::{Timestamp, problem::Problem, time::TimeParser};
+
+/// Every integer up to this is exact as an `f64`.
+const EXACT: f64 = (1_u64 << 53) as f64;
+
+#[derive(Debug)]
+#[cfg_attr(
+    not(feature = "parquet"),
+    expect(dead_code, reason = "only Parquet has typed numbers and times")
+)]
+pub(super) enum Cell<'a> {
+    Null,
+    Bool(bool),
+    Int(i128),
+    Float(f64),
+    /// A JSON number or a decimal, with all its digits.
+    Number(Cow<'a, str>),
+    /// Milliseconds since the epoch.
+    Time(i64),
+    Text(Cow<'a, str>),
+    /// A CSV field, which may be of any type.
+    Untyped(&'a str, Mark),
+    Bytes(&'a [u8]),
+    List(Vec<Cell<'a>>),
+    Map(Vec<(Cell<'a>, Cell<'a>)>),
+}
+
+impl<'a> Cell<'a> {
+    pub(super) fn is_null(&self) -> bool {
+        matches!(self, Self::Null | Self::Untyped("" | "NULL" | "null" | "\\N", _))
+    }
+
+    pub(super) fn unexpected(&self, expected: &str) -> Problem {
+        match self.is_null() {
+            true => Problem::row(format!("expected {expected}, but the value is empty")),
+            false => Problem::row(format!("expected {expected}")),
+        }
+    }
+
+    /// Returns the text of a cell that is stored as text.
+    pub(super) fn as_str(&self) -> Option<&str> {
+        match self {
+            Self::Number(text) | Self::Text(text) => Some(text),
+            Self::Untyped(text, _) => Some(text),
+            Self::Bytes(bytes) => str::from_utf8(bytes).ok(),
+            _ => None,
+        }
+    }
+
+    pub(super) fn to_text(&self) -> Option<Cow<'_, str>> {
+        Some(Cow::Owned(match self {
+            Self::Bool(value) => value.to_string(),
+            Self::Int(value) => value.to_string(),
+            Self::Float(value) => value.to_string(),
+            Self::Time(ms) => Timestamp(*ms).to_string(),
+            _ => return self.as_str().map(Cow::Borrowed),
+        }))
+    }
+
+    fn plain_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
+        match self {
+            Self::Number(text) => Ok(Some(Cow::Borrowed(text))),
+            Self::Untyped(text, mark) => number::plain(text, *mark),
+            _ => self
+                .as_str()
+                .map_or(Ok(None), |text| number::plain(text, Mark::LikelyPoint)),
+        }
+    }
+
+    pub(super) fn to_bool(&self) -> Result<bool, Problem> {
+        let text = match self {
+            Self::Bool(value) => return Ok(*value),
+            _ => self.to_text().unwrap_or_default(),
+        };
+        let is_any = |words: [&str; 6]| words.iter().any(|word| word.eq_ignore_ascii_case(text.trim()));
+        match is_any(["1", "true", "t", "yes", "y", "1.0"]) {
+            false if !is_any(["0", "false", "f", "no", "n", "0.0"]) => Err(self.unexpected("true, false, 1 or 0")),
+            value => Ok(value),
+        }
+    }
+
+    pub(super) fn to_integer(&self) -> Result<i128, Problem> {
+        let integer = match self {
+            Self::Int(value) => Some(*value),
+            Self::Bool(value) => Some(i128::from(*value)),
+            Self::Time(ms) => Some(i128::from(*ms)),
+            Self::Float(value) => (value.fract() == 0.0 && value.abs() <= EXACT).then_some(*value as i128),
+            _ => self.plain_number()?.and_then(|plain| number::integer(&plain)),
+        };
+        integer.ok_or_else(|| self.unexpected("an integer"))
+    }
+
+    /// A 64-bit field also takes a time in text, as milliseconds.
+    pub(super) fn to_integer_or_time(&self, times: &TimeParser) -> Result<i128, Problem> {
+        self.to_integer().or_else(|problem| {
+            let has_date = |text: &&str| text.trim().split(['-', '/', '.', ':']).count() > 2;
+            match self.as_str().filter(has_date) {
+                Some(text) => times.text(text).map(i128::from),
+                None => Err(problem),
+            }
+        })
+    }
+
+    pub(super) fn to_float(&self) -> Result<f64, Problem> {
+        let float = match self {
+            Self::Float(value) => Some(*value),
+            Self::Int(value) => Some(*value as f64),
+            _ => self.plain_number()?.and_then(|plain| plain.parse().ok()),
+        };
+        float.ok_or_else(|| self.unexpected("a number"))
+    }
+
+    pub(super) fn to_time(&self, times: &TimeParser) -> Result<i64, Problem> {
+        match self {
+            Self::Time(ms) => Ok(*ms),
+            Self::Int(number) => times.number(*number),
+            _ => match self.to_text().filter(|_| !self.is_null()) {
+                Some(text) => times.text(&text),
+                None => Err(self.unexpected("a time")),
+            },
+        }
+    }
+
+    /// Gives text the type that it appears to have, for a field that accepts any.
+    pub(super) fn guessed(self) -> Result<Cell<'a>, Problem> {
+        let plain = match &self {
+            Self::Untyped(..) if self.is_null() => return Ok(Self::Null),
+            Self::Untyped("true" | "True" | "TRUE", _) => return Ok(Self::Bool(true)),
+            Self::Untyped("false" | "False" | "FALSE", _) => return Ok(Self::Bool(false)),
+            Self::Untyped(text, _) if number::looks_numeric(text) => self.plain_number()?,
+            Self::Number(_) => self.plain_number()?,
+            _ => None,
+        };
+        let number = plain.and_then(|plain| {
+            let integer = plain.parse::<i64>().map(i128::from);
+            match integer.or_else(|_| plain.parse::<u64>().map(i128::from)) {
+                Ok(integer) => Some(Self::Int(integer)),
+                // An integer of more than 64 bits stays text, because it would lose digits.
+                Err(_) if !plain.contains(['.', 'e', 'E']) => None,
+                Err(_) => plain.parse().ok().filter(|x: &f64| x.is_finite()).map(Self::Float),
+            }
+        });
+        Ok(number.unwrap_or(self))
+    }
+}

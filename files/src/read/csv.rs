@@ -1,0 +1,96 @@
+//! Reads the rows of a CSV file.
+use std::{
+    io::BufRead,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use super::{
+    cell::Cell,
+    dialect::{Dialect, SAMPLE_BYTES},
+    number::Mark,
+    records::Records,
+    settings::Settings,
+    source::Source,
+    text::{Text, not_unicode},
+};
+use crate::{
+    MAX_ROW_BYTES,
+    problem::{EXPORT_AGAIN, Problem},
+};
+
+pub(super) struct CsvSource {
+    records: Records<Box<dyn BufRead + Send>>,
+    bytes_read: Arc<AtomicU64>,
+    names: Vec<String>,
+    /// The header's width with its trailing unnamed columns, which a row may have or omit.
+    max_width: usize,
+    marks: Vec<Mark>,
+}
+
+impl CsvSource {
+    pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
+        let mut text = Text::open(path)?;
+        let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
+        let mut records = Records::new(text.reader, dialect.delimiter, MAX_ROW_BYTES);
+        records.skip_lines(dialect.header_line - 1)?;
+        records.advance()?;
+        let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+        Ok(Self {
+            names: (0..records.used_width()).map(name).collect(),
+            max_width: records.width(),
+            records,
+            bytes_read: text.bytes_read,
+            marks: dialect.marks,
+        })
+    }
+
+    fn wrong_width(&self) -> Problem {
+        let (width, expected) = (self.records.width(), self.names.len());
+        let cause = format!("the row has {width} fields, but the header has {expected}");
+        if self.records.is_unterminated && width < expected {
+            Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
+        } else if self.records.spans_lines {
+            // Skipping it could skip many rows.
+            Problem::file(cause, "look for a quote that is not closed on this line")
+        } else {
+            Problem::row(cause)
+        }
+    }
+}
+
+impl Source for CsvSource {
+    fn advance(&mut self) -> Result<bool, Problem> {
+        while self.records.advance()? {
+            match self.records.used_width() {
+                0 => {}
+                used if used <= self.max_width && self.records.width() >= self.names.len() => return Ok(true),
+                _ => return Err(self.wrong_width()),
+            }
+        }
+        Ok(false)
+    }
+
+    fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
+        let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
+        Ok(Cell::Untyped(
+            text,
+            self.marks.get(index).copied().unwrap_or(Mark::Unknown),
+        ))
+    }
+
+    fn position(&self) -> String {
+        format!("line {}", self.records.line)
+    }
+
+    fn bytes_read(&self) -> u64 {
+        self.bytes_read.load(Relaxed)
+    }
+}

@@ -1,0 +1,131 @@
+//! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
+use std::cmp::Reverse;
+
+use super::{
+    binding::same_name,
+    number::{self, Mark},
+    records::Records,
+    settings::Settings,
+};
+use crate::{MAX_ROW_BYTES, problem::Problem};
+
+pub(super) const SAMPLE_BYTES: usize = 256 << 10;
+const SAMPLE_ROWS: usize = 200;
+/// The header must be one of this many non-empty rows.
+const HEADER_ROWS: usize = 20;
+/// In order of preference.
+const DELIMITERS: [u8; 4] = *b",;\t|";
+
+pub(super) struct Dialect {
+    pub(super) delimiter: u8,
+    pub(super) header_line: u64,
+    /// The decimal mark of each column of the header.
+    pub(super) marks: Vec<Mark>,
+}
+
+struct SampleRow {
+    line: u64,
+    width: usize,
+    /// Without trailing blank fields.
+    fields: Vec<String>,
+}
+
+impl Dialect {
+    pub(super) fn detect(sample: &[u8], settings: &Settings) -> Result<Self, Problem> {
+        let expected = settings.expected_names();
+        let delimiters = settings.delimiter.map_or(DELIMITERS.to_vec(), |c| vec![c as u8]);
+        let mut best = None;
+        let mut first_problem = None;
+        for delimiter in delimiters {
+            let (rows, problem) = split(sample, delimiter, settings.header_line.unwrap_or(1));
+            first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
+            let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
+            for (index, header) in rows.iter().enumerate().take(candidates) {
+                let is_there = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
+                let found = expected.iter().filter(is_there).count();
+                if found == 0 && settings.header_line.is_none() && !is_plausible(header, &rows[..index]) {
+                    continue;
+                }
+                let (below, width) = (&rows[index + 1..], header.fields.len());
+                let fitting = below
+                    .iter()
+                    .filter(|row| row.width >= width && row.fields.len() <= header.width);
+                let fits = fitting.count() * 2 >= below.len() && !is_title(header, below.first());
+                let score = (found, fits, width > 1, Reverse(header.line), width);
+                if best.as_ref().is_none_or(|(best, _)| score > *best) {
+                    let marks = (0..header.width).map(|column| mark(below, column, delimiter, settings));
+                    let dialect = Self {
+                        delimiter,
+                        header_line: header.line,
+                        marks: marks.collect(),
+                    };
+                    best = Some((score, dialect));
+                }
+            }
+        }
+        best.map(|(_, dialect)| dialect)
+            .ok_or_else(|| first_problem.unwrap_or_else(|| no_header(sample)))
+    }
+}
+
+fn no_header(sample: &[u8]) -> Problem {
+    match sample.trim_ascii().is_empty() {
+        true => Problem::file("the file is empty", crate::problem::EXPORT_AGAIN),
+        false => Problem::setting(
+            format!("none of the first {HEADER_ROWS} rows is a header with column names"),
+            "add a header, or give its line (`header_line`)",
+        ),
+    }
+}
+
+/// Returns the complete non-empty rows from a line on, and the error that ended them.
+fn split(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
+    let mut records = Records::new(sample, delimiter, MAX_ROW_BYTES);
+    let mut rows = Vec::new();
+    let mut read = || -> Result<(), Problem> {
+        records.skip_lines(first_line.saturating_sub(1))?;
+        while rows.len() < SAMPLE_ROWS && records.advance()? {
+            let is_cut = records.is_unterminated && sample.len() == SAMPLE_BYTES && !rows.is_empty();
+            let text = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+            let fields: Vec<_> = (0..records.used_width()).map(text).collect();
+            if !fields.is_empty() && !is_cut {
+                let (line, width) = (records.line, records.width());
+                rows.push(SampleRow { line, width, fields });
+            }
+        }
+        Ok(())
+    };
+    let problem = read().err();
+    (rows, problem)
+}
+
+/// A header has no numbers or times, and is wider than the titles above it. Otherwise rows of data would be skipped.
+fn is_plausible(header: &SampleRow, above: &[SampleRow]) -> bool {
+    let is_value = |field: &String| {
+        let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
+        field.contains(|c: char| c.is_ascii_digit()) && field.chars().all(is_part) && !field.starts_with(['T', 'Z'])
+    };
+    let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
+    !header.fields.iter().any(is_value) && above.iter().all(is_narrower)
+}
+
+/// Spreadsheets pad a title with empty fields to the width of the table.
+fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
+    row.fields.len() < row.width && next.is_some_and(|next| next.fields.len() > row.fields.len())
+        || row.fields.len() == 1 && row.width > 2
+}
+
+fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> Mark {
+    if let Some(mark) = settings.decimal_mark {
+        return Mark::Set(mark);
+    }
+    let mut proven = rows
+        .iter()
+        .filter_map(|row| number::proven_mark(row.fields.get(column)?));
+    match proven.next() {
+        Some(first) if proven.all(|mark| mark == first) => Mark::Seen(first),
+        // Spreadsheets use semicolons where the decimal mark is a comma.
+        None if delimiter != b';' => Mark::LikelyPoint,
+        _ => Mark::Unknown,
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads the rows of a JSON Lines file.
+use std::{
+    borrow::Cow,
+    fmt,
+    io::{BufRead, Read},
+    ops::Range,
+    path::Path,
+    sync::atomic::Ordering::Relaxed,
+};
+
+use serde::{Deserialize, Deserializer, de};
+use serde_json::value::RawValue;
+
+use super::{
+    cell::Cell,
+    source::Source,
+    text::{Text, not_unicode, too_long, too_wide},
+};
+use crate::{
+    MAX_COLUMNS, MAX_ROW_BYTES, VALUE_COLUMN,
+    problem::{EXPORT_AGAIN, Problem},
+};
+
+const MAX_DEPTH: usize = 32;
+const ONE_PER_LINE: &str = "write one JSON value per line, as `jq -c '.[]'` does for an array";
+
+pub(super) struct JsonSource {
+    text: Text,
+    line: String,
+    number: u64,
+    has_rows: bool,
+    names: Vec<String>,
+    has_new_names: bool,
+    /// Where each value is in the line.
+    values: Vec<Range<usize>>,
+}
+
+impl JsonSource {
+    pub(super) fn open(path: &Path) -> Result<Self, Problem> {
+        Ok(Self {
+            text: Text::open(path)?,
+            line: String::new(),
+            number: 0,
+            has_rows: false,
+            names: Vec::new(),
+            has_new_names: false,
+            values: Vec::new(),
+        })
+    }
+
+    fn read_line(&mut self) -> Result<bool, Problem> {
+        let mut bytes = std::mem::take(&mut self.line).into_bytes();
+        bytes.clear();
+        self.number += 1;
+        let mut limited = (&mut self.text.reader).take(MAX_ROW_BYTES as u64 + 1);
+        if limited.read_until(b'\n', &mut bytes).map_err(Problem::reading)? > MAX_ROW_BYTES {
+            return Err(too_long(ONE_PER_LINE));
+        }
+        self.line = String::from_utf8(bytes).map_err(|error| match error.utf8_error().error_len() {
+            None => Problem::file("the file is truncated", EXPORT_AGAIN),
+            Some(_) => not_unicode(),
+        })?;
+        Ok(!self.line.is_empty())
+    }
+
+    fn split(&mut self) -> Result<(), Problem> {
+        let line = &self.line;
+        let fields = match line.trim_start().starts_with('{') {
+            true => serde_json::from_str(line).map(|Object(fields)| fields),
+            false => serde_json::from_str::<&RawValue>(line).map(|raw| vec![(Name(VALUE_COLUMN.into()), raw)]),
+        };
+        let fields = fields.map_err(|error| match error.is_eof() {
+            true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
+            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => {
+                Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
+            }
+            _ => invalid(error),
+        })?;
+        if fields.len() > MAX_COLUMNS {
+            return Err(too_wide());
+        }
+        self.has_rows = true;
+        self.has_new_names = !fields.iter().map(|(name, _)| &*name.0).eq(&self.names);
+        if self.has_new_names {
+            self.names = fields.iter().map(|(name, _)| name.0.to_string()).collect();
+        }
+        self.values.clear();
+        self.values.extend(fields.iter().map(|(_, raw)| {
+            let start = raw.get().as_ptr().addr() - line.as_ptr().addr();
+            start..start + raw.get().len()
+        }));
+        Ok(())
+    }
+}
+
+impl Source for JsonSource {
+    fn advance(&mut self) -> Result<bool, Problem> {
+        while self.read_line()? {
+            if !self.line.trim().is_empty() {
+                return self.split().map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
+        cell(&self.line[self.values[index].clone()], 0)
+    }
+
+    fn position(&self) -> String {
+        format!("line {}", self.number)
+    }
+
+    fn bytes_read(&self) -> u64 {
+        self.text.bytes_read.load(Relaxed)
+    }
+
+    fn json_line(&self) -> Option<&str> {
+        Some(&self.line)
+    }
+
+    fn has_new_names(&self) -> bool {
+        self.has_new_names
+    }
+}
+
+pub(super) fn invalid(error: serde_json::Error) -> Problem {
+    Problem::row(format!("invalid JSON at character {}", error.column()))
+}
+
+pub(super) fn parse(text: &str) -> Result<Cell<'_>, Problem> {
+    cell(serde_json::from_str::<&RawValue>(text).map_err(invalid)?.get(), 0)
+}
+
+/// Converts valid JSON. Numbers keep their digits, which a `serde_json::Value` would round.
+fn cell(json: &str, depth: usize) -> Result<Cell<'_>, Problem> {
+    if depth > MAX_DEPTH {
+        return Err(Problem::row(format!("the value has more than {MAX_DEPTH} levels")));
+    }
+    Ok(match json.bytes().next() {
+        Some(b'n') | None => Cell::Null,
+        Some(b't') => Cell::Bool(true),
+        Some(b'f') => Cell::Bool(false),
+        Some(b'"') => Cell::Text(serde_json::from_str::<Name<'_>>(json).map_err(invalid)?.0),
+        Some(b'[') => {
+            let items: Vec<&RawValue> = serde_json::from_str(json).map_err(invalid)?;
+            let cells = items.into_iter().map(|item| cell(item.get(), depth + 1));
+            Cell::List(cells.collect::<Result<_, _>>()?)
+        }
+        Some(b'{') => {
+            let Object(fields) = serde_json::from_str(json).map_err(invalid)?;
+            let entries = fields.into_iter();
+            let entries = entries.map(|(name, raw)| Ok((Cell::Text(name.0), cell(raw.get(), depth + 1)?)));
+            Cell::Map(entries.collect::<Result<_, Problem>>()?)
+        }
+        Some(_) => Cell::Number(json.into()),
+    })
+}
+
+/// A string that is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// The fields of an object, in order and unparsed.
+struct Object<'a>(Vec<(Name<'a>, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Object<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Object(Vec::new()))
+    }
+}
+
+impl<'de> de::Visitor<'de> for Object<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some(field) = map.next_entry()? {
+            self.0.push(field);
+        }
+        Ok(self)
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads several files one after another, or merged by time.
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque},
+    path::PathBuf,
+};
+
+use millstream::replay::{InputError, Row};
+use serde::de::DeserializeOwned;
+
+use super::source::{Decoder, Reader};
+use crate::problem::Problem;
+
+/// The maximum number of files that overlap in time. Each needs a file descriptor and a buffer.
+const MAX_OPEN: usize = 256;
+
+/// A time and the index of a file, which breaks ties.
+type Rank = (i64, usize);
+
+struct File<V, K> {
+    path: PathBuf,
+    size: u64,
+    reader: Option<Box<Reader>>,
+    /// The key and value of the row that waits for its turn. A whole `Row` is not `Send`.
+    head: (Option<K>, Option<V>),
+}
+
+pub(super) struct Merge<V, K> {
+    files: Vec<File<V, K>>,
+    is_by_time: bool,
+    /// The unopened files, by the time of their first row.
+    waiting: VecDeque<Rank>,
+    heads: BinaryHeap<Reverse<Rank>>,
+    /// The file that is read next, because it is new or supplied the last row.
+    current: Option<usize>,
+    finished_bytes: u64,
+}
+
+impl<V: DeserializeOwned, K> Merge<V, K> {
+    pub(super) fn new(paths: Vec<(PathBuf, u64)>, by_time: bool, decoder: &Decoder<V, K>) -> Result<Self, InputError> {
+        let is_by_time = by_time && paths.len() > 1;
+        let (mut files, mut waiting) = (Vec::new(), Vec::new());
+        for (path, size) in paths {
+            let start = match is_by_time {
+                true => first_time(Reader::open(&path, &decoder.settings)?, decoder)?,
+                false => 0,
+            };
+            waiting.push((start, files.len()));
+            let (reader, head) = (None, (None, None));
+            files.push(File {
+                path,
+                size,
+                reader,
+                head,
+            });
+        }
+        waiting.sort_unstable();
+        Ok(Self {
+            files,
+            is_by_time,
+            waiting: waiting.into(),
+            heads: BinaryHeap::new(),
+            current: None,
+            finished_bytes: 0,
+        })
+    }
+
+    pub(super) fn next(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, InputError> {
+        loop {
+            if let Some(index) = self.current {
+                let file = &mut self.files[index];
+                let reader = match &mut file.reader {
+                    Some(reader) => reader,
+                    none => none.insert(Box::new(Reader::open(&file.path, &decoder.settings)?)),
+                };
+                match reader.next(decoder)? {
+                    Some(row) if !self.is_by_time => return Ok(Some(row)),
+                    Some(row) => {
+                        self.heads.push(Reverse((row.timestamp, index)));
+                        file.head = (row.key, row.value);
+                    }
+                    None => {
+                        file.reader = None;
+                        self.finished_bytes += file.size;
+                    }
+                }
+            }
+            let is_due = |start: &mut Rank| self.heads.peek().is_none_or(|Reverse(head)| *start < *head);
+            let Some((_, index)) = self.waiting.pop_front_if(is_due) else {
+                let earliest = self.heads.pop();
+                self.current = earliest.map(|Reverse((_, index))| index);
+                return Ok(earliest.map(|Reverse((time, index))| {
+                    let (key, value) = std::mem::take(&mut self.files[index].head);
+                    Row::new(key, value, time)
+                }));
+            };
+            if self.heads.len() >= MAX_OPEN {
+                let cause = format!("more than {MAX_OPEN} files overlap in time");
+                let problem = Problem::setting(cause, "call `sort` on the input");
+                return Err(problem.in_input(self.files[index].path.display()));
+            }
+            self.current = Some(index);
+        }
+    }
+
+    pub(super) fn position(&self) -> Option<String> {
+        Some(self.files[self.current?].reader.as_ref()?.position())
+    }
+
+    pub(super) fn progress(&self) -> Option<f64> {
+        let total: u64 = self.files.iter().map(|file| file.size).sum();
+        let readers = self.files.iter().filter_map(|file| file.reader.as_ref());
+        let read = self.finished_bytes + readers.map(|reader| reader.bytes_read()).sum::<u64>();
+        (total > 0).then(|| (read as f64 / total as f64).min(1.0))
+    }
+}
+
+/// Bad rows are reported when the file is read again.
+fn first_time<V: DeserializeOwned, K>(mut reader: Reader, decoder: &Decoder<V, K>) -> Result<i64, InputError> {
+    loop {
+        match reader.next(decoder) {
+            Ok(row) => return Ok(row.map_or(i64::MIN, |row| row.timestamp)),
+            Err(InputError::BadRow(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! The input of a replay or a warm start, and its options.
+mod binding;
+mod cell;
+mod csv;
+mod deserializer;
+mod dialect;
+mod json;
+mod merge;
+mod number;
+#[cfg(feature = "parquet")]
+mod parquet;
+mod paths;
+pub(crate) mod records;
+mod settings;
+mod shape;
+mod source;
+pub(crate) mod text;
+
+use std::{
+    any::TypeId,
+    fmt,
+    path::{Path, PathBuf},
+};
+
+use millstream::{
+    Error,
+    replay::{Input, InputError, Row, RowOrder},
+};
+use serde::de::DeserializeOwned;
+
+use self::{
+    merge::Merge,
+    settings::Settings,
+    shape::Shape,
+    source::{Decoder, Key},
+};
+use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
+
+/// Reads values of type `V` and keys of type `K` from CSV, JSON Lines or Parquet files.
+///
+/// A field is read from the column of its name, without regard to case, spaces and punctuation. A value without fields
+/// is read from the column `value`. Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
+/// The files are opened, and the options checked, when the first row is read.
+#[must_use]
+pub struct FileInput<V, K = String> {
+    pattern: PathBuf,
+    decoder: Decoder<V, K>,
+    order: RowOrder,
+    /// Whether the first time must be checked, because it may be a number of another unit.
+    is_unit_unchecked: bool,
+    files: Option<Merge<V, K>>,
+    failure: Option<Error>,
+}
+
+impl<V: DeserializeOwned, K> FileInput<V, K> {
+    /// Reads a file, the files in a directory, or those that match a pattern such as `2025/**/*.csv.gz`.
+    ///
+    /// The extension selects the format. Each file must be in time order; files that overlap are merged.
+    pub fn open(pattern: impl AsRef<Path>) -> Self {
+        Self::new(pattern.as_ref(), None)
+    }
+
+    pub(crate) fn new(pattern: &Path, format: Option<Format>) -> Self {
+        Self {
+            pattern: pattern.to_owned(),
+            decoder: Decoder {
+                settings: Settings::new(format, Shape::of::<V>()),
+                key: Key::None,
+                time: None,
+            },
+            order: RowOrder::Sorted,
+            is_unit_unchecked: false,
+            files: None,
+            failure: None,
+        }
+    }
+
+    /// Computes the key of each row. By default, keys are null.
+    pub fn key<K2>(self, key: impl Fn(&V) -> K2 + Send + 'static) -> FileInput<V, K2> {
+        let Decoder { mut settings, time, .. } = self.decoder;
+        settings.key_column = None;
+        let key = Key::Function(Box::new(key));
+        FileInput {
+            pattern: self.pattern,
+            decoder: Decoder { settings, key, time },
+            order: self.order,
+            is_unit_unchecked: self.is_unit_unchecked,
+            files: None,
+            failure: None,
+        }
+    }
+
+    /// Reads the key from a column, which need not be a field of `V`. An empty value is a null key.
+    pub fn key_column(mut self, name: impl Into<String>) -> Self
+    where
+        K: DeserializeOwned,
+    {
+        self.decoder.settings.key_column = Some(name.into());
+        self.decoder.key = Key::Column(|cell| K::deserialize(cell));
+        self
+    }
+
+    /// Computes the time of each row, as a [`Timestamp`] or in milliseconds since the epoch.
+    ///
+    /// An `i64` field gets milliseconds from ISO 8601 text and Parquet timestamps, but a number is left unchanged. It
+    /// is an error if the first one appears to have another unit.
+    pub fn time<T: Into<i64> + 'static>(mut self, time: impl Fn(&V) -> T + Send + 'static) -> Self {
+        // Serde reads a flattened struct before it knows the types of its fields.
+        self.is_unit_unchecked =
+            TypeId::of::<T>() != TypeId::of::<Timestamp>() || self.decoder.settings.shape == Shape::Map;
+        self.decoder.settings.time_column = None;
+        self.decoder.time = Some(Box::new(move |value| time(value).into()));
+        self
+    }
+
+    /// Reads the time from a column, like a [`Timestamp`]. It need not be a field of `V`.
+    pub fn time_column(mut self, name: impl Into<String>) -> Self {
+        self.is_unit_unchecked = false;
+        self.decoder.settings.time_column = Some(name.into());
+        self.decoder.time = None;
+        self
+    }
+
+    /// Parses times with a [`strptime` format](https://docs.rs/jiff/0.2/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
+    /// Times without an offset are in UTC.
+    pub fn time_format(mut self, format: impl Into<String>) -> Self {
+        self.decoder.settings.times.format = Some(format.into());
+        self
+    }
+
+    /// Sets the unit of numbers in the time column and in [`Timestamp`] fields. By default, it is the unit that gives
+    /// a time between 1980 and 2286.
+    pub fn time_unit(mut self, unit: TimeUnit) -> Self {
+        self.decoder.settings.times.unit = Some(unit);
+        self
+    }
+
+    /// Sorts the rows by time. Rows with equal times stay in the order of the file names and lines.
+    pub fn sort(mut self) -> Self {
+        self.order = RowOrder::Sort;
+        self
+    }
+
+    /// Processes the rows in the order of the file names and lines, so that some may be late.
+    pub fn arrival_order(mut self) -> Self {
+        self.order = RowOrder::Arrival;
+        self
+    }
+
+    /// Reads a field from a column with another name.
+    pub fn column(mut self, field: impl Into<String>, column: impl Into<String>) -> Self {
+        let (field, renamed) = (field.into(), &mut self.decoder.settings.renamed);
+        renamed.retain(|(other, _)| *other != field);
+        renamed.push((field, column.into()));
+        self
+    }
+
+    /// Reads a column as text even if it has only digits. This matters where `V` does not state the type: in a
+    /// `serde_json::Value`, and under `#[serde(flatten)]`.
+    pub fn text_column(mut self, name: impl Into<String>) -> Self {
+        self.decoder.settings.texts.push(name.into());
+        self
+    }
+
+    /// Sets the delimiter of CSV. By default, a comma, semicolon, tab or `|` is detected.
+    pub fn delimiter(mut self, delimiter: char) -> Self {
+        self.decoder.settings.delimiter = Some(delimiter);
+        self
+    }
+
+    /// Sets the decimal mark of CSV to `'.'` or `','`. By default, it is detected.
+    pub fn decimal_mark(mut self, mark: char) -> Self {
+        self.decoder.settings.decimal_mark = Some(mark);
+        self
+    }
+
+    /// Sets the line of the CSV header, counted from 1. By default, it is detected among the first 20 rows.
+    pub fn header_line(mut self, line: u64) -> Self {
+        self.decoder.settings.header_line = Some(line);
+        self
+    }
+
+    /// Returns the column names of the first file. For JSON Lines, these are the fields of its first row.
+    ///
+    /// # Errors
+    /// If no file matches, or the first one is unreadable.
+    pub fn columns(&self) -> Result<Vec<String>, Error> {
+        let (path, _) = &self.paths()?[0];
+        let mut source = source::open(path, &self.decoder.settings).map_err(|problem| problem.at(path.display()))?;
+        while source.names().is_empty() {
+            match source.advance() {
+                Ok(false) => break,
+                Err(problem) if !problem.is_of_one_row() => return Err(problem.at(path.display())),
+                _ => {}
+            }
+        }
+        Ok(source.names().to_vec())
+    }
+
+    fn paths(&self) -> Result<Vec<(PathBuf, u64)>, Error> {
+        paths::expand(&self.pattern, self.decoder.settings.format).map_err(|problem| problem.at(self.pattern.display()))
+    }
+
+    fn read(&mut self) -> Result<Option<Row<K, V>>, InputError> {
+        if self.files.is_none() {
+            let paths = self.paths().map_err(InputError::Fatal)?;
+            self.files = Some(Merge::new(paths, self.order == RowOrder::Sorted, &self.decoder)?);
+        }
+        let row = self
+            .files
+            .as_mut()
+            .map_or(Ok(None), |files| files.next(&self.decoder))?;
+        if let Some(row) = &row
+            && std::mem::take(&mut self.is_unit_unchecked)
+            && self.decoder.settings.times.unit != Some(TimeUnit::Milliseconds)
+            && let Some(unit) = TimeUnit::of(row.timestamp.into()).filter(|unit| *unit != TimeUnit::Milliseconds)
+        {
+            let problem = Problem::setting(
+                format!("`time` must return milliseconds, but the time appears to be in {unit:?}").to_lowercase(),
+                "use `time_column`, or a field of type `Timestamp`; if the time is right, set `time_unit` to milliseconds",
+            );
+            return Err(problem.in_input(self.place()));
+        }
+        Ok(row)
+    }
+
+    fn place(&self) -> String {
+        let position = self.files.as_ref().and_then(Merge::position);
+        position.unwrap_or_else(|| self.pattern.display().to_string())
+    }
+}
+
+impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInput<V, K> {
+    type Key = K;
+    type Value = V;
+
+    fn next_row(&mut self) -> Result<Option<Row<K, V>>, InputError> {
+        if let Some(error) = &self.failure {
+            return Err(InputError::Fatal(error.clone()));
+        }
+        self.read().inspect_err(|error| {
+            if let InputError::Fatal(error) = error {
+                self.failure = Some(error.clone());
+            }
+        })
+    }
+
+    fn position(&self) -> String {
+        self.place()
+    }
+
+    fn progress(&self) -> Option<f64> {
+        self.files.as_ref().map_or(Some(0.0), Merge::progress)
+    }
+
+    fn order(&self) -> RowOrder {
+        self.order
+    }
+}
+
+impl<V, K> fmt::Debug for FileInput<V, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FileInput").field(&self.pattern).finish()
+    }
+}

@@ -1,0 +1,108 @@
+//! Numbers in text, with decimal commas and thousands separators.
+use std::borrow::Cow;
+
+use crate::problem::Problem;
+
+const MARKS: [char; 2] = ['.', ','];
+const OTHER_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
+
+/// What is known about the decimal mark of a column. Only numbers such as `1.234` and `1,234` need it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mark {
+    Unknown,
+    /// `1.234` is a fraction, but `1,234` is ambiguous.
+    LikelyPoint,
+    /// Other rows have this mark.
+    Seen(char),
+    /// The program has set it, so a number with the other mark is an error.
+    Set(char),
+}
+
+enum Evidence {
+    None,
+    Decimal(char),
+    Ambiguous(char),
+}
+
+fn other(mark: char) -> char {
+    if mark == '.' { ',' } else { '.' }
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn evidence(text: &str) -> Evidence {
+    let Some((whole, fraction)) = text.rsplit_once(MARKS) else {
+        return Evidence::None;
+    };
+    let last = char::from(text.as_bytes()[whole.len()]);
+    let whole = whole.trim_start_matches(['-', '+']);
+    if whole.contains(last) {
+        return Evidence::Decimal(other(last));
+    }
+    let may_be_group = (1..=3).contains(&whole.len()) && is_digits(whole) && !whole.starts_with('0');
+    match may_be_group && fraction.len() == 3 && is_digits(fraction) {
+        true => Evidence::Ambiguous(last),
+        false => Evidence::Decimal(last),
+    }
+}
+
+/// Returns the decimal mark that a number proves, if any.
+pub(super) fn proven_mark(text: &str) -> Option<char> {
+    let Evidence::Decimal(mark) = evidence(text.trim()) else {
+        return None;
+    };
+    let plain = rewrite(text.trim(), mark)?;
+    plain.parse::<f64>().is_ok().then_some(mark)
+}
+
+/// Rewrites a number as Rust parses it. Returns `None` if its separators are misplaced.
+pub(super) fn plain(text: &str, mark: Mark) -> Result<Option<Cow<'_, str>>, Problem> {
+    let text = text.trim();
+    let decimal = match (mark, evidence(text)) {
+        (Mark::Set(mark), _) | (_, Evidence::Decimal(mark)) | (Mark::Seen(mark), _) => mark,
+        (_, Evidence::None) | (Mark::LikelyPoint, Evidence::Ambiguous('.')) => '.',
+        (_, Evidence::Ambiguous(mark)) => {
+            return Err(Problem::setting(
+                format!("the number is ambiguous, because `{mark}` may be the decimal mark or separate thousands"),
+                "set the decimal mark (`decimal_mark`) to '.' or ','",
+            ));
+        }
+    };
+    Ok(rewrite(text, decimal))
+}
+
+fn rewrite(text: &str, decimal: char) -> Option<Cow<'_, str>> {
+    let is_separator = |c: char| c == other(decimal) || OTHER_SEPARATORS.contains(&c);
+    let (whole, fraction) = text.split_once(decimal).unwrap_or((text, ""));
+    if fraction.contains(is_separator) {
+        return None;
+    }
+    if !whole.contains(is_separator) {
+        return Some(match decimal == '.' || whole.len() == text.len() {
+            true => Cow::Borrowed(text),
+            false => Cow::Owned(text.replace(',', ".")),
+        });
+    }
+    let mut groups = whole.trim_start_matches(['-', '+']).split(is_separator);
+    let first = groups.next()?;
+    let is_grouped = (1..=3).contains(&first.len()) && !first.starts_with('0') && groups.all(|group| group.len() == 3);
+    is_grouped.then(|| Cow::Owned(text.replace(is_separator, "").replace(',', ".")))
+}
+
+/// Parses the result of [`plain`]. Exports of columns with nulls often write integers as `12.0`.
+pub(super) fn integer(plain: &str) -> Option<i128> {
+    let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
+    fraction.bytes().all(|byte| byte == b'0').then(|| whole.parse().ok())?
+}
+
+/// Returns whether text of unknown type is a number, rather than a code such as `007`, `+4930`, `1e5` or an IP address.
+pub(super) fn looks_numeric(text: &str) -> bool {
+    let digits = text.strip_prefix('-').unwrap_or(text);
+    let has_mark = digits.contains(MARKS);
+    let is_allowed = |c: char| c.is_ascii_digit() || (has_mark && ".,eE+-".contains(c));
+    let is_padded = digits.starts_with('0') && digits[1..].starts_with(|c: char| c.is_ascii_digit());
+    let is_dotted = digits.matches('.').count() > 1 && !digits.contains(',');
+    digits.starts_with(|c: char| c.is_ascii_digit()) && digits.chars().all(is_allowed) && !is_padded && !is_dotted
+}

@@ -1,0 +1,223 @@
+//! Reads the rows of a Parquet file, in batches of the columns that are needed.
+use std::{
+    fmt,
+    fs::File,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    sync::Arc,
+};
+
+use arrow_array::{Array, ArrayRef, cast::AsArray, types::*};
+use arrow_schema::{DataType, Schema, TimeUnit};
+use parquet::{
+    arrow::{
+        ProjectionMask,
+        arrow_reader::{
+            ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+        },
+    },
+    basic::Type,
+    errors::ParquetError,
+};
+
+use super::{binding::Bindings, cell::Cell, settings::Settings, source::Source, text::too_wide};
+use crate::{
+    MAX_COLUMNS,
+    problem::{EXPORT_AGAIN, Problem},
+};
+
+const BATCH_ROWS: usize = 4096;
+const DAY_MS: i64 = 86_400_000;
+
+pub(super) struct ParquetSource {
+    batches: ParquetRecordBatchReader,
+    names: Vec<String>,
+    projection: Vec<usize>,
+    /// The current batch, by the column's index in the file.
+    columns: Vec<Option<ArrayRef>>,
+    batch_rows: usize,
+    index: usize,
+    /// The current row, from 1.
+    row: u64,
+    total_rows: u64,
+    total_bytes: u64,
+}
+
+impl ParquetSource {
+    pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
+        let file = File::open(path).map_err(Problem::reading)?;
+        let total_bytes = file.metadata().map_err(Problem::reading)?.len();
+        let metadata = guarded(|| metadata(&file))?;
+        let names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
+        if names.len() > MAX_COLUMNS {
+            return Err(too_wide());
+        }
+        // The first row reports an error of the bindings. A file without rows needs no columns.
+        let projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
+        let groups = metadata.metadata().row_groups().iter();
+        let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
+        let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
+        Ok(Self {
+            batches: guarded(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
+            columns: vec![None; names.len()],
+            names,
+            projection,
+            batch_rows: 0,
+            index: 0,
+            row: 0,
+            total_rows,
+            total_bytes,
+        })
+    }
+}
+
+/// Ignores the writer's Arrow schema, so that each Parquet type has one Arrow type. Reads INT96 as microseconds, like
+/// Spark, because nanoseconds overflow after the year 2262.
+fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
+    let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+    let metadata = ArrowReaderMetadata::load(file, options.clone())?;
+    let mut fields = metadata.schema().fields().to_vec();
+    let mut has_int96 = false;
+    for (field, stored) in fields
+        .iter_mut()
+        .zip(metadata.parquet_schema().root_schema().get_fields())
+    {
+        let is_time = matches!(field.data_type(), DataType::Timestamp(..));
+        if is_time && stored.is_primitive() && stored.get_physical_type() == Type::INT96 {
+            Arc::make_mut(field).set_data_type(DataType::Timestamp(TimeUnit::Microsecond, None));
+            has_int96 = true;
+        }
+    }
+    if !has_int96 {
+        return Ok(metadata);
+    }
+    let options = options.with_schema(Arc::new(Schema::new(fields)));
+    ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
+}
+
+/// The decoder panics on some corrupt files.
+fn guarded<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
+    let cause = match catch_unwind(AssertUnwindSafe(decode)) {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "the decoder panicked".to_owned(),
+    };
+    Err(match cause.split_once("Disabled feature at compile time: ") {
+        Some((_, codec)) => Problem::setting(
+            format!("this program was built without the compression `{codec}`"),
+            "for zstd, enable the cargo feature `zstd` of millstream-files; otherwise export the file with Snappy",
+        ),
+        None => Problem::file(
+            format!("the file is truncated, corrupt or not Parquet ({cause})"),
+            EXPORT_AGAIN,
+        ),
+    })
+}
+
+impl Source for ParquetSource {
+    fn advance(&mut self) -> Result<bool, Problem> {
+        self.index += 1;
+        self.row += 1;
+        while self.index >= self.batch_rows {
+            let Some(batch) = guarded(|| self.batches.next().transpose())? else {
+                return match self.row <= self.total_rows {
+                    true => Err(Problem::file("the file has fewer rows than it declares", EXPORT_AGAIN)),
+                    false => Ok(false),
+                };
+            };
+            for (&index, column) in self.projection.iter().zip(batch.columns()) {
+                self.columns[index] = Some(column.clone());
+            }
+            (self.index, self.batch_rows) = (0, batch.num_rows());
+        }
+        Ok(true)
+    }
+
+    fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
+        let column = self.columns[index].as_deref();
+        cell(
+            column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?,
+            self.index,
+        )
+    }
+
+    fn position(&self) -> String {
+        format!("row {}", self.row)
+    }
+
+    fn bytes_read(&self) -> u64 {
+        let share = self.row as f64 / self.total_rows.max(1) as f64;
+        (share.min(1.0) * self.total_bytes as f64) as u64
+    }
+}
+
+fn cell(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+    macro_rules! value {
+        ($type:ty) => {
+            array.as_primitive::<$type>().value(row)
+        };
+    }
+    if array.is_null(row) {
+        return Ok(Cell::Null);
+    }
+    Ok(match array.data_type() {
+        DataType::Null => Cell::Null,
+        DataType::Boolean => Cell::Bool(array.as_boolean().value(row)),
+        DataType::Int8 => Cell::Int(value!(Int8Type).into()),
+        DataType::Int16 => Cell::Int(value!(Int16Type).into()),
+        DataType::Int32 => Cell::Int(value!(Int32Type).into()),
+        DataType::Int64 => Cell::Int(value!(Int64Type).into()),
+        DataType::UInt8 => Cell::Int(value!(UInt8Type).into()),
+        DataType::UInt16 => Cell::Int(value!(UInt16Type).into()),
+        DataType::UInt32 => Cell::Int(value!(UInt32Type).into()),
+        DataType::UInt64 => Cell::Int(value!(UInt64Type).into()),
+        DataType::Float16 => Cell::Float(value!(Float16Type).to_f64()),
+        DataType::Float32 => Cell::Float(value!(Float32Type).into()),
+        DataType::Float64 => Cell::Float(value!(Float64Type)),
+        DataType::Decimal128(..) => Cell::Number(array.as_primitive::<Decimal128Type>().value_as_string(row).into()),
+        DataType::Decimal256(..) => Cell::Number(array.as_primitive::<Decimal256Type>().value_as_string(row).into()),
+        DataType::Date32 => Cell::Time(i64::from(value!(Date32Type)) * DAY_MS),
+        DataType::Timestamp(TimeUnit::Millisecond, _) => Cell::Time(value!(TimestampMillisecondType)),
+        DataType::Timestamp(TimeUnit::Microsecond, _) => Cell::Time(value!(TimestampMicrosecondType).div_euclid(1_000)),
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => {
+            Cell::Time(value!(TimestampNanosecondType).div_euclid(1_000_000))
+        }
+        // Milliseconds since midnight.
+        DataType::Time32(TimeUnit::Millisecond) => Cell::Int(value!(Time32MillisecondType).into()),
+        DataType::Time64(TimeUnit::Microsecond) => Cell::Int((value!(Time64MicrosecondType) / 1_000).into()),
+        DataType::Time64(TimeUnit::Nanosecond) => Cell::Int((value!(Time64NanosecondType) / 1_000_000).into()),
+        DataType::Utf8 => Cell::Text(array.as_string::<i32>().value(row).into()),
+        DataType::Binary => Cell::Bytes(array.as_binary::<i32>().value(row)),
+        DataType::FixedSizeBinary(_) => Cell::Bytes(array.as_fixed_size_binary().value(row)),
+        _ => return nested(array, row),
+    })
+}
+
+fn nested(array: &dyn Array, row: usize) -> Result<Cell<'_>, Problem> {
+    let range = |offsets: &[i32]| offsets[row] as usize..offsets[row + 1] as usize;
+    if let Some(list) = array.as_list_opt::<i32>() {
+        let items = range(list.value_offsets()).map(|index| cell(list.values().as_ref(), index));
+        items.collect::<Result<_, _>>().map(Cell::List)
+    } else if let Some(map) = array.as_map_opt() {
+        let entry = |index| Ok((cell(map.keys().as_ref(), index)?, cell(map.values().as_ref(), index)?));
+        range(map.value_offsets())
+            .map(entry)
+            .collect::<Result<_, Problem>>()
+            .map(Cell::Map)
+    } else if let Some(group) = array.as_struct_opt() {
+        let fields = group.fields().iter().zip(group.columns());
+        let fields = fields.map(|(field, column)| Ok((Cell::Text(field.name().into()), cell(column.as_ref(), row)?)));
+        fields.collect::<Result<_, Problem>>().map(Cell::Map)
+    } else {
+        let cause = format!("the type {} is not supported", array.data_type());
+        Err(Problem::setting(
+            cause,
+            "remove the field, or export the column as another type",
+        ))
+    }
+}

@@ -1,0 +1,144 @@
+//! Splits CSV into records, with line numbers and size limits.
+use std::io::BufRead;
+
+use csv_core::ReadRecordResult;
+
+use super::text::{too_long, too_wide};
+use crate::{MAX_COLUMNS, problem::Problem};
+
+pub(crate) struct Records<R> {
+    input: R,
+    parser: csv_core::Reader,
+    max_bytes: usize,
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+    width: usize,
+    lines: Lines,
+    /// The first line of the current record.
+    pub(super) line: u64,
+    pub(super) spans_lines: bool,
+    /// Whether the input ends in the current record, without a line break.
+    pub(super) is_unterminated: bool,
+}
+
+/// Counts LF, CRLF and CR.
+#[derive(Default)]
+struct Lines {
+    count: u64,
+    is_after_cr: bool,
+}
+
+impl Lines {
+    fn add(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            self.count += u64::from(byte == b'\r' || (byte == b'\n' && !self.is_after_cr));
+            self.is_after_cr = byte == b'\r';
+        }
+    }
+}
+
+impl<R: BufRead> Records<R> {
+    pub(crate) fn new(input: R, delimiter: u8, max_bytes: usize) -> Self {
+        Self {
+            input,
+            parser: csv_core::ReaderBuilder::new().delimiter(delimiter).build(),
+            max_bytes,
+            bytes: vec![0; 1024],
+            ends: vec![0; 32],
+            width: 0,
+            lines: Lines::default(),
+            line: 0,
+            spans_lines: false,
+            is_unterminated: false,
+        }
+    }
+
+    /// Skips lines without parsing them, because a title may have an unbalanced quote.
+    pub(super) fn skip_lines(&mut self, count: u64) -> Result<(), Problem> {
+        while self.lines.count < count {
+            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            let end = buffer.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+            let length = end.map_or(buffer.len(), |end| end + 1);
+            if length == 0 {
+                break;
+            }
+            self.lines.add(&buffer[..length]);
+            self.input.consume(length);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a record follows.
+    fn skip_line_breaks(&mut self) -> Result<bool, Problem> {
+        loop {
+            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            let breaks = buffer.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+            if breaks == 0 {
+                return Ok(!buffer.is_empty());
+            }
+            self.lines.add(&buffer[..breaks]);
+            self.input.consume(breaks);
+        }
+    }
+
+    /// Moves to the next record. Returns `false` at the end.
+    pub(crate) fn advance(&mut self) -> Result<bool, Problem> {
+        self.width = 0;
+        if !self.skip_line_breaks()? {
+            return Ok(false);
+        }
+        self.line = self.lines.count + 1;
+        let mut length = 0;
+        loop {
+            let buffer = self.input.fill_buf().map_err(Problem::reading)?;
+            self.is_unterminated = buffer.is_empty();
+            // At the end, a line break completes the record unless a quote is open.
+            let buffer = if self.is_unterminated { &b"\n"[..] } else { buffer };
+            let (bytes, ends) = (&mut self.bytes[length..], &mut self.ends[self.width..]);
+            let (result, read, written, fields) = self.parser.read_record(buffer, bytes, ends);
+            self.lines.add(&buffer[..read]);
+            self.input.consume(if self.is_unterminated { 0 } else { read });
+            (length, self.width) = (length + written, self.width + fields);
+            if length > self.max_bytes {
+                return Err(too_long("look for a quote that is not closed on this line"));
+            }
+            if self.width > MAX_COLUMNS {
+                return Err(too_wide());
+            }
+            match result {
+                ReadRecordResult::Record => {
+                    self.spans_lines = self.lines.count > self.line;
+                    return Ok(true);
+                }
+                ReadRecordResult::OutputFull => self.bytes.resize(self.bytes.len() * 2, 0),
+                ReadRecordResult::OutputEndsFull => self.ends.resize(self.ends.len() * 2, 0),
+                ReadRecordResult::InputEmpty if !self.is_unterminated => {}
+                ReadRecordResult::InputEmpty | ReadRecordResult::End => {
+                    return Err(Problem::file(
+                        "the file ends inside quotes",
+                        "close the quote on this line or, if the file is truncated, export it again",
+                    ));
+                }
+            }
+        }
+    }
+
+    pub(super) fn width(&self) -> usize {
+        self.width
+    }
+
+    /// Returns a field of the current record, which is empty beyond its end.
+    pub(crate) fn field(&self, index: usize) -> &[u8] {
+        match index {
+            _ if index >= self.width => &[],
+            0 => &self.bytes[..self.ends[0]],
+            _ => &self.bytes[self.ends[index - 1]..self.ends[index]],
+        }
+    }
+
+    /// Returns the width without trailing blank fields.
+    pub(super) fn used_width(&self) -> usize {
+        let last = (0..self.width).rfind(|&index| !self.field(index).trim_ascii().is_empty());
+        last.map_or(0, |index| index + 1)
+    }
+}

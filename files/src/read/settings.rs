@@ -1,0 +1,73 @@
+//! The options of an input.
+use super::shape::Shape;
+use crate::{VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
+
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    /// `None` selects it by each file's extension.
+    pub(super) format: Option<Format>,
+    pub(super) shape: Shape,
+    pub(super) key_column: Option<String>,
+    pub(super) time_column: Option<String>,
+    /// Fields, each with its column.
+    pub(super) renamed: Vec<(String, String)>,
+    pub(super) texts: Vec<String>,
+    pub(super) times: TimeParser,
+    pub(super) delimiter: Option<char>,
+    pub(super) decimal_mark: Option<char>,
+    pub(super) header_line: Option<u64>,
+}
+
+impl Settings {
+    pub(super) fn new(format: Option<Format>, shape: Shape) -> Self {
+        Self {
+            format,
+            shape,
+            key_column: None,
+            time_column: None,
+            renamed: Vec::new(),
+            texts: Vec::new(),
+            times: TimeParser::default(),
+            delimiter: None,
+            decimal_mark: None,
+            header_line: None,
+        }
+    }
+
+    /// Returns the fields that the type is known to read.
+    pub(super) fn fields(&self) -> &'static [&'static str] {
+        match self.shape {
+            Shape::Struct(fields) => fields,
+            Shape::Single => &[VALUE_COLUMN],
+            Shape::Map | Shape::RawJson => &[],
+        }
+    }
+
+    /// Returns the names that a header is expected to have.
+    pub(super) fn expected_names(&self) -> Vec<&str> {
+        let renamed = self.renamed.iter().map(|(_, column)| column);
+        let named = renamed.chain(&self.key_column).chain(&self.time_column);
+        named.map(String::as_str).chain(self.fields().iter().copied()).collect()
+    }
+
+    pub(super) fn check(&self, format: Format) -> Result<(), Problem> {
+        let has_csv_option = self.delimiter.is_some() || self.decimal_mark.is_some() || self.header_line.is_some();
+        let is_unknown = |field: &str| self.shape != Shape::Map && !self.fields().contains(&field);
+        let cause = if has_csv_option && format != Format::Csv {
+            "`delimiter`, `decimal_mark` and `header_line` apply only to CSV".to_owned()
+        } else if self.delimiter.is_some_and(|c| !c.is_ascii() || "\"\r\n".contains(c)) {
+            "the delimiter must be an ASCII character other than a quote or a line break".to_owned()
+        } else if self.decimal_mark.is_some_and(|c| c != '.' && c != ',') {
+            "the decimal mark must be '.' or ','".to_owned()
+        } else if self.times.format.is_some() && self.times.unit.is_some() {
+            "`time_format` and `time_unit` exclude each other".to_owned()
+        } else if let Some((field, _)) = self.renamed.iter().find(|(field, _)| is_unknown(field)) {
+            format!("`column` names the field `{field}`, which the type of the rows lacks")
+        } else if self.shape == Shape::RawJson && (format != Format::JsonLines || !self.texts.is_empty()) {
+            "raw JSON values need JSON Lines, and exclude `text_column`".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(Problem::setting(cause, "correct the options of the input"))
+    }
+}

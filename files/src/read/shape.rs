@@ -1,0 +1,78 @@
+//! Finds out which columns a type reads, before there is a row.
+use serde::de::{DeserializeOwned, Deserializer, Visitor};
+
+use crate::{problem::Problem, time::TIMESTAMP};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shape {
+    /// The names of the fields, and their aliases.
+    Struct(&'static [&'static str]),
+    /// All columns: a map, or a struct with `#[serde(flatten)]`.
+    Map,
+    /// One value without fields.
+    Single,
+    /// `serde_json::value::RawValue`.
+    RawJson,
+}
+
+impl Shape {
+    pub(super) fn of<V: DeserializeOwned>() -> Self {
+        let mut shape = Self::Single;
+        let _ = V::deserialize(Probe(&mut shape));
+        shape
+    }
+}
+
+/// Records what the type asks for, and fails.
+struct Probe<'a>(&'a mut Shape);
+
+impl Probe<'_> {
+    fn found<T>(self, shape: Shape) -> Result<T, Problem> {
+        *self.0 = shape;
+        Err(Problem::row(""))
+    }
+}
+
+macro_rules! found {
+    ($shape:expr => $($method:ident($($argument:ty),*))*) => {
+        $(fn $method<V: Visitor<'de>>(self, $(_: $argument,)* _: V) -> Result<V::Value, Problem> {
+            self.found($shape)
+        })*
+    };
+}
+
+impl<'de> Deserializer<'de> for Probe<'_> {
+    type Error = Problem;
+
+    found!(Shape::Map => deserialize_any() deserialize_map());
+    found!(Shape::Struct(&[]) => deserialize_ignored_any());
+    found!(Shape::Single =>
+        deserialize_bool() deserialize_i8() deserialize_i16() deserialize_i32() deserialize_i64() deserialize_i128()
+        deserialize_u8() deserialize_u16() deserialize_u32() deserialize_u64() deserialize_u128() deserialize_f32()
+        deserialize_f64() deserialize_char() deserialize_str() deserialize_string() deserialize_bytes()
+        deserialize_byte_buf() deserialize_unit() deserialize_seq() deserialize_identifier()
+        deserialize_unit_struct(&'static str) deserialize_tuple(usize) deserialize_tuple_struct(&'static str, usize)
+        deserialize_enum(&'static str, &'static [&'static str])
+    );
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
+        match name {
+            TIMESTAMP => self.found(Shape::Single),
+            _ if name.ends_with("::RawValue") => self.found(Shape::RawJson),
+            _ => visitor.visit_newtype_struct(self),
+        }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        _: V,
+    ) -> Result<V::Value, Problem> {
+        self.found(Shape::Struct(fields))
+    }
+}

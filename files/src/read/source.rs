@@ -1,0 +1,191 @@
+//! The interface of the formats, and the reader that turns one file into typed rows.
+use std::path::{Path, PathBuf};
+
+use millstream::replay::{InputError, Row};
+use serde::de::DeserializeOwned;
+
+use super::{
+    binding::{Binding, Bindings},
+    cell::Cell,
+    csv::CsvSource,
+    deserializer::{CellDeserializer, Entries, RowDeserializer},
+    json::{self, JsonSource},
+    settings::Settings,
+    shape::Shape,
+};
+use crate::{format::Format, problem::Problem, time::TimeParser};
+
+/// An error lists at most this many columns.
+const LISTED_COLUMNS: usize = 40;
+
+/// A cursor over the rows of one file.
+pub(super) trait Source: Send {
+    /// Moves to the next row. Returns `false` at the end.
+    fn advance(&mut self) -> Result<bool, Problem>;
+    fn names(&self) -> &[String];
+    fn cell(&self, index: usize) -> Result<Cell<'_>, Problem>;
+    /// Returns the place of the current row, such as `line 7`.
+    fn position(&self) -> String;
+    fn bytes_read(&self) -> u64;
+
+    /// Returns the current line of a JSON Lines file, in which each row has its own names.
+    fn json_line(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns whether the names differ from those of the previous readable row.
+    fn has_new_names(&self) -> bool {
+        false
+    }
+}
+
+pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, Problem> {
+    let format = settings.format.map_or_else(|| Format::of(path), Ok)?;
+    settings.check(format)?;
+    Ok(match format {
+        Format::Csv => Box::new(CsvSource::open(path, settings)?),
+        Format::JsonLines => Box::new(JsonSource::open(path)?),
+        #[cfg(feature = "parquet")]
+        Format::Parquet => Box::new(super::parquet::ParquetSource::open(path, settings)?),
+        #[cfg(not(feature = "parquet"))]
+        Format::Parquet => return Err(crate::format::parquet_is_disabled()),
+    })
+}
+
+pub(super) type Function<V, T> = Box<dyn Fn(&V) -> T + Send>;
+
+pub(super) enum Key<V, K> {
+    None,
+    Function(Function<V, K>),
+    Column(fn(CellDeserializer<'_>) -> Result<K, Problem>),
+}
+
+/// Everything that is needed to make a row.
+pub(super) struct Decoder<V, K> {
+    pub(super) settings: Settings,
+    pub(super) key: Key<V, K>,
+    pub(super) time: Option<Function<V, i64>>,
+}
+
+impl<V: DeserializeOwned, K> Decoder<V, K> {
+    fn row(&self, source: &dyn Source, bindings: &Bindings) -> Result<Row<K, V>, Problem> {
+        let times = &self.settings.times;
+        let value = self.value(source, bindings)?;
+        let key = match (&self.key, &bindings.key) {
+            (Key::Function(key), _) => Some(key(&value)),
+            (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| match cell.0.is_null() {
+                true => Ok(None),
+                false => key(cell).map(Some),
+            })?,
+            _ => None,
+        };
+        let timestamp = match (&self.time, &bindings.time) {
+            (Some(time), _) => time(&value),
+            (None, Some(binding)) => read(binding, source, times, |cell| cell.0.to_time(times))?,
+            (None, None) => {
+                let advice = "call `time` or `time_column` on the input";
+                return Err(Problem::setting("the rows have no time", advice));
+            }
+        };
+        Ok(Row::new(key, Some(value), timestamp))
+    }
+
+    fn value(&self, source: &dyn Source, bindings: &Bindings) -> Result<V, Problem> {
+        let times = &self.settings.times;
+        match (self.settings.shape, source.json_line()) {
+            (Shape::RawJson, Some(line)) => serde_json::from_str(line).map_err(json::invalid),
+            (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
+                V::deserialize(CellDeserializer(json::parse(line)?, times))
+            }
+            (Shape::Single, _) => read(bindings.single()?, source, times, |cell| V::deserialize(cell)),
+            _ => {
+                let fields = bindings.fields.iter();
+                let cells = fields.map(|(name, binding)| (Cell::Text(name.into()), binding.cell(source)));
+                V::deserialize(RowDeserializer(Entries::new(cells, None, times)))
+            }
+        }
+    }
+}
+
+fn read<'a, T>(
+    binding: &'a Binding,
+    source: &'a dyn Source,
+    times: &'a TimeParser,
+    convert: impl FnOnce(CellDeserializer<'a>) -> Result<T, Problem>,
+) -> Result<T, Problem> {
+    let value = binding
+        .cell(source)
+        .and_then(|cell| convert(CellDeserializer(cell, times)));
+    value.map_err(|problem| match binding {
+        Binding::Column(index) | Binding::Text(index) => problem.in_column(&source.names()[*index]),
+        Binding::Group(_) => problem,
+    })
+}
+
+/// Reads the rows of one file.
+pub(super) struct Reader {
+    path: PathBuf,
+    source: Box<dyn Source>,
+    bindings: Option<Bindings>,
+}
+
+impl Reader {
+    pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, InputError> {
+        Ok(Self {
+            path: path.to_owned(),
+            source: open(path, settings).map_err(|problem| InputError::Fatal(problem.at(path.display())))?,
+            bindings: None,
+        })
+    }
+
+    pub(super) fn next<V: DeserializeOwned, K>(
+        &mut self,
+        decoder: &Decoder<V, K>,
+    ) -> Result<Option<Row<K, V>>, InputError> {
+        let row = self.decode(decoder);
+        row.map_err(|problem| self.explained(problem).in_input(self.position()))
+    }
+
+    fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, Problem> {
+        if !self.source.advance()? {
+            return Ok(None);
+        }
+        if self.source.has_new_names() {
+            self.bindings = None;
+        }
+        let bindings = match &mut self.bindings {
+            Some(bindings) => bindings,
+            none => none.insert(Bindings::new(self.source.names(), &decoder.settings)?),
+        };
+        decoder.row(&*self.source, bindings).map(Some)
+    }
+
+    /// Turns errors about fields into errors about the file's columns.
+    fn explained(&self, mut problem: Problem) -> Problem {
+        let names = self.source.names();
+        if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
+            let listed = names[..names.len().min(LISTED_COLUMNS)].join(", ");
+            return Problem::setting(
+                format!("there is no column `{name}`; the columns are {listed}"),
+                "give the column's name (`column`), or make the field optional",
+            );
+        }
+        for (field, binding) in self.bindings.iter().flat_map(|bindings| &bindings.fields) {
+            if let Binding::Column(index) | Binding::Text(index) = binding
+                && let Some(name) = names.get(*index)
+                && problem.rename_column(field, name)
+            {
+                break;
+            }
+        }
+        problem
+    }
+
+    pub(super) fn position(&self) -> String {
+        format!("{}, {}", self.path.display(), self.source.position())
+    }
+
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.source.bytes_read()
+    }
+}

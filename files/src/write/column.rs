@@ -1,0 +1,179 @@
+//! A batch of values of one column. Its type follows the values, and widens when they require it.
+use std::ops::Range;
+
+use crate::problem::Problem;
+
+/// Every integer up to this is exact as an `f64`.
+const EXACT: u128 = 1 << 53;
+
+#[derive(Debug, Default)]
+pub(super) struct Column {
+    /// Whether each row has a value. A null has a placeholder in `data`.
+    pub(super) valid: Vec<bool>,
+    pub(super) data: Data,
+}
+
+#[derive(Debug, Default)]
+pub(super) enum Data {
+    /// Every value so far was null.
+    #[default]
+    Unknown,
+    Bool(Vec<bool>),
+    /// `min` and `max` include earlier batches.
+    Int {
+        values: Vec<i128>,
+        min: i128,
+        max: i128,
+    },
+    Float(Vec<f64>),
+    Time(Vec<i64>),
+    Text {
+        ends: Vec<usize>,
+        bytes: Vec<u8>,
+    },
+    Bytes {
+        ends: Vec<usize>,
+        bytes: Vec<u8>,
+    },
+    List {
+        ends: Vec<usize>,
+        items: Box<Column>,
+    },
+    /// `key` is a buffer for the keys of a map.
+    Struct {
+        fields: Vec<(String, Column)>,
+        key: Box<Column>,
+    },
+}
+
+impl Data {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "nulls",
+            Self::Bool(_) => "booleans",
+            Self::Int { .. } => "integers",
+            Self::Float(_) => "floats",
+            Self::Time(_) => "times",
+            Self::Text { .. } => "text",
+            Self::Bytes { .. } => "bytes",
+            Self::List { .. } => "lists",
+            Self::Struct { .. } => "structs",
+        }
+    }
+
+    pub(super) fn conflict(&self, other: &str) -> Problem {
+        Problem::file(
+            format!("the column has both {} and {other}", self.name()),
+            "give the field one type, or write JSON Lines",
+        )
+    }
+
+    /// Adds placeholders up to this length.
+    fn pad(&mut self, length: usize) {
+        match self {
+            Self::Unknown => {}
+            Self::Bool(values) => values.resize(length, false),
+            Self::Int { values, .. } => values.resize(length, 0),
+            Self::Float(values) => values.resize(length, 0.0),
+            Self::Time(values) => values.resize(length, 0),
+            Self::Text { ends, .. } | Self::Bytes { ends, .. } | Self::List { ends, .. } => {
+                ends.resize(length, ends.last().copied().unwrap_or(0));
+            }
+            Self::Struct { fields, .. } => fields.iter_mut().for_each(|(_, field)| field.pad(length)),
+        }
+    }
+}
+
+impl Column {
+    pub(super) fn len(&self) -> usize {
+        self.valid.len()
+    }
+
+    /// Adds nulls up to this length.
+    pub(super) fn pad(&mut self, length: usize) {
+        if self.len() < length {
+            self.valid.resize(length, false);
+            self.data.pad(length);
+        }
+    }
+
+    /// Starts a row that is not null. The caller adds its value to the result.
+    pub(super) fn begin(&mut self, empty: impl FnOnce() -> Data) -> &mut Data {
+        if matches!(self.data, Data::Unknown) {
+            self.data = empty();
+            self.data.pad(self.valid.len());
+        }
+        self.valid.push(true);
+        &mut self.data
+    }
+
+    pub(super) fn push_int(&mut self, value: i128) -> Result<(), Problem> {
+        let (values, min, max) = (Vec::new(), 0, 0);
+        match self.begin(|| Data::Int { values, min, max }) {
+            Data::Int { values, min, max } => {
+                values.push(value);
+                (*min, *max) = (value.min(*min), value.max(*max));
+            }
+            Data::Float(values) if value.unsigned_abs() <= EXACT => values.push(value as f64),
+            other => return Err(other.conflict("integers")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn push_float(&mut self, value: f64) -> Result<(), Problem> {
+        let data = self.begin(|| Data::Float(Vec::new()));
+        if let Data::Int { values, min, max } = data
+            && min.unsigned_abs().max(max.unsigned_abs()) <= EXACT
+        {
+            *data = Data::Float(values.iter().map(|value| *value as f64).collect());
+        }
+        match data {
+            Data::Float(values) => values.push(value),
+            other => return Err(other.conflict("floats")),
+        }
+        Ok(())
+    }
+
+    /// Removes the rows and keeps the type.
+    pub(super) fn clear(&mut self) {
+        self.valid.clear();
+        self.data.pad(0);
+        match &mut self.data {
+            Data::Text { bytes, .. } | Data::Bytes { bytes, .. } => bytes.clear(),
+            Data::List { items, .. } => items.clear(),
+            Data::Struct { fields, .. } => fields.iter_mut().for_each(|(_, field)| field.clear()),
+            _ => {}
+        }
+    }
+
+    /// Returns the approximate size in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.len() * 16
+            + match &self.data {
+                Data::Text { bytes, .. } | Data::Bytes { bytes, .. } => bytes.len(),
+                Data::List { items, .. } => items.size(),
+                Data::Struct { fields, .. } => fields.iter().map(|(_, field)| field.size()).sum(),
+                _ => 0,
+            }
+    }
+
+    /// Returns the fields of a struct, if it has any.
+    pub(super) fn fields(&self) -> Option<&[(String, Column)]> {
+        match &self.data {
+            Data::Struct { fields, .. } if !fields.is_empty() => Some(fields),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the bytes or items of a row.
+pub(super) fn span(ends: &[usize], row: usize) -> Range<usize> {
+    row.checked_sub(1).map_or(0, |previous| ends[previous])..ends[row]
+}
+
+pub(super) fn duplicate(name: &str) -> Problem {
+    Problem::setting(
+        format!("two columns are named `{name}`"),
+        "rename a field, the key column or the time column",
+    )
+}

@@ -1,0 +1,210 @@
+//! The output of a replay, and its options.
+mod column;
+mod csv;
+mod json;
+#[cfg(feature = "parquet")]
+mod parquet;
+mod serializer;
+mod staged;
+mod table;
+
+use std::{
+    fmt,
+    marker::PhantomData,
+    path::{Path, PathBuf},
+};
+
+use millstream::{
+    Error,
+    replay::{Output, Row},
+};
+use serde::Serialize;
+
+use self::{
+    column::Column,
+    csv::CsvEncoder,
+    json::JsonWriter,
+    staged::{Staged, Target},
+    table::Table,
+};
+use crate::{format::Format, problem::Problem};
+
+/// The columns that precede those of the value.
+struct Layout<K> {
+    key: Option<KeyColumn<K>>,
+    time: Option<String>,
+}
+
+/// Holds the functions that need `K: Serialize`, so that other outputs accept any key.
+struct KeyColumn<K> {
+    name: String,
+    to_column: fn(&Option<K>, &mut Column) -> Result<(), Problem>,
+    to_json: fn(&Option<K>, &mut Vec<u8>) -> serde_json::Result<()>,
+}
+
+enum Writer {
+    Table(Box<Table>),
+    Json(JsonWriter),
+}
+
+enum State {
+    New,
+    Writing(Writer, Target),
+    Flushed(Staged, Target),
+    /// Committed or failed.
+    Closed,
+}
+
+/// Writes values of type `V`, whose keys have type `K`, to a CSV, JSON Lines or Parquet file.
+///
+/// Each field of `V` is a column, and a value without fields is the column `value`. A tombstone is a row of nulls.
+/// The rows go to a hidden temporary file, which replaces the target only when the replay has succeeded.
+#[must_use]
+pub struct FileOutput<V, K = String> {
+    path: PathBuf,
+    format: Option<Format>,
+    layout: Layout<K>,
+    since: i64,
+    allows_formulas: bool,
+    state: State,
+    value: PhantomData<fn(V)>,
+}
+
+impl<V: Serialize, K> FileOutput<V, K> {
+    /// Writes a file in the format of its extension. Text is compressed if the name ends in `.gz`.
+    pub fn create(path: impl AsRef<Path>) -> Self {
+        Self::new(path.as_ref(), None)
+    }
+
+    pub(crate) fn new(path: &Path, format: Option<Format>) -> Self {
+        Self {
+            path: path.to_owned(),
+            format,
+            layout: Layout { key: None, time: None },
+            since: i64::MIN,
+            allows_formulas: false,
+            state: State::New,
+            value: PhantomData,
+        }
+    }
+
+    /// Leaves out the records before a [`Timestamp`](crate::Timestamp), or a time in milliseconds since the epoch.
+    pub fn since(mut self, time: impl Into<i64>) -> Self {
+        self.since = time.into();
+        self
+    }
+
+    /// Adds a column with the record's key.
+    pub fn key_column(mut self, name: impl Into<String>) -> Self
+    where
+        K: Serialize,
+    {
+        self.layout.key = Some(KeyColumn {
+            name: name.into(),
+            to_column: |key, column| key.serialize(column),
+            to_json: |key, out| serde_json::to_writer(out, key),
+        });
+        self
+    }
+
+    /// Adds a column with the record's timestamp: a Parquet timestamp in UTC, or ISO 8601 text.
+    pub fn time_column(mut self, name: impl Into<String>) -> Self {
+        self.layout.time = Some(name.into());
+        self
+    }
+
+    /// Writes CSV text unchanged. By default, text that starts with `=`, `+`, `-`, `@`, a tab or a carriage return
+    /// gets a leading `'`, so that a spreadsheet does not run it. The other formats never change text.
+    pub fn allow_formulas(mut self) -> Self {
+        self.allows_formulas = true;
+        self
+    }
+
+    fn start(&self) -> Result<(Writer, Target), Problem> {
+        let format = self.format.map_or_else(|| Format::of(&self.path), Ok)?;
+        let target = Target::claim(&self.path)?;
+        let path = target.0.clone();
+        let writer = match format {
+            Format::Csv => Writer::Table(Box::new(Table::new(CsvEncoder::create(path, self.allows_formulas)?))),
+            Format::JsonLines => Writer::Json(JsonWriter::create(&path)?),
+            Format::Parquet if staged::is_gzip(&path) => {
+                return Err(Problem::setting(
+                    "Parquet has its own compression",
+                    "remove `.gz` from the name",
+                ));
+            }
+            #[cfg(feature = "parquet")]
+            Format::Parquet => Writer::Table(Box::new(Table::new(parquet::ParquetEncoder::new(path)))),
+            #[cfg(not(feature = "parquet"))]
+            Format::Parquet => return Err(crate::format::parquet_is_disabled()),
+        };
+        Ok((writer, target))
+    }
+
+    fn push(&mut self, row: &Row<K, V>) -> Result<bool, Problem> {
+        if matches!(self.state, State::New) {
+            let (writer, target) = self.start()?;
+            self.state = State::Writing(writer, target);
+        }
+        let is_kept = row.timestamp >= self.since;
+        match (&mut self.state, is_kept) {
+            (State::Writing(Writer::Table(table), _), true) => table.push(row, &self.layout)?,
+            (State::Writing(Writer::Table(table), _), false) => table.describe(row, &self.layout)?,
+            (State::Writing(Writer::Json(json), _), true) => json.push(row, &self.layout)?,
+            (State::Writing(Writer::Json(_), _), false) => {}
+            _ => return Err(closed()),
+        }
+        Ok(is_kept)
+    }
+
+    /// Completes the temporary file, and leaves the output closed.
+    fn finish(&mut self) -> Result<(Staged, Target), Problem> {
+        let (writer, target) = match std::mem::replace(&mut self.state, State::Closed) {
+            State::New => self.start()?,
+            State::Writing(writer, target) => (writer, target),
+            State::Flushed(staged, target) => return Ok((staged, target)),
+            State::Closed => return Err(closed()),
+        };
+        let staged = match writer {
+            Writer::Table(table) => table.finish(&self.layout)?,
+            Writer::Json(json) => json.finish()?,
+        };
+        Ok((staged, target))
+    }
+
+    /// Deletes the temporary file, which may lack rows.
+    fn fail(&mut self, problem: Problem) -> Error {
+        self.state = State::Closed;
+        problem.at(self.path.display())
+    }
+}
+
+fn closed() -> Problem {
+    Problem::file("the output is complete or has failed", "create a new output")
+}
+
+impl<V: Serialize + 'static, K: 'static> Output for FileOutput<V, K> {
+    type Key = K;
+    type Value = V;
+
+    fn write(&mut self, row: Row<K, V>) -> Result<bool, Error> {
+        self.push(&row).map_err(|problem| self.fail(problem))
+    }
+
+    fn flush(&mut self) -> Result<(), Error> {
+        let (staged, target) = self.finish().map_err(|problem| self.fail(problem))?;
+        self.state = State::Flushed(staged, target);
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<(), Error> {
+        let committed = self.finish().and_then(|(staged, target)| staged.commit(&target.0));
+        committed.map_err(|problem| self.fail(problem))
+    }
+}
+
+impl<V, K> fmt::Debug for FileOutput<V, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FileOutput").field(&self.path).finish()
+    }
+}

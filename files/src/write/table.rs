@@ -1,0 +1,107 @@
+//! Collects rows into batches of columns, for CSV and Parquet.
+use std::collections::BTreeSet;
+
+use millstream::replay::Row;
+use serde::Serialize;
+
+use super::{
+    Layout,
+    column::{Column, duplicate},
+    staged::Staged,
+};
+use crate::{Timestamp, VALUE_COLUMN, problem::Problem};
+
+const BATCH_ROWS: usize = 4096;
+const BATCH_BYTES: usize = 16 << 20;
+
+/// Writes batches to a staged file. When columns appear or their types widen, it rewrites the earlier batches.
+pub(super) trait Encoder: Send {
+    fn write(&mut self, columns: &[(&str, &Column)]) -> Result<(), Problem>;
+    /// Completes the file, after at least one batch.
+    fn finish(self: Box<Self>) -> Result<Staged, Problem>;
+}
+
+pub(super) struct Table {
+    encoder: Box<dyn Encoder>,
+    key: Column,
+    time: Column,
+    value: Column,
+    is_described: bool,
+}
+
+impl Table {
+    pub(super) fn new(encoder: impl Encoder + 'static) -> Self {
+        let mut time = Column::default();
+        // Gives the column its type even if there are no rows.
+        let _ = Timestamp(0).serialize(&mut time);
+        time.clear();
+        Self {
+            encoder: Box::new(encoder),
+            key: Column::default(),
+            time,
+            value: Column::default(),
+            is_described: false,
+        }
+    }
+
+    fn append<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
+        self.is_described = true;
+        if let Some(key) = &layout.key {
+            (key.to_column)(&row.key, &mut self.key).map_err(|problem| problem.in_column(&key.name))?;
+        }
+        if layout.time.is_some() {
+            Timestamp(row.timestamp).serialize(&mut self.time)?;
+        }
+        row.value.serialize(&mut self.value)
+    }
+
+    /// Takes the columns from a row that is left out, in case no row follows.
+    pub(super) fn describe<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
+        if !self.is_described {
+            self.append(row, layout)?;
+            self.clear();
+        }
+        Ok(())
+    }
+
+    pub(super) fn push<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
+        self.append(row, layout)?;
+        let rows = self.value.len();
+        if rows >= BATCH_ROWS || (rows.is_multiple_of(32) && self.key.size() + self.value.size() >= BATCH_BYTES) {
+            self.write(layout)?;
+        }
+        Ok(())
+    }
+
+    fn write<K>(&mut self, layout: &Layout<K>) -> Result<(), Problem> {
+        let mut columns = Vec::new();
+        columns.extend(layout.key.as_ref().map(|key| (key.name.as_str(), &self.key)));
+        columns.extend(layout.time.as_deref().map(|name| (name, &self.time)));
+        match self.value.fields() {
+            Some(fields) => columns.extend(fields.iter().map(|(name, column)| (name.as_str(), column))),
+            None => columns.push((VALUE_COLUMN, &self.value)),
+        }
+        check_names(columns.iter().map(|(name, _)| *name))?;
+        self.encoder.write(&columns)?;
+        self.clear();
+        Ok(())
+    }
+
+    fn clear(&mut self) {
+        [&mut self.key, &mut self.time, &mut self.value]
+            .into_iter()
+            .for_each(Column::clear);
+    }
+
+    pub(super) fn finish<K>(mut self, layout: &Layout<K>) -> Result<Staged, Problem> {
+        self.write(layout)?;
+        self.encoder.finish()
+    }
+}
+
+pub(super) fn check_names<'a>(mut names: impl Iterator<Item = &'a str>) -> Result<(), Problem> {
+    let mut seen = BTreeSet::new();
+    names
+        .find(|name| !seen.insert(*name))
+        .map_or(Ok(()), |name| Err(duplicate(name)))
+}

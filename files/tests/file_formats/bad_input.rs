@@ -1,0 +1,135 @@
+//! Bad rows, truncated files and size limits.
+use millstream_files::FileInput;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::support::*;
+
+#[test]
+fn bad_csv_rows_name_file_line_and_column_but_no_value() {
+    let text = b"Title\r\ncard_id,at,Amount,note\r\n1,0,1,\"a\r\nb\"\r\n\r\n2,0,secret,\r\n3,secret\r\n\
+        4,0,,\r\n5,0,1,secr\xe9t\r\n6,0,1,,secret\r\n7,0,1,\r\n";
+    let outcome = read(Folder::new().payments("p.csv", text));
+    assert_eq!((outcome.rows.len(), outcome.bad.len(), outcome.fatal), (2, 5, None));
+    has(&outcome.bad[0], &["p.csv, line 6, column `Amount`: expected a number"]);
+    has(
+        &outcome.bad[1],
+        &["p.csv, line 7: the row has 2 fields, but the header has 4"],
+    );
+    has(&outcome.bad[2], &["line 8, column `Amount`", "empty"]);
+    has(&outcome.bad[3], &["line 9, column `note`", "UTF-8"]);
+    has(&outcome.bad[4], &["line 10: the row has 5 fields"]);
+    assert!(!outcome.bad.concat().contains("secr"));
+}
+
+#[test]
+fn bad_json_rows_name_the_field_but_no_value() {
+    #[derive(Deserialize)]
+    enum Kind {
+        Debit,
+    }
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only errors are checked")]
+    struct Inner {
+        kind: Kind,
+        small: Option<u8>,
+        address: Option<std::net::Ipv4Addr>,
+        counts: Option<std::collections::BTreeMap<String, u8>>,
+    }
+    #[derive(Deserialize)]
+    #[expect(dead_code, reason = "only errors are checked")]
+    struct Outer {
+        inner: Inner,
+    }
+    let text = r#"{"inner":{"kind":"secret"}}
+{"inner":{"kind":"Debit","small":4242}}
+{"inner":{"kind":"Debit","address":"secret"}}
+{"inner":{"kind":"Debit","counts":{"secret":"secret"}}}
+{"inner":"secret"}
+{"inner":secret}
+{}
+{"inner":{"KIND":"Debit"}}
+"#;
+    let folder = Folder::new();
+    let outcome = read(FileInput::<Outer>::open(folder.file("p.jsonl", text)).time(|_| 0));
+    assert_eq!((outcome.rows.len(), outcome.bad.len(), outcome.fatal), (1, 7, None));
+    has(
+        &outcome.bad[0],
+        &["p.jsonl, line 1, column `inner.kind`: expected one of Debit"],
+    );
+    has(&outcome.bad[1], &["line 2, column `inner.small`", "u8"]);
+    has(&outcome.bad[5], &["line 6: invalid JSON at character 10"]);
+    has(&outcome.bad[6], &["line 7", "`inner` is missing"]);
+    let all = outcome.bad.concat();
+    assert!(!all.contains("secret") && !all.contains("4242"), "{all}");
+}
+
+#[test]
+fn wrong_columns_end_the_input() {
+    let folder = Folder::new();
+    let missing = folder.payments("p.csv", "card_id,at,sum\n1,0,2\n");
+    fails(missing, &["no column `amount`", "card_id, at, sum", "`column`"]);
+    let twice = folder.payments("p.csv", "card_id,at,Amount,AMOUNT\n1,0,2,3\n");
+    fails(twice, &["several columns", "`amount`"]);
+    let headless = read(folder.payments("p.csv", "4242,0,2\n4242,0,3\n")).fatal.unwrap();
+    assert!(headless.contains("header") && !headless.contains("4242"), "{headless}");
+    fails(folder.payments("p.csv", b"PK\x03\x04"), &["Excel"]);
+    fails(folder.payments("p.json", "[\n{}\n]\n"), &["not JSON Lines"]);
+}
+
+#[test]
+fn truncated_files_are_errors() {
+    let folder = Folder::new();
+    let csv = "card_id,at,amount,note\n1,0,2,\"a\"\n";
+    let zipped = gzip(csv);
+    fails(folder.payments("p.csv", ""), &["empty"]);
+    fails(
+        folder.payments("p.csv", &csv[..csv.len() - 2]),
+        &["line 2", "inside quotes"],
+    );
+    fails(
+        folder.payments("p.csv", &csv[..csv.len() - 6]),
+        &["line 2", "truncated"],
+    );
+    fails(
+        folder.payments("p.csv", &utf16(csv, u16::to_le_bytes)[..csv.len() * 2 - 1]),
+        &["truncated"],
+    );
+    fails(
+        folder.payments("p.jsonl", "{\"card_id\":\"1\",\"at"),
+        &["line 1", "truncated"],
+    );
+    for length in 2..zipped.len() {
+        fails(folder.payments("p.csv.gz", &zipped[..length]), &["p.csv.gz", "export"]);
+    }
+    write(millstream_files::FileOutput::create(folder.path("p.parquet")), [1, 2]).unwrap();
+    let parquet = std::fs::read(folder.path("p.parquet")).unwrap();
+    fails(
+        folder.payments("p.parquet", &parquet[..parquet.len() - 1]),
+        &["truncated"],
+    );
+}
+
+#[test]
+fn stray_quote_cannot_hide_rows() {
+    let text = "card_id,at,amount,note\n1,\"0,2,\n2,0,2,\n3,0,2,\"\n4,0,2,\n";
+    fails(Folder::new().payments("p.csv", text), &["line 2", "quote"]);
+}
+
+#[test]
+fn limits_reject_before_the_end_of_the_file() {
+    let folder = Folder::new();
+    let endless = "x".repeat(9 << 20);
+    fails(
+        folder.payments("p.csv", format!("card_id,at,amount\n1,0,\"{endless}")),
+        &["line 2", "8 MiB"],
+    );
+    fails(folder.payments("p.jsonl", endless), &["line 1", "8 MiB"]);
+    fails(
+        folder.payments("p.csv", format!("at,amount\n1{}", ",".repeat(20_000))),
+        &["10000 columns"],
+    );
+    let deep = format!("{{\"a\":{}{}}}\n", "[".repeat(5_000), "]".repeat(5_000));
+    let outcome = read(FileInput::<Value>::open(folder.file("p.jsonl", deep)).time(|_| 0));
+    has(&outcome.bad[0], &["32 levels"]);
+}

@@ -1,0 +1,156 @@
+//! Files as people save them give the same rows as a clean one.
+use millstream_files::{Csv, FileInput, Timestamp};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+const CLEAN: &str =
+    "card_id,at,amount,note\n007,2025-03-04T10:30:00Z,1234.5,\n8,2025-03-04T10:30:01Z,0.25,\"é😀\nb\"\n";
+
+fn expected() -> Vec<Payment> {
+    let payment = |card: &str, at, amount, note: Option<&str>| Payment {
+        card_id: card.to_owned(),
+        at: Timestamp(at),
+        amount,
+        note: note.map(str::to_owned),
+    };
+    vec![
+        payment("007", T, 1234.5, None),
+        payment("8", T + 1_000, 0.25, Some("é😀\nb")),
+    ]
+}
+
+#[test]
+fn every_dialect_gives_the_rows_of_the_clean_file() {
+    let marked = format!("\u{feff}{CLEAN}");
+    let semicolons = CLEAN.replace(',', ";");
+    let texts = [
+        CLEAN.to_owned(),
+        CLEAN.trim_end().to_owned(),
+        marked.clone(),
+        semicolons.clone(),
+        CLEAN.replace(',', "\t"),
+        CLEAN.replace(',', "|"),
+        CLEAN.replace('\n', "\r\n").replace("😀\r", "😀"),
+        CLEAN.replace('\n', "\r").replace("😀\r", "😀\n"),
+        semicolons.replace('.', ","),
+        semicolons.replace("1234.5", "1.234,50").replace("0.25", "0,250"),
+        semicolons.replace("1234.5", "1\u{a0}234,5"),
+        CLEAN.replace("1234.5", "\"1,234.50\""),
+        CLEAN.replace("\n8", "\n\n,,,\n  \n8") + "\n,,,\n",
+        format!("Payments, March\n\n{CLEAN}"),
+        format!("Payments;;;\nAccount;12;;\n;;;\n{semicolons}"),
+        format!("sep=;\n{semicolons}"),
+        CLEAN.replace("card_id,at,amount,note", " Card ID ,AT,Amount,NOTE"),
+        CLEAN
+            .replace("card_id", ",cardId")
+            .replace("007", "0,007")
+            .replace("\n8", "\n1,8"),
+        CLEAN.replace("5,\n", "5,NULL,\n"),
+    ];
+    let binary = [
+        utf16(&marked, u16::to_le_bytes),
+        utf16(&marked, u16::to_be_bytes),
+        utf16(CLEAN, u16::to_le_bytes),
+        gzip(CLEAN),
+        gzip(utf16(&marked, u16::to_le_bytes)),
+        [gzip(&CLEAN[..30]), gzip(&CLEAN[30..])].concat(),
+    ];
+    let folder = Folder::new();
+    for content in texts.map(String::into_bytes).into_iter().chain(binary) {
+        let text = String::from_utf8_lossy(&content).into_owned();
+        assert_eq!(values(folder.payments("p.csv", content)), expected(), "{text}");
+    }
+}
+
+#[test]
+fn json_lines_are_converted_like_csv() {
+    let text = "\u{feff}{\"Card ID\":\"007\",\"AT\":1741084200,\"amount\":\"1234.5\",\"other\":[1]}\r\n\r\n\
+        {\"note\":\"\\u00e9😀\\nb\",\"amount\":0.25,\"at\":\"2025-03-04 11:30:01+01:00\",\"card_id\":8}";
+    let folder = Folder::new();
+    for content in [text.as_bytes().to_vec(), gzip(text), utf16(text, u16::to_be_bytes)] {
+        assert_eq!(values(folder.payments("p.jsonl.gz", content)), expected());
+    }
+}
+
+#[test]
+fn utf16_characters_may_cross_a_buffer() {
+    let note = "😀a".repeat(40_000);
+    let text = format!("card_id,at,amount,note\n1,0,1,{note}\n");
+    let found = values(Folder::new().payments("p.csv", utf16(&text, u16::to_le_bytes)));
+    assert!(found[0].note == Some(note));
+}
+
+#[test]
+fn ambiguous_number_needs_another_row_or_the_option() {
+    let folder = Folder::new();
+    let amounts = |input| -> Vec<f64> { values::<FileInput<Payment>>(input).iter().map(|p| p.amount).collect() };
+    let file = |rows: &str| folder.payments("p.csv", format!("card_id;at;amount\n{rows}"));
+    fails(
+        file("1;0;1.234\n"),
+        &["line 2, column `amount`", "ambiguous", "decimal_mark"],
+    );
+    fails(file("1;0;1,234\n"), &["ambiguous"]);
+    assert_eq!(amounts(file("1;0;1.234\n1;0;2,5\n")), [1234.0, 2.5]);
+    assert_eq!(amounts(file("1;0;1.234\n1;0;2.5\n")), [1.234, 2.5]);
+    assert_eq!(amounts(file("1;0;1.234\n").decimal_mark(',')), [1234.0]);
+    assert_eq!(amounts(file("1;0;1,234\n").decimal_mark(',')), [1.234]);
+    assert_eq!(read(file("1;0;2.5\n").decimal_mark(',')).bad.len(), 1);
+    assert_eq!(
+        amounts(folder.payments("p.csv", "card_id,at,amount\n1,0,1.234\n")),
+        [1.234]
+    );
+}
+
+#[test]
+fn options_override_the_detection() {
+    let folder = Folder::new();
+    let path = folder.file("export.dat", "\"title\nPAN:When:Sum\n7:0:2\n");
+    let input = Csv::<Payment>::open(&path).delimiter(':').header_line(2);
+    assert_eq!(input.columns().unwrap(), ["PAN", "When", "Sum"]);
+    let input = input
+        .column("card_id", "pan")
+        .column("at", "When")
+        .column("amount", "Sum");
+    assert_eq!(values(input.time(|payment| payment.at))[0].amount, 2.0);
+    fails(FileInput::<Payment>::open(&path), &["export.dat", "extension"]);
+    fails(folder.payments("p.jsonl", "{}").delimiter(';'), &["only to CSV"]);
+    fails(folder.payments("p.csv", CLEAN).column("amout", "amount"), &["`amout`"]);
+    fails(
+        FileInput::<Payment>::open(folder.path("p.csv")),
+        &["no time", "time_column"],
+    );
+}
+
+#[test]
+fn untyped_rows_guess_numbers_but_keep_codes() {
+    let folder = Folder::new();
+    for title in ["", "Report\n", "Report;;;;;\nFrom;2025-03-04;;;;\n"] {
+        let text = "id;code;ip;sum;ok;none\n12;007;192.168.100.200;1.234,5;true;\n";
+        let input = || FileInput::<Value>::open(folder.file("p.csv", format!("{title}{text}"))).time(|_| 0);
+        let row = json!({"id": 12, "code": "007", "ip": "192.168.100.200", "sum": 1234.5, "ok": true, "none": null});
+        assert_eq!(values(input()), [row], "{title}");
+        assert_eq!(values(input().text_column("ID"))[0]["id"], "12");
+    }
+}
+
+#[test]
+fn key_and_time_need_not_be_fields() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Amount {
+        cents: u32,
+    }
+    let folder = Folder::new();
+    let path = folder.file("p.csv", "Card,Time,Cents\n41,1741084200,12.0\n,1741084201,13\n");
+    let found = rows(
+        FileInput::<Amount, u64>::open(path)
+            .key_column("card")
+            .time_column("time"),
+    );
+    let found: Vec<_> = found
+        .into_iter()
+        .map(|row| (row.key, row.timestamp, row.value.unwrap().cents))
+        .collect();
+    assert_eq!(found, [(Some(41), T, 12), (None, T + 1_000, 13)]);
+}

@@ -1,0 +1,14 @@
+//! Tests of the readers and writers, through the public API.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod bad_input;
+mod decoders;
+mod dialects;
+#[path = "../../../fuzz/replay.rs"]
+mod fuzz;
+mod outputs;
+mod parquet_types;
+mod properties;
+mod several_files;
+mod support;
+mod times;

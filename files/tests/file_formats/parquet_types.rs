@@ -1,0 +1,102 @@
+//! Parquet files with types that the crate's own writer does not use.
+use std::{collections::BTreeMap, fs::File, sync::Arc};
+
+use arrow_array::{builder::*, types::Int8Type, *};
+use millstream_files::{Parquet, Timestamp};
+use parquet::{
+    arrow::ArrowWriter,
+    data_type::{Int96, Int96Type},
+    file::writer::SerializedFileWriter,
+    schema::parser::parse_message_type,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::support::*;
+
+fn other_types(folder: &Folder) -> std::path::PathBuf {
+    let mut map = MapBuilder::new(None, Int32Builder::new(), BooleanBuilder::new());
+    map.keys().append_value(3);
+    map.values().append_value(true);
+    map.append(true).unwrap();
+    let decimal = Decimal128Array::from(vec![-1_999]).with_precision_and_scale(20, 2);
+    let columns: [(&str, ArrayRef); 10] = [
+        (
+            "MICROS",
+            Arc::new(TimestampMicrosecondArray::from(vec![T * 1_000 + 999]).with_timezone("+01:00")),
+        ),
+        ("nanos", Arc::new(TimestampNanosecondArray::from(vec![-1]))),
+        ("seconds", Arc::new(Int32Array::from(vec![1_741_084_200]))),
+        ("date", Arc::new(Date32Array::from(vec![1]))),
+        ("amount", Arc::new(decimal.unwrap())),
+        ("card", Arc::new(UInt64Array::from(vec![u64::MAX]))),
+        ("country", Arc::new(DictionaryArray::<Int8Type>::from_iter(["AT"]))),
+        ("name", Arc::new(LargeBinaryArray::from(vec![&b"abc"[..]]))),
+        ("label", Arc::new(Int8Array::from(vec![1]))),
+        ("map", Arc::new(map.finish())),
+    ];
+    let (batch, path) = (RecordBatch::try_from_iter(columns).unwrap(), folder.path("types"));
+    let mut writer = ArrowWriter::try_new(File::create(&path).unwrap(), batch.schema(), None).unwrap();
+    writer.write(&batch).unwrap();
+    writer.close().unwrap();
+    path
+}
+
+#[test]
+fn columns_are_converted_to_the_types_of_the_fields() {
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Typed {
+        map: BTreeMap<i32, bool>,
+        micros: i64,
+        seconds: Timestamp,
+        date: String,
+        amount: f64,
+        card: String,
+        label: bool,
+    }
+    let expected = Typed {
+        map: [(3, true)].into(),
+        micros: T,
+        seconds: Timestamp(T),
+        date: "1970-01-02T00:00:00.000Z".to_owned(),
+        amount: -19.99,
+        card: u64::MAX.to_string(),
+        label: true,
+    };
+    let folder = Folder::new();
+    let path = other_types(&folder);
+    let row = rows(Parquet::<Typed>::open(&path).key_column("country").time_column("nanos")).remove(0);
+    assert_eq!(
+        (row.key.as_deref(), row.timestamp, row.value),
+        (Some("AT"), -1, Some(expected))
+    );
+    let all = values(Parquet::<Value>::open(&path).time(|_| 0)).remove(0);
+    assert_eq!(
+        [&all["name"], &all["amount"], &all["map"]],
+        [&json!("abc"), &json!(-19.99), &json!({"3": true})]
+    );
+    fails(
+        Parquet::<Value>::open(&path).time_column("at"),
+        &["no column `at`", "MICROS, nanos"],
+    );
+    let bad = read(Parquet::<u8>::open(&path).column("value", "card").time(|_| 0)).bad;
+    has(&bad[0], &["types, row 1, column `card`", "u8"]);
+}
+
+#[test]
+fn int96_reaches_beyond_the_range_of_nanoseconds() {
+    let folder = Folder::new();
+    let schema = Arc::new(parse_message_type("message m { required int96 value; }").unwrap());
+    let file = File::create(folder.path("t")).unwrap();
+    let mut writer = SerializedFileWriter::new(file, schema, Arc::default()).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    let mut column = group.next_column().unwrap().unwrap();
+    // Two milliseconds into the Julian day of 9999-12-31.
+    let time = Int96::from(vec![2_000_000, 0, 5_373_484]);
+    column.typed::<Int96Type>().write_batch(&[time], None, None).unwrap();
+    column.close().unwrap();
+    group.close().unwrap();
+    writer.close().unwrap();
+    let found = values(Parquet::<Timestamp>::open(folder.path("t")).time(|time| *time));
+    assert_eq!(found, [Timestamp(253_402_214_400_002)]);
+}

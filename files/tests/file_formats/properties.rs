@@ -1,0 +1,89 @@
+//! Random tables in random dialects, and random times in every form. `SEED` selects other cases.
+use millstream_files::{FileInput, FileOutput, Timestamp};
+use proptest::{prelude::*, sample::select, test_runner::RngSeed};
+
+use crate::support::*;
+
+fn config() -> ProptestConfig {
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
+    ProptestConfig {
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(100)
+    }
+}
+
+fn payments() -> impl Strategy<Value = Vec<Payment>> {
+    let text = || "[a-c1 ,;|\t\"\r\n=é😀]{1,6}";
+    let time = 315_532_800_000..9_000_000_000_000_i64;
+    let fields = (text(), time, -300_000_000..300_000_000, prop::option::of(text()));
+    let payment = fields.prop_map(|(card_id, at, cents, note)| Payment {
+        card_id,
+        at: Timestamp(at),
+        amount: f64::from(cents) / 100.0,
+        note,
+    });
+    prop::collection::vec(payment, 0..8)
+}
+
+fn time_text(ms: i64, form: usize) -> String {
+    let shifted = |minutes: i64| Timestamp(ms + minutes * 60_000).to_string();
+    match form {
+        0 => shifted(0),
+        1 => shifted(330).replace('Z', "+05:30"),
+        2 => shifted(-480).replace('T', " ").replace('Z', " -0800"),
+        3 => shifted(0).replace('T', " ").replace('-', "/").replace('Z', "999"),
+        4 => format!("{}.{:03}", ms / 1_000, ms % 1_000),
+        5 => ms.to_string(),
+        6 => format!("{ms}999"),
+        _ => format!("{ms}000001"),
+    }
+}
+
+fn amount_text(amount: f64, (decimal, thousands): (&str, &str)) -> String {
+    let mut text = format!("{:.2}", amount.abs()).replace('.', decimal);
+    for end in (1..text.len() - 3).rev().skip(2).step_by(3).collect::<Vec<_>>() {
+        text.insert_str(end, thousands);
+    }
+    format!("{}{text}", if amount < 0.0 { "-" } else { "" })
+}
+
+proptest! {
+    #![proptest_config(config())]
+
+    #[test]
+    fn any_dialect_gives_the_same_rows(
+        payments in payments(),
+        delimiter in select(&[",", ";", "\t", "|"][..]),
+        newline in select(&["\n", "\r\n", "\r", "\n\n"][..]),
+        title in select(&["", "Payments\n", "Amount, by card; 2025\n\n", "Report;;;\nAt;1;;\n"][..]),
+        marks in select(&[(".", ""), (",", ""), (".", ","), (",", "."), (",", " "), (".", "'")][..]),
+        (form, encoding, quotes_all, is_terminated) in (0..8_usize, 0..5, any::<bool>(), any::<bool>()),
+    ) {
+        let quoted = |text: String| match quotes_all || text.contains(['"', '\r', '\n']) || text.contains(delimiter) {
+            true => format!("\"{}\"", text.replace('"', "\"\"")),
+            false => text,
+        };
+        let mut lines = vec![["Card ID", "NOTE", "at", "Amount"].map(str::to_owned)];
+        lines.extend(payments.iter().cloned().map(|p| {
+            [p.card_id, p.note.unwrap_or_default(), time_text(p.at.0, form), amount_text(p.amount, marks)]
+        }));
+        let lines: Vec<_> = lines.into_iter().map(|line| line.map(quoted).join(delimiter)).collect();
+        let text = format!("{title}{}{}", lines.join(newline), if is_terminated { newline } else { "" });
+        let content = match encoding {
+            0 => format!("\u{feff}{text}").into_bytes(),
+            1 => utf16(&format!("\u{feff}{text}"), u16::to_le_bytes),
+            2 => utf16(&text, u16::to_be_bytes),
+            3 => gzip(&text),
+            _ => text.clone().into_bytes(),
+        };
+        prop_assert_eq!(values(Folder::new().payments("p.csv", content)), payments, "{}", text);
+    }
+
+    #[test]
+    fn written_rows_are_read_back(payments in payments(), name in select(&["o.csv", "o.tsv", "o.jsonl", "o.parquet"][..])) {
+        let folder = Folder::new();
+        write(FileOutput::create(folder.path(name)).allow_formulas(), payments.clone()).unwrap();
+        prop_assert_eq!(values(FileInput::<Payment>::open(folder.path(name)).time(|p| p.at)), payments);
+    }
+}

@@ -1,0 +1,67 @@
+//! Patterns, directories and the merge of overlapping files.
+use millstream::replay::{Input, RowOrder};
+use millstream_files::{FileInput, TimeUnit};
+
+use crate::support::*;
+
+fn open(folder: &Folder, pattern: &str) -> FileInput<String> {
+    FileInput::open(folder.path(pattern))
+        .time_column("at")
+        .time_unit(TimeUnit::Milliseconds)
+}
+
+#[test]
+fn overlapping_files_are_merged_by_time_then_name() {
+    let folder = Folder::new();
+    folder.file("a.csv", "at,value\n2,a2\n5,a5\n");
+    folder.file("b.csv.gz", gzip("value;at\nbad\nb1;1\nb2;2\nb9;9\n"));
+    folder.file("c/d.jsonl", "{\"at\":5,\"value\":\"d5\"}\n");
+    folder.file("empty.csv", "at,value\n");
+    for ignored in ["_SUCCESS", "_temporary/x.csv", ".hidden.csv", "notes.md"] {
+        folder.file(ignored, "at,value\n0,no\n");
+    }
+    let all = |input| {
+        let outcome = read::<FileInput<String>>(input);
+        assert_eq!((outcome.bad.len(), outcome.fatal), (1, None));
+        outcome
+            .rows
+            .into_iter()
+            .filter_map(|row| row.value)
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    assert_eq!(all(open(&folder, "")), "b1 a2 b2 a5 d5 b9");
+    assert_eq!(all(open(&folder, "*.csv*")), "b1 a2 b2 a5 b9");
+    assert_eq!(all(open(&folder, "").arrival_order()), "a2 a5 b1 b2 b9 d5");
+    assert_eq!(open(&folder, "").sort().order(), RowOrder::Sort);
+    fails(open(&folder, "*.parquet"), &["*.parquet", "no file matches"]);
+    fails(open(&folder, "missing.csv"), &["missing.csv", "cannot read"]);
+}
+
+#[test]
+fn position_and_progress_follow_the_rows() {
+    let folder = Folder::new();
+    folder.file("a.csv", "at,value\n1,x\n3,x\n");
+    folder.file("b.csv", "at,value\n\n2,x\n");
+    let mut input = open(&folder, "*.csv");
+    assert_eq!(input.progress(), Some(0.0));
+    for place in ["a.csv, line 2", "b.csv, line 3", "a.csv, line 3"] {
+        input.next_row().unwrap().unwrap();
+        has(&input.position(), &[place]);
+    }
+    assert!(input.next_row().unwrap().is_none());
+    assert_eq!(input.progress(), Some(1.0));
+}
+
+#[test]
+fn only_overlapping_files_count_towards_the_limit() {
+    let folder = Folder::new();
+    for n in 0..300 {
+        let line = |time| format!("{{\"at\":{time},\"value\":\"x\"}}\n");
+        folder.file(&format!("apart/{n}.jsonl"), line(n * 2) + &line(n * 2 + 1));
+        folder.file(&format!("overlap/{n}.jsonl"), line(n) + &line(1_000));
+    }
+    assert!(rows(open(&folder, "apart")).iter().map(|row| row.timestamp).eq(0..600));
+    fails(open(&folder, "overlap"), &["256 files overlap", "`sort`"]);
+    assert_eq!(rows(open(&folder, "overlap").sort()).len(), 600);
+}

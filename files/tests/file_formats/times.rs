@@ -1,0 +1,116 @@
+//! The forms of times.
+use millstream_files::{FileInput, TimeUnit, Timestamp};
+use serde::Deserialize;
+
+use crate::support::*;
+
+#[derive(Deserialize)]
+struct Event<Time> {
+    at: Time,
+}
+
+fn input<Time>(folder: &Folder, text: &str) -> FileInput<Event<Time>>
+where
+    Time: Copy + Into<i64> + for<'de> Deserialize<'de> + 'static,
+{
+    FileInput::<Event<Time>>::open(folder.file("t.csv", format!("id;at\n1;{text}\n"))).time(|event| event.at)
+}
+
+#[test]
+fn all_certain_forms_are_read() {
+    let folder = Folder::new();
+    for (text, expected) in [
+        ("2025-03-04T10:30:00Z", T),
+        ("2025-03-04 10:30", T),
+        ("2025-03-04T10:30:00.1239", T + 123),
+        ("2025-03-04 10:30:00,5 UTC", T + 500),
+        ("2025-03-04 05:30:00 -0500", T),
+        ("2025-03-04 12:30:00+02", T),
+        ("2025-03-04T11:30:00+01:00[Europe/Vienna]", T),
+        ("20250304T103000Z", T),
+        ("2025/3/4 9:30:00", T - 3_600_000),
+        ("04.03.2025 10:30", T),
+        ("2025-03-04", T - 37_800_000),
+        ("1969-12-31T23:59:59.9995Z", -1),
+        ("9999-12-31 23:59:59", 253_402_300_799_000),
+        ("1741084200", T),
+        ("1741084200.123", T + 123),
+        ("1741084200,5", T + 500),
+        ("1.7410842e9", T),
+        ("1741084200001", T + 1),
+        ("1741084200001999", T + 1),
+        ("1741084200001999999", T + 1),
+    ] {
+        assert_eq!(rows(input::<Timestamp>(&folder, text))[0].timestamp, expected, "{text}");
+    }
+    for wrong in [
+        "2025-02-30",
+        "2025-03-04 25:00",
+        "2025-03-04T10:30[Europe/Vienna]",
+        "2025-03-04 10:30 CET",
+        "",
+    ] {
+        has(
+            &read(input::<Timestamp>(&folder, wrong)).bad[0],
+            &["line 2, column `at`"],
+        );
+    }
+}
+
+#[test]
+fn ambiguous_time_names_the_option() {
+    let folder = Folder::new();
+    for text in ["03/04/2025", "03-04-2025 10:30", "03/04/25", "03.04.25"] {
+        fails(
+            input::<Timestamp>(&folder, text),
+            &["line 2, column `at`", "day or the month", "time_format"],
+        );
+        fails(input::<i64>(&folder, text), &["time_format"]);
+    }
+    for text in ["20250304", "202503041030", "20250304103000", "45720.4375", "1000"] {
+        fails(input::<Timestamp>(&folder, text), &["time_unit"]);
+    }
+    for (text, format) in [
+        ("03/04/2025 10:30", "%m/%d/%Y %H:%M"),
+        ("4/3/2025 11:30 AM +0100", "%d/%m/%Y %I:%M %p %z"),
+        ("202503041030", "%Y%m%d%H%M"),
+    ] {
+        assert_eq!(
+            rows(input::<Timestamp>(&folder, text).time_format(format))[0].timestamp,
+            T
+        );
+    }
+    assert_eq!(
+        rows(input::<Timestamp>(&folder, "7").time_unit(TimeUnit::Seconds))[0].timestamp,
+        7_000
+    );
+}
+
+#[test]
+fn plain_integer_takes_text_times_and_rejects_other_units() {
+    let folder = Folder::new();
+    assert_eq!(rows(input::<i64>(&folder, "2025-03-04 10:30:00"))[0].timestamp, T);
+    assert_eq!(rows(input::<i64>(&folder, "1741084200000"))[0].timestamp, T);
+    assert_eq!(rows(input::<i64>(&folder, "1000"))[0].timestamp, 1_000);
+    fails(
+        input::<i64>(&folder, "1741084200"),
+        &["line 2", "in seconds", "time_column"],
+    );
+    fails(input::<i64>(&folder, "1741084200000000"), &["in microseconds"]);
+    assert_eq!(
+        rows(input::<i64>(&folder, "1741084200").time_column("at"))[0].timestamp,
+        T
+    );
+    let early = input::<i64>(&folder, "1741084200").time_unit(TimeUnit::Milliseconds);
+    assert_eq!(rows(early)[0].timestamp, 1_741_084_200);
+}
+
+#[test]
+fn timestamp_is_milliseconds_in_a_topic() {
+    assert_eq!(serde_json::to_string(&Timestamp(1_000)).unwrap(), "1000");
+    assert_eq!(serde_json::from_str::<Timestamp>("1000").unwrap(), Timestamp(1_000));
+    assert_eq!(
+        serde_json::from_str::<Timestamp>("\"2025-03-04T10:30:00Z\"").unwrap(),
+        Timestamp(T)
+    );
+}
