@@ -15,7 +15,6 @@ impl StreamsConfig {
         if !rules::names_brokers(&self.bootstrap_servers) {
             return Err(Error::new(ErrorKind::Configuration, rules::BROKERS));
         }
-        self.group.warn_of_unused();
         let properties: Vec<(String, String)> = self
             .properties
             .iter()
@@ -24,6 +23,6 @@ impl StreamsConfig {
             .collect();
         let tokens = self.sasl_tokens.clone();
         KafkaCluster::open(self.client, &self.bootstrap_servers, &properties, tokens)
-            .map_err(|e| Error::new(ErrorKind::Configuration, e.message.clone()).caused_by(e))
+            .map_err(|e| Error::new(ErrorKind::Configuration, self.with_origins(e.message.clone())).caused_by(e))
     }
 }

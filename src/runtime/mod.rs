@@ -11,6 +11,8 @@ pub(crate) mod assembly;
 pub(crate) mod calls;
 pub(crate) mod control;
 pub(crate) mod deployment;
+#[cfg(feature = "rocksdb")]
+mod exit;
 pub(crate) mod globals;
 mod horizon;
 pub(crate) mod identity;
@@ -19,6 +21,7 @@ pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;
 pub(crate) mod positions;
+pub(crate) mod protocol;
 mod restore_consumer;
 pub(crate) mod source_counts;
 mod source_tables;
