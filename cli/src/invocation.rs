@@ -15,6 +15,7 @@ use crate::{
     moment::{Begin, begin},
     read,
     terminal::Terminal,
+    write,
 };
 
 /// A parsed command line, including the options that [`Arguments`] does not have.
@@ -34,6 +35,8 @@ enum PrivateCommand {
     List(list::List),
     /// Print the committed records of a topic.
     Read(read::Read),
+    /// Send the rows of a JSON Lines or CSV file to a topic.
+    Write(write::Write),
 }
 
 impl PrivateCommand {
@@ -41,6 +44,7 @@ impl PrivateCommand {
         match self {
             Self::List(list) => list.run(cluster, terminal)?,
             Self::Read(read) => read.run(cluster, config, terminal)?,
+            Self::Write(write) => write.run(cluster, terminal)?,
         }
         Ok(Exit::Done)
     }

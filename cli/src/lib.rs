@@ -16,6 +16,7 @@ mod read;
 mod reset;
 mod terminal;
 mod topology;
+mod write;
 
 use millstream::cluster::Cluster;
 

@@ -8,3 +8,4 @@ mod reset;
 #[path = "../support/mod.rs"]
 mod support;
 mod topology;
+mod write;

@@ -33,13 +33,16 @@ const ALLOWED: [(&str, &[&str]); 15] = [
             "millstream-memory",
         ],
     ),
-    ("millstream-cli", &["millstream", "millstream-schemas"]),
+    (
+        "millstream-cli",
+        &["millstream", "millstream-files", "millstream-schemas"],
+    ),
     ("millstream-files", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-examples-common", &["millstream"]),
     (
         "millstream-examples-fraud",
-        &["millstream", "millstream-examples-common"],
+        &["millstream", "millstream-examples-common", "millstream-files"],
     ),
     ("millstream-test-broker", &[]),
     ("xtask", &[]),

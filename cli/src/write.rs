@@ -1,0 +1,141 @@
+//! The `write` command: sends the rows of a file to a topic.
+use std::{
+    path::PathBuf,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use clap::Args;
+use millstream::{
+    cluster::Cluster,
+    prelude::*,
+    replay::{Input, InputError},
+};
+use millstream_files::{FileInput, TimeUnit};
+use serde_json::{Value, json};
+
+use crate::{
+    failure::{Exit, Failure, Result as Outcome},
+    harmless::harmless,
+    moment::shown,
+    operator::{LIMIT, Operator},
+    terminal::Terminal,
+};
+
+#[derive(Args)]
+pub(crate) struct Write {
+    /// The topic, which must exist.
+    topic: String,
+    /// A JSON Lines or CSV file, a directory, or a quoted pattern. Each row becomes a JSON value.
+    file: PathBuf,
+    /// The column with the key, which is sent as text (default: null keys).
+    #[arg(long, value_name = "COLUMN")]
+    key: Option<String>,
+    /// The column with the record's timestamp (default: now).
+    #[arg(long, value_name = "COLUMN")]
+    time: Option<String>,
+    /// The format of times that are not ISO 8601, such as '%d/%m/%Y %H:%M'.
+    #[arg(long, value_name = "FORMAT", requires = "time")]
+    time_format: Option<String>,
+    /// The unit of times that are numbers: s, ms, us or ns (default: detected).
+    #[arg(long, value_name = "UNIT", requires = "time")]
+    time_unit: Option<TimeUnit>,
+    /// Send this column as a JSON string even if it has only digits; may be repeated.
+    #[arg(long, value_name = "COLUMN")]
+    text: Vec<String>,
+    /// The delimiter of CSV (default: detected).
+    #[arg(long, value_name = "CHARACTER")]
+    delimiter: Option<char>,
+    /// The decimal mark of CSV: . or , (default: detected).
+    #[arg(long, value_name = "CHARACTER")]
+    decimal_mark: Option<char>,
+    /// The line of the CSV header (default: detected).
+    #[arg(long, value_name = "NUMBER")]
+    header_line: Option<u64>,
+}
+
+impl Write {
+    pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Outcome {
+        let (topics, mut admin) = ([self.topic.clone()], Operator::open(cluster)?.admin);
+        if admin.partition_counts(&topics, LIMIT)?.is_empty() {
+            let message = format!(
+                "there is no topic {}: create it, or check the name and --bootstrap",
+                self.topic
+            );
+            return Err(Failure::new(Exit::Missing, message));
+        }
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |since| since.as_millis() as i64);
+        // A principal that may write need not be allowed to read the settings.
+        let mut setting = |name| admin.topic_setting(&topics, name, LIMIT).ok()?.pop()?;
+        let deletes = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
+            && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");
+        let retention = setting("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
+        let kept_since = retention
+            .filter(|ms| deletes && *ms >= 0)
+            .map_or(0, |ms| now.saturating_sub(ms));
+
+        // The first pass finds bad rows, so that a corrected file can be sent without duplicates.
+        let (mut rows, mut expired) = (0_u64, 0_u64);
+        self.each_row(now, |_, _, time| {
+            rows += 1;
+            expired += u64::from(time < kept_since);
+            Ok(())
+        })
+        .map_err(|failure| failure.during("nothing was written"))?;
+        if expired > 0 {
+            terminal.line(&format!(
+                "warning: {expired} of {rows} records are older than {}, so the topic's retention may delete them at \
+                 once; raise retention.ms, or use a replay or a warm start for history",
+                shown(kept_since)
+            ))?;
+        }
+        self.send(cluster, now, terminal, rows)?;
+        terminal.say(
+            || format!("wrote {rows} records to {}\n", self.topic),
+            || json!({"topic": self.topic, "written": rows, "beyond_retention": expired}),
+        )
+    }
+
+    fn send(&self, cluster: &dyn Cluster, now: i64, terminal: &Terminal<'_>, rows: u64) -> Outcome {
+        let failed = |error: millstream::Error| {
+            Failure::new(Exit::Failed, error.to_string()).during("some records may have been written")
+        };
+        let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
+        let mut writer = writer.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        let bar = terminal.progress("writing", rows);
+        self.each_row(now, |key, value, time| {
+            bar.inc(1);
+            writer.send_at(key, value.to_string(), time).map_err(failed)
+        })?;
+        bar.finish_and_clear();
+        writer.flush().map_err(failed)
+    }
+
+    fn each_row(&self, now: i64, mut take: impl FnMut(Option<String>, Value, i64) -> Outcome) -> Outcome {
+        let mut input = FileInput::<Value>::open(&self.file).arrival_order().time(move |_| now);
+        input = self.key.iter().fold(input, FileInput::key_column);
+        input = self.time.iter().fold(input, FileInput::time_column);
+        input = self.text.iter().fold(input, FileInput::text_column);
+        input = self.time_format.iter().fold(input, FileInput::time_format);
+        input = self.time_unit.into_iter().fold(input, FileInput::time_unit);
+        input = self.delimiter.into_iter().fold(input, FileInput::delimiter);
+        input = self.decimal_mark.into_iter().fold(input, FileInput::decimal_mark);
+        input = self.header_line.into_iter().fold(input, FileInput::header_line);
+        let invalid = |message: String| Failure::new(Exit::Usage, harmless(&message));
+        loop {
+            match input.next_row() {
+                Ok(Some(row)) if row.timestamp < 0 => {
+                    return Err(invalid(format!(
+                        "{}: Kafka accepts no time before 1970",
+                        input.position()
+                    )));
+                }
+                Ok(Some(row)) => take(row.key, row.value.unwrap_or_default(), row.timestamp)?,
+                Ok(None) => return Ok(()),
+                Err(InputError::BadRow(error)) => return Err(invalid(format!("{}; correct the row", error.message()))),
+                Err(InputError::Fatal(error)) => return Err(invalid(error.to_string())),
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Tests of `millstream write`.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use millstream::{
+    cluster::{Cluster, TopicInfo},
+    prelude::*,
+};
+use millstream_cli::Exit;
+
+use crate::support::{TIMEOUT, cluster, command, succeed};
+
+fn file(folder: &tempfile::TempDir, name: &str, content: &str) -> String {
+    let path = folder.path().join(name);
+    std::fs::write(&path, content).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+fn records(cluster: &MemoryCluster) -> Vec<(Option<String>, String)> {
+    let mut records = cluster
+        .read("lines", OptionSerde::new(StringSerde), StringSerde)
+        .unwrap();
+    records.sort();
+    records
+}
+
+#[test]
+fn write_sends_rows_as_json() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = file(&folder, "a.csv", "amount;card\n1,5;41\n");
+    let said = succeed(&cluster, &["write", "lines", &csv, "--key", "card", "--text", "card"]);
+    assert_eq!(said, "wrote 1 records to lines\n");
+    succeed(
+        &cluster,
+        &["write", "lines", &file(&folder, "a.jsonl", "{\"a\": [1, null]}\n")],
+    );
+    let expected = [
+        (None, r#"{"a":[1,null]}"#),
+        (Some("41"), r#"{"amount":1.5,"card":"41"}"#),
+    ];
+    assert_eq!(
+        records(&cluster),
+        expected.map(|(key, value)| (key.map(str::to_owned), value.to_owned()))
+    );
+}
+
+#[test]
+fn write_sends_nothing_if_a_row_is_bad() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = file(&folder, "a.csv", "at,n\n2100-01-01,1\nnever,2\n");
+    let failure = command(&cluster, &["write", "lines", &csv, "--time", "at"])
+        .0
+        .unwrap_err();
+    assert!(
+        failure.exit == Exit::Usage && failure.message.contains("line 3, column `at`"),
+        "{failure}"
+    );
+    assert_eq!(records(&cluster), []);
+    assert_eq!(
+        command(&cluster, &["write", "missing", &csv]).0.unwrap_err().exit,
+        Exit::Missing
+    );
+}
+
+#[test]
+fn write_warns_about_retention() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
+    for (name, retention, warns) in [("day", "86400000", true), ("forever", "-1", false)] {
+        let spec = TopicInfo {
+            name: name.to_owned(),
+            partitions: 1,
+            replication_factor: 1,
+            configs: vec![("retention.ms".to_owned(), retention.to_owned())],
+        };
+        cluster.admin("test").unwrap().create_topics(&[spec], TIMEOUT).unwrap();
+        let said = succeed(&cluster, &["write", name, &csv, "--time", "at"]);
+        assert_eq!(said.contains("warning: 1 of 2 records"), warns, "{said}");
+    }
+}
