@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, ValueEnum, builder::RangedU64ValueParser};
 use millstream::cluster::Cluster;
 use millstream::cluster::memory::MemoryCluster;
 use millstream::config::StreamsConfig;
@@ -48,7 +48,7 @@ pub struct CommonArguments {
     #[arg(long)]
     pub exactly_once: bool,
     /// Stream threads.
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = 2, value_parser = RangedU64ValueParser::<usize>::new().range(1..=1024))]
     pub threads: usize,
     /// Where state is kept (default: a temporary directory).
     #[arg(long)]

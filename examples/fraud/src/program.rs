@@ -2,7 +2,7 @@
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use clap::Parser;
+use clap::{Parser, value_parser};
 use millstream::client::Reader;
 use millstream::cluster::{Cluster, StartOffset};
 use millstream::prelude::*;
@@ -24,10 +24,10 @@ pub struct Arguments {
     #[command(flatten)]
     pub common: CommonArguments,
     /// The number of payments to generate.
-    #[arg(long, default_value_t = 200_000)]
+    #[arg(long, default_value_t = 200_000, value_parser = value_parser!(u64).range(1..=1_000_000_000))]
     pub payments: u64,
     /// The number of cards.
-    #[arg(long, default_value_t = 10_000)]
+    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u64).range(1..=100_000_000))]
     pub cards: u64,
     /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
@@ -49,6 +49,7 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments).ending_at(now_ms);
+    show(&format!("checking {} payments", arguments.payments), true);
     let making = tokio::task::spawn_blocking(move || make_input(cluster.as_ref(), generator));
     let summary = watch(&app, alerts, || making.is_finished()).await?;
     let (records, injected) = making.await??;
@@ -84,7 +85,7 @@ fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, I
     Ok((records, generator.injected()))
 }
 
-/// Prints alerts until all input is written and processed.
+/// Counts alerts until all input is written and processed.
 async fn watch(
     app: &KafkaStreams,
     mut alerts: Reader<String, Alert>,
@@ -96,7 +97,7 @@ async fn watch(
         let complete = all_is_written();
         let lag = app.lag().await?;
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
-        show(&summary, lag);
+        show(&format!("{} alerts, {lag} records to go", summary.alerts()), false);
         if complete && lag == 0 {
             return Ok(summary);
         }
@@ -107,22 +108,21 @@ async fn watch(
     }
 }
 
-/// Prints a status line, in place on a terminal and periodically otherwise.
-#[expect(clippy::print_stdout, reason = "the summary is the program's output")]
-fn show(summary: &Summary, lag: u64) {
-    let last = summary.last().unwrap_or_default();
+/// Replaces the progress line on a terminal. Elsewhere, the first one is the only one.
+#[expect(clippy::print_stdout, reason = "the progress is the program's output")]
+fn show(line: &str, is_first: bool) {
     if std::io::stdout().is_terminal() {
-        print!("\r\x1b[2K{summary}; {lag} records to go\n\x1b[2K  {last}\x1b[1A");
+        print!("\r\x1b[2K{line}");
         let _ = std::io::stdout().flush();
-    } else {
-        println!("{summary}; {lag} records to go");
+    } else if is_first {
+        println!("{line}");
     }
 }
 
 #[expect(clippy::print_stdout, reason = "the totals are the program's output")]
 fn report(records: u64, summary: &Summary, injected: &InjectedFraud, took: Duration) {
     let seconds = took.as_secs_f64();
-    println!("\n");
+    show("", false);
     println!("records   {records} in {seconds:.1} s");
     println!(
         "injected  {} unlike the customer, {} bursts, {} elsewhere",
