@@ -17,6 +17,9 @@
 //! let output = FileOutput::<Payment>::create("suspicious.jsonl");
 //! ```
 mod format;
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/files.md")]
+mod manual {}
 mod problem;
 mod read;
 mod time;

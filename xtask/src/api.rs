@@ -4,8 +4,8 @@ use crate::paths;
 use crate::run::{self, Result, cargo_for_tests};
 
 /// The suffixes of the library crates' names.
-const CRATES: [&str; 9] = [
-    "", "_state", "_dsl", "_schemas", "_record", "_cluster", "_kafka", "_memory", "_core",
+const CRATES: [&str; 10] = [
+    "", "_state", "_dsl", "_schemas", "_record", "_cluster", "_kafka", "_memory", "_core", "_files",
 ];
 const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allow";
 const BASELINES: &str = "xtask/api/baseline";

@@ -1,4 +1,6 @@
 //! `cargo xtask demo`: the examples, with nothing to set up.
+use std::process::Command;
+
 use clap::{Args, ValueEnum};
 
 use crate::prerequisites::{self, Need};
@@ -15,7 +17,8 @@ pub(crate) struct Options {
     #[arg(long, value_enum, default_value_t = Store::Memory)]
     store: Store,
     /// Passed on to the example; see `cargo xtask demo -- --help`. `--state-dir` implies `--store rocksdb`, and
-    /// `--http PORT` adds the web UI. In memory, the fraud example defaults to 20,000 payments.
+    /// `--http PORT` adds the web UI. In memory, the fraud example defaults to 20,000 payments. If the first
+    /// argument is a CSV, JSON Lines or Parquet file of payments, it is replayed instead.
     #[arg(last = true)]
     arguments: Vec<String>,
 }
@@ -62,6 +65,16 @@ fn has(arguments: &[&str], name: &str) -> bool {
 
 pub(crate) fn run(options: &Options) -> Result {
     let (store, arguments) = chosen(options.store, &options.arguments)?;
+    if let Some(file) = arguments.first().filter(|first| !first.starts_with('-')) {
+        if (options.app, store) != (App::Fraud, Store::Memory) {
+            return Err(format!(
+                "only the fraud example reads a file such as `{file}`, and with its state in memory"
+            ));
+        }
+        let has_compiler = || run::output(Command::new("cc").arg("--version")).is_ok();
+        let mut replay = lean::program(lean::DEMO, "fraud_replay", &[feature_for(file, has_compiler)]);
+        return run::run(replay.args(arguments));
+    }
     if store == Store::Memory {
         println!("the first build compiles nothing but Rust: about two minutes on two cores");
         // This build is not optimised, so it gets a tenth of the input.
@@ -83,6 +96,17 @@ pub(crate) fn run(options: &Options) -> Result {
     };
     println!("the first build {first} on two cores; later ones take seconds");
     run::run(program_for_tests(options.app.program())?.args(arguments))
+}
+
+/// Returns the cargo feature that reads a file, a directory or a pattern. Parquet takes longer to compile.
+fn feature_for(file: &str, has_compiler: impl Fn() -> bool) -> &'static str {
+    let name = file.to_lowercase();
+    let is_text = [".csv", ".tsv", ".txt", ".jsonl", ".ndjson", ".json", ".gz"].map(|end| name.ends_with(end));
+    match is_text.contains(&true) {
+        true => "files",
+        false if has_compiler() => "zstd",
+        false => "parquet",
+    }
 }
 
 /// Also takes the store from the example's arguments, because the example itself does not accept that option.
@@ -115,6 +139,13 @@ mod tests {
     fn of(arguments: &str) -> Result<(Store, String)> {
         let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
         chosen(Store::Memory, &arguments).map(|(store, rest)| (store, rest.join(" ")))
+    }
+
+    #[test]
+    fn only_parquet_needs_its_feature() {
+        assert_eq!(feature_for("2025/*.CSV.gz", || true), "files");
+        assert_eq!(feature_for("payments.parquet", || true), "zstd");
+        assert_eq!(feature_for("2025", || false), "parquet");
     }
 
     #[test]

@@ -199,7 +199,12 @@ impl Options {
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);
-        let features = [RUST_FEATURES, FAULT_FEATURES, "millstream-integration-tests/kerberos"];
+        let features = [
+            RUST_FEATURES,
+            run::ZSTD_FILES,
+            FAULT_FEATURES,
+            "millstream-integration-tests/kerberos",
+        ];
         cargo.args(["--features", &features.join(",")]);
         cargo.args(
             self.containers

@@ -54,7 +54,9 @@ fn newcomer(folder: &Path) -> Result {
     run_with(format!("millstream = {{ git = \"{url}\", default-features = false }}"))?;
     unpack_packages(folder)?;
     let packaged = format!("{{ version = \"{VERSION}\", default-features = false }}");
-    run_with(format!("millstream = {packaged}\nmillstream-schemas = {packaged}"))?;
+    run_with(format!(
+        "millstream = {packaged}\nmillstream-files = {packaged}\nmillstream-schemas = {packaged}"
+    ))?;
 
     let cli = folder.join(format!("{CLI}-{VERSION}"));
     // The packaged lock file expects the libraries on crates.io.

@@ -1,0 +1,118 @@
+//! Recognizes the columns of a payment by their usual names.
+use std::fmt;
+
+use clap::Args;
+
+// In order of preference, in lower case and without punctuation.
+const TIME: &[&str] = &[
+    "timestamp",
+    "datetime",
+    "transdatetranstime",
+    "time",
+    "createdat",
+    "at",
+    "ts",
+    "date",
+];
+const CARD: &[&str] = &[
+    "card",
+    "cardid",
+    "cardnumber",
+    "cardno",
+    "ccnum",
+    "pan",
+    "customerid",
+    "customer",
+    "accountid",
+    "account",
+    "accountnumber",
+    "userid",
+    "user",
+    "clientid",
+];
+const AMOUNT: &[&str] = &[
+    "amount",
+    "amt",
+    "amountcents",
+    "amountusd",
+    "amounteur",
+    "value",
+    "total",
+    "price",
+];
+const LABEL: &[&str] = &[
+    "label",
+    "isfraud",
+    "fraud",
+    "fraudulent",
+    "isfraudulent",
+    "class",
+    "chargeback",
+];
+const PREFIXES: [&str; 7] = ["", "tx", "txn", "trans", "transaction", "payment", "event"];
+
+#[derive(Args)]
+pub(crate) struct Columns {
+    /// The column with the time of the payment (default: recognized by its name).
+    #[arg(long, value_name = "COLUMN")]
+    time: Option<String>,
+    /// The column with the card or the customer (default: recognized by its name).
+    #[arg(long, value_name = "COLUMN")]
+    card: Option<String>,
+    /// The column with the amount (default: recognized by its name).
+    #[arg(long, value_name = "COLUMN")]
+    amount: Option<String>,
+    /// The column that marks fraud with 1, true or yes (default: recognized by its name, if there is one).
+    #[arg(long, value_name = "COLUMN")]
+    label: Option<String>,
+}
+
+pub(crate) struct Chosen {
+    pub(crate) time: String,
+    pub(crate) card: String,
+    pub(crate) amount: String,
+    pub(crate) label: Option<String>,
+}
+
+impl Columns {
+    pub(crate) fn choose(&self, names: &[String]) -> Result<Chosen, String> {
+        let required = |given: &Option<String>, usual, flag: &str| {
+            given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
+                let names = names.join(", ").escape_debug().to_string();
+                format!("no column has a usual name for the {flag}; add `--{flag} COLUMN` with one of: {names}")
+            })
+        };
+        Ok(Chosen {
+            time: required(&self.time, TIME, "time")?,
+            card: required(&self.card, CARD, "card")?,
+            amount: required(&self.amount, AMOUNT, "amount")?,
+            label: self.label.clone().or_else(|| recognize(names, LABEL)),
+        })
+    }
+}
+
+fn recognize(names: &[String], usual: &[&str]) -> Option<String> {
+    let is_it = |name: &str, usual: &str| {
+        let name = name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
+        name.strip_suffix(usual)
+            .is_some_and(|prefix| PREFIXES.contains(&prefix))
+    };
+    let mut found = usual
+        .iter()
+        .filter_map(|usual| names.iter().find(|name| is_it(name, usual)));
+    found.next().cloned()
+}
+
+impl fmt::Display for Chosen {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "--time {:?} --card {:?} --amount {:?}",
+            self.time, self.card, self.amount
+        )?;
+        match &self.label {
+            Some(label) => write!(f, " --label {label:?}"),
+            None => write!(f, " (add --label COLUMN for precision and recall)"),
+        }
+    }
+}

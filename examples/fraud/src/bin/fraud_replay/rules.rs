@@ -1,0 +1,50 @@
+//! A topology that needs only the card, the time and the amount of a payment.
+use millstream::prelude::*;
+use millstream_examples_fraud::rules::USUAL_COUNT;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const PAYMENTS: &str = "payments";
+pub(crate) const VERDICTS: &str = "verdicts";
+/// An amount is unusual if it exceeds the card's mean by this factor.
+const FACTOR: f64 = 3.0;
+/// The number of earlier payments that make a mean meaningful.
+const HISTORY: i64 = 5;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Payment {
+    amount: f64,
+    /// The rules only pass it on.
+    label: Option<bool>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Verdict {
+    pub(crate) is_alert: bool,
+    pub(crate) label: Option<bool>,
+}
+
+pub(crate) fn description() -> String {
+    format!("over {FACTOR} times the card's mean amount of 30 days, or over {USUAL_COUNT} payments in a minute")
+}
+
+pub(crate) fn topology() -> Result<Topology, BuildError> {
+    let mut features = Rolling::<Payment>::named("card");
+    let [in_minute, in_month] = features.count("payments", [minutes(1), days(30)]);
+    let [spent] = features.sum("spent", [days(30)], |payment| payment.amount.abs());
+
+    let builder = StreamsBuilder::new();
+    builder
+        .stream(Consumed::topic(PAYMENTS).with(StringSerde, json::<Payment>()))
+        .group_by_key()
+        .rolling(features, move |payment, card| {
+            // The features include this payment.
+            let (amount, earlier) = (payment.amount.abs(), card[in_month] - 1);
+            let is_large = earlier >= HISTORY && amount > FACTOR * (card[spent] - amount) / earlier as f64;
+            Verdict {
+                is_alert: is_large || card[in_minute].unsigned_abs() > USUAL_COUNT,
+                label: payment.label,
+            }
+        })
+        .to(Produced::topic(VERDICTS).with(StringSerde, json::<Verdict>()));
+    builder.build()
+}

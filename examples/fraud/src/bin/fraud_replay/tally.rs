@@ -1,0 +1,65 @@
+//! An output that counts the verdicts.
+use std::sync::mpsc::Sender;
+
+use millstream::replay::{Output, Row};
+
+use crate::rules::Verdict;
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Tally {
+    pub(crate) checked: u64,
+    pub(crate) alerts: u64,
+    labelled_alerts: u64,
+    frauds: u64,
+    caught: u64,
+}
+
+impl Tally {
+    /// Formats precision and recall. Payments with an empty label count for neither.
+    pub(crate) fn quality(&self) -> String {
+        let share = |whole: u64| match whole {
+            0 => "undefined".to_owned(),
+            _ => format!("{:.1} %", 100.0 * self.caught as f64 / whole as f64),
+        };
+        let (caught, alerts, frauds) = (self.caught, self.labelled_alerts, self.frauds);
+        format!(
+            "precision  {} ({caught} of {alerts} alerts are fraud)\nrecall     {} ({caught} of {frauds} frauds have an alert)",
+            share(alerts),
+            share(frauds)
+        )
+    }
+}
+
+pub(crate) struct TallyOutput(Tally, Sender<Tally>);
+
+impl TallyOutput {
+    pub(crate) fn new(result: Sender<Tally>) -> Self {
+        Self(Tally::default(), result)
+    }
+}
+
+impl Output for TallyOutput {
+    type Key = String;
+    type Value = Verdict;
+
+    fn write(&mut self, row: Row<String, Verdict>) -> millstream::Result<bool> {
+        let Some(Verdict { is_alert, label }) = row.value else {
+            return Ok(false);
+        };
+        self.0.checked += 1;
+        self.0.alerts += u64::from(is_alert);
+        self.0.labelled_alerts += u64::from(is_alert && label.is_some());
+        self.0.frauds += u64::from(label == Some(true));
+        self.0.caught += u64::from(is_alert && label == Some(true));
+        Ok(true)
+    }
+
+    fn flush(&mut self) -> millstream::Result<()> {
+        Ok(())
+    }
+
+    fn commit(&mut self) -> millstream::Result<()> {
+        let _ = self.1.send(self.0);
+        Ok(())
+    }
+}

@@ -1,0 +1,69 @@
+//! The demo programs, run as a user runs them.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+use std::process::Command;
+
+fn run(program: &str, arguments: &[&str]) -> (Option<i32>, String) {
+    let output = Command::new(program).args(arguments).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code(), text)
+}
+
+fn replay(content: &str, flags: &[&str]) -> (Option<i32>, String) {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("payments.csv");
+    std::fs::write(&path, content).unwrap();
+    run(
+        env!("CARGO_BIN_EXE_fraud_replay"),
+        &[&[path.to_str().unwrap()], flags].concat(),
+    )
+}
+
+#[test]
+fn unsorted_file_with_labels_gives_precision_and_recall() {
+    let mut text = "TX_DATETIME;Customer ID;TX_AMOUNT;TX_FRAUD\n09.03.2025;a;99,5;1\n09.03.2025;b;99,5;0\n".to_owned();
+    for day in 1..=5 {
+        text += &format!("0{day}.03.2025;a;10,5;0\n0{day}.03.2025;b;10,5;{}\n", u8::from(day > 2));
+    }
+    let (code, text) = replay(&text, &[]);
+    assert_eq!(code, Some(0), "{text}");
+    for part in [
+        "--card \"Customer ID\"",
+        "12 read and 12 checked",
+        "precision  50.0 %",
+        "recall     25.0 %",
+    ] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn unusual_names_and_dates_need_flags() {
+    let file = "when,card,amount\n03/04/2025,a,1\n";
+    let (code, text) = replay(file, &[]);
+    assert!(
+        code == Some(1) && text.contains("`--time COLUMN` with one of: when, card"),
+        "{text}"
+    );
+    let (code, text) = replay(file, &["--time", "when"]);
+    assert!(code == Some(1) && text.contains("time format"), "{text}");
+    let (code, text) = replay(file, &["--time", "when", "--time-format", "%d/%m/%Y"]);
+    assert!(
+        code == Some(0) && text.contains("1 checked") && !text.contains("undefined"),
+        "{text}"
+    );
+}
+
+#[test]
+fn generated_demo_prints_one_progress_line_and_rejects_zeros() {
+    let demo = env!("CARGO_BIN_EXE_fraud_demo");
+    for flag in ["--cards", "--payments", "--threads"] {
+        let (code, text) = run(demo, &[flag, "0"]);
+        assert!(code == Some(2) && text.contains(flag), "{text}");
+    }
+    let (code, text) = run(demo, &["--payments", "300", "--cards", "100"]);
+    assert_eq!(code, Some(0), "{text}");
+    assert!(
+        text.lines().nth(1).is_some_and(|line| line.starts_with("records ")),
+        "{text}"
+    );
+}
