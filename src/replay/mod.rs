@@ -1,4 +1,23 @@
-//! Runs a topology over files, without a broker.
+//! Runs a topology over files, without a broker. Start with [`Replay`].
+mod builder;
+mod codec;
+mod globals;
+mod memory;
+mod outbox;
+pub(crate) mod packed;
+mod plan;
+mod progress;
+mod resources;
+mod rounds;
 mod rows;
+mod sink;
+mod sorter;
+pub(crate) mod source;
+pub(crate) mod spool;
+mod threads;
+mod worker;
 
+pub use builder::Replay;
+pub use memory::{MemoryInput, MemoryOutput};
+pub use progress::Report;
 pub use rows::{Input, InputError, Output, Row, RowOrder};

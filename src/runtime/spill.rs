@@ -6,7 +6,7 @@ use std::{
     cell::{Cell, RefCell},
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     rc::Rc,
 };
 
@@ -33,6 +33,18 @@ impl Blocks {
     }
 }
 
+/// Creates a file without a name, which disappears when it is closed.
+pub(crate) fn temporary_file(directory: &Path) -> io::Result<File> {
+    fs::create_dir_all(directory)?;
+    let path = directory.join(format!("held-{}", uuid::Uuid::new_v4()));
+    let mut options = File::options();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let file = options.read(true).write(true).create_new(true).open(&path)?;
+    fs::remove_file(&path)?;
+    Ok(file)
+}
+
 impl Spill {
     pub(crate) fn new(directory: PathBuf, memory_bytes: usize) -> Rc<Self> {
         Rc::new(Self {
@@ -42,26 +54,15 @@ impl Spill {
         })
     }
 
-    fn create(&self) -> io::Result<Blocks> {
-        fs::create_dir_all(&self.directory)?;
-        let path = self.directory.join(format!("held-{}", uuid::Uuid::new_v4()));
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        let file = options.read(true).write(true).create_new(true).open(&path)?;
-        fs::remove_file(&path)?;
-        Ok(Blocks {
-            file,
-            count: 0,
-            free: Vec::new(),
-        })
-    }
-
     fn write(&self, bytes: &[u8], used: &mut Vec<usize>) -> io::Result<()> {
         let mut file = self.file.borrow_mut();
         let blocks = match &mut *file {
             Some(blocks) => blocks,
-            none => none.insert(self.create()?),
+            none => none.insert(Blocks {
+                file: temporary_file(&self.directory)?,
+                count: 0,
+                free: Vec::new(),
+            }),
         };
         for part in bytes.chunks(CHUNK_BYTES) {
             let block = blocks.free.pop().unwrap_or(blocks.count);

@@ -35,7 +35,9 @@ pub struct TaskContext {
     partition: Cell<i32>,
     offset: Cell<i64>,
     stream_time: Cell<i64>,
-    wall_clock_ms: Cell<i64>,
+    pub(super) wall_clock_ms: Cell<i64>,
+    /// The real time at the start of a replay, in which the wall clock follows the input.
+    pub(super) replay_start_ms: Cell<Option<i64>>,
     dropped: DropCounters,
     pub(crate) deadlines: super::deadlines::Deadlines,
     pub(crate) warnings: super::warnings::Warnings,
@@ -133,6 +135,7 @@ impl TaskContext {
             offset: Cell::new(-1),
             stream_time: Cell::new(-1),
             wall_clock_ms: Cell::new(environment.wall_clock_ms),
+            replay_start_ms: Cell::new(None),
             dropped: DropCounters::default(),
             deadlines: super::deadlines::Deadlines::default(),
             warnings: super::warnings::Warnings::default(),
@@ -286,7 +289,7 @@ impl TaskContext {
     }
     pub(crate) fn set_wall_clock(&self, now_ms: i64) {
         self.wall_clock_ms.set(now_ms);
-        self.report_drops(now_ms);
+        self.report_drops(self.real_time_ms());
     }
 
     /// Returns the current record's context for store updates.

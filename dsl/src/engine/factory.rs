@@ -67,6 +67,11 @@ pub trait NodeFactory: Send + Sync {
     fn timing(&self) -> Option<&super::Timing> {
         None
     }
+    /// Returns the serdes of a sink.
+    #[doc(hidden)]
+    fn serdes(&self) -> Option<crate::topology::TopicSerdes> {
+        None
+    }
 }
 
 /// Marks a factory with [`NodeFactory::observes_order`].

@@ -28,6 +28,7 @@ mod punctuation;
 mod raw;
 pub(crate) mod receiver;
 mod record;
+mod replay;
 mod saved_time;
 pub(crate) mod schedule;
 mod shared;

@@ -134,6 +134,7 @@ impl TaskGraph {
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
         cx.leave_global();
+        cx.follow_stamp(time_of(stamp));
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }

@@ -137,7 +137,7 @@ impl TaskContext {
             throttle,
         });
         drop(drops);
-        self.report_drops(self.wall_clock_ms());
+        self.report_drops(self.real_time_ms());
     }
 
     /// Logs the counts that are due at `now`.
@@ -166,7 +166,7 @@ impl TaskContext {
         if self.in_global.get() {
             return;
         }
-        let (from, now, hint) = (self.stream_time(), self.wall_clock_ms(), unit_hint(timestamp));
+        let (from, now, hint) = (self.stream_time(), self.real_time_ms(), unit_hint(timestamp));
         let written = if kafka_timestamp < 0 {
             now
         } else {

@@ -514,6 +514,7 @@ impl TopologyBuilder {
     pub fn build(mut self) -> Result<Topology, BuildError> {
         let mut violations = self.serdes.all_violations(&self.writer);
         if violations.is_empty() {
+            self.writer.source_serdes = self.serdes.source_serdes;
             return self.writer.finish();
         }
         violations.append(&mut self.writer.violations);

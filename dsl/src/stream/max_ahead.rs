@@ -83,7 +83,7 @@ impl SourcePort for Bounded {
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
-        let by_clock = cx.wall_clock_ms().max(0).saturating_add(self.limit_ms);
+        let by_clock = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
         let mut latest = cx.restores_until.get().unwrap_or(by_clock);
         if self.is_custom && raw.timestamp >= 0 {
             latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
@@ -111,7 +111,7 @@ impl SourcePort for Bounded {
             // The handler saw this record when it was processed.
             return Ok(());
         }
-        let (timestamp, now) = (!timestamp, cx.wall_clock_ms());
+        let (timestamp, now) = (!timestamp, cx.real_time_ms());
         let message = format!(
             "the event time {timestamp} exceeds max_ahead ({} ms): the wall clock is at {now} and the Kafka timestamp is {}{}",
             self.limit_ms,

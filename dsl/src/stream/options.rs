@@ -258,7 +258,14 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         if let (Some(key), SourceTopics::Names(topics)) = (&key, &self.topics) {
             topics.iter().for_each(|topic| key.reads_keys_of(topic));
         }
-        (key, builder.resolve_serde(name, self.value.as_ref(), None))
+        let value = builder.resolve_serde(name, self.value.as_ref(), None);
+        if let Some((key, value)) = key.as_ref().zip(value.as_ref()) {
+            for topic in self.topics.refs() {
+                let serdes = builder.source_serdes.entry(topic.name().clone());
+                serdes.or_insert_with(|| crate::topology::TopicSerdes::new(key, value));
+            }
+        }
+        (key, value)
     }
 }
 impl<K: DefaultSerde, V: DefaultSerde> From<&str> for Consumed<K, V> {

@@ -5,14 +5,13 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        Asked, BoxError, CollectorError, DropReason, NodeFactory, OutgoingRecord, ProcessError, ProcessErrorKind,
-        ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
+        AnyPort, Asked, BoxError, CollectorError, DropReason, NodeFactory, NodeScope, OutgoingRecord, ProcessError,
+        ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
     serde::{SerdeContext, SerdeError, SharedSerde, write_at},
+    topology::TopicSerdes,
 };
-
-use super::factory;
 
 /// Chooses the partitions of a record. Kafka Streams: `StreamPartitioner`.
 #[doc(alias = "StreamPartitioner")]
@@ -138,19 +137,26 @@ struct Sink<K, V> {
 
 /// A sink with these options.
 pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -> Arc<dyn NodeFactory> {
-    factory(move |scope| {
+    Arc::new(options)
+}
+
+impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
         Ok(port(Sink {
             name: scope.name().clone(),
             index: scope.sink(),
-            topic: scope.sink_topic.clone().unwrap_or_else(|| options.topic.clone()),
+            topic: scope.sink_topic.clone().unwrap_or_else(|| self.topic.clone()),
             options: SinkOptions {
-                reuse_key_bytes: options.reuse_key_bytes && options.key.has_unique_encoding(),
-                ..options.clone()
+                reuse_key_bytes: self.reuse_key_bytes && self.key.has_unique_encoding(),
+                ..self.clone()
             },
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))
-    })
+    }
+    fn serdes(&self) -> Option<TopicSerdes> {
+        Some(TopicSerdes::new(&self.key, &self.value))
+    }
 }
 
 impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {

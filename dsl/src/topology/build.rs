@@ -13,6 +13,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         wrapper: builder.wrapper.clone(),
         stand_ins: builder.stand_ins.clone(),
         keyed_operators: builder.keyed_operators.clone(),
+        source_serdes: builder.source_serdes.clone(),
         generated_names: builder.generated_names.clone(),
         ..TopologyWriter::default()
     };

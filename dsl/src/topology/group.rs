@@ -42,6 +42,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
+            source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,
             global_stores_built: writer.global_stores,

@@ -54,6 +54,8 @@ pub(crate) struct Builder {
     join_topics: HashMap<GraphId, Box<dyn Any>>,
     /// The generated store names, including those of stores that may never be created.
     pub(crate) generated_names: Vec<Arc<str>>,
+    /// By the name or pattern of each source topic.
+    pub(crate) source_serdes: std::collections::HashMap<Arc<str>, super::TopicSerdes>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
@@ -75,6 +77,7 @@ impl Default for Builder {
             serdes: Serdes::default(),
             join_topics: HashMap::new(),
             generated_names: Vec::new(),
+            source_serdes: Default::default(),
             stand_ins: HashMap::new(),
             keyed_operators: Vec::new(),
             stream_sources: Vec::new(),

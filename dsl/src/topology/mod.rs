@@ -10,6 +10,7 @@ mod config;
 mod deadlines;
 mod describe;
 mod draw;
+mod endpoints;
 mod error;
 mod event_time;
 mod fingerprint;
@@ -49,6 +50,8 @@ pub use assemble::{Assemble, AssembleError};
 use call_site::CallSite;
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub(crate) use deadlines::Ttl;
+#[doc(hidden)]
+pub use endpoints::{AnyTypeSerde, SourceTopic, TopicSerdes};
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
@@ -112,6 +115,7 @@ pub(crate) struct TopologyData {
     pub(crate) order_plan: OrderPlan,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
+    pub(crate) source_serdes: HashMap<Arc<str>, TopicSerdes>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 

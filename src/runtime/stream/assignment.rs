@@ -451,7 +451,7 @@ impl StreamThread {
     }
 }
 
-pub(super) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
+pub(crate) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
     let kind = match error.kind {
         crate::dsl::engine::ProcessErrorKind::Store => ErrorKind::State,
         _ => ErrorKind::Topology,

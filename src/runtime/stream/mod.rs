@@ -1,6 +1,6 @@
 //! The loop of a stream thread: handle group events, fetch, process a bounded batch, punctuate, and commit if due.
 
-mod assignment;
+pub(crate) mod assignment;
 mod backfill;
 mod cache_budget;
 mod commits;

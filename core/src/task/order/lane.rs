@@ -87,6 +87,17 @@ impl Outlook {
 }
 
 impl Lane {
+    pub(super) fn new(number: usize, inputs: Vec<usize>, graph: &TaskGraph) -> Self {
+        Self {
+            number,
+            inputs,
+            has_due_work: graph.has_schedule(Some(number)),
+            promise: Stamp::default(),
+            idle_time: -1,
+            blocked: None,
+        }
+    }
+
     #[inline]
     pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<Outlook> {
         let (mut head, mut bound) = (Turn::NEVER, Turn::NEVER);
@@ -144,6 +155,7 @@ pub(super) fn process(
         return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));
     };
     let mut record = held.record();
+    record.topic = input.by_pattern.then_some(&*input.partition.topic);
     let (offset, bytes) = (record.offset, held.bytes);
     let timestamp = graph.process_next(input.source, &mut record, input.partition_time);
     if timestamp.as_ref().is_err_and(|e| e.is_deferral()) {

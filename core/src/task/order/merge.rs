@@ -180,17 +180,32 @@ impl Merge {
                 return Ok(());
             }
         }
-        let stamp = writer.highest.max(stamped.stamp);
+        self.hold(n, stamped.stamp, &record)
+    }
+
+    /// Adds a record that comes from no topic, and gives it the next offset.
+    #[inline]
+    pub(super) fn append(&mut self, stamp: Stamp, writer: WriterId, mut record: RawRecord<'_>) -> io::Result<()> {
+        record.offset = self.current.read;
+        self.current.read += 1;
+        let n = self.writer(writer);
+        self.hold(n, stamp, &record)
+    }
+
+    #[inline(always)]
+    fn hold(&mut self, n: usize, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {
+        let writer = &mut self.writers[n];
+        let stamp = writer.highest.max(stamp);
         writer.highest = stamp;
         self.seen = self.seen.max(stamp.time());
         if (stamp, writer.id, record.offset) <= self.current.released {
-            return self.add_overdue(stamp, &record);
+            return self.add_overdue(stamp, record);
         }
         if writer.queue.is_empty() {
             self.heads.push(Reverse((stamp, writer.id, n)));
         }
         self.current.held += 1;
-        writer.queue.push(stamp, &record, &self.store)
+        writer.queue.push(stamp, record, &self.store)
     }
 
     fn add_overdue(&mut self, stamp: Stamp, record: &RawRecord<'_>) -> io::Result<()> {

@@ -9,6 +9,7 @@ mod milestone;
 mod promises;
 mod queue;
 mod recovery;
+pub mod replay;
 mod source;
 mod stamp;
 mod stamper;
@@ -107,14 +108,7 @@ impl Task {
             };
             let inputs: Vec<usize> = lane.topics.iter().filter_map(index).collect();
             if !inputs.is_empty() {
-                lanes.push(Lane {
-                    number,
-                    inputs,
-                    has_due_work: self.graph.has_schedule(Some(number)),
-                    promise: Stamp::default(),
-                    idle_time: -1,
-                    blocked: None,
-                });
+                lanes.push(Lane::new(number, inputs, &self.graph));
             }
         }
         let Some(slack) = topology.event_time().ordering_slack().filter(|_| !lanes.is_empty()) else {

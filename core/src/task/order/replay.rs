@@ -1,0 +1,236 @@
+//! Drives the lanes of a task in a replay.
+//!
+//! A replay proceeds in rounds. A lane runs only when it has received all its records up to the limit of the round, so
+//! that limit takes the place of the writers' promises.
+
+use std::{rc::Rc, sync::Arc};
+
+use super::{Checkpoint, ChunkStore, InputOrder, Lane, Merge, Source, Stamp, buffer_failed, lane, stamp::WriterId};
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::{Collector, OffsetReset, ProcessError, RawRecord, SourceIndex, TaskGraph},
+    error::{Error, Result},
+    task::{input::Input, task_impl::failure},
+};
+
+/// Returns the time of a stamp.
+#[inline]
+pub fn time_of(stamp: u128) -> i64 {
+    Stamp(stamp).time()
+}
+
+/// Returns the lowest stamp that is later than `time`.
+#[inline]
+pub fn stamp_after(time: i64) -> u128 {
+    Stamp::after(time).0
+}
+
+/// Stamps the rows of one source partition.
+pub struct SourceStamps {
+    source: Source,
+    origin: u64,
+    offset: i64,
+}
+
+impl SourceStamps {
+    /// `rank` is the position of the topic in declaration order.
+    pub fn new(rank: usize, partition: i32, wall_ms: i64) -> Self {
+        let origin = Stamp::origin(rank, partition);
+        Self {
+            source: Source::new(origin, -1, wall_ms),
+            origin,
+            offset: -1,
+        }
+    }
+
+    /// Returns the stamp that a task gives to the next record of the partition.
+    #[inline]
+    pub fn in_arrival_order(&mut self, timestamp: i64) -> u128 {
+        self.source.time = self.source.see(timestamp);
+        self.in_time_order(self.source.time)
+    }
+
+    /// Returns a stamp that orders the next row as it will be once the partition is sorted by time.
+    #[inline]
+    pub fn in_time_order(&mut self, time: i64) -> u128 {
+        self.offset += 1;
+        Stamp::new(time, self.origin, self.offset).0
+    }
+}
+
+/// A stretch of the input.
+#[derive(Debug, Default)]
+pub struct Round {
+    /// No later record has a lower stamp.
+    pub limit: u128,
+    /// The ascending times of its rows and of the next row. Wall-clock punctuations run at these times.
+    pub times: Vec<i64>,
+    /// After the end of the input, the number of stages whose windows close.
+    pub finished: u32,
+}
+
+/// An input partition of a [`ReplayTask`].
+pub struct ReplayInput {
+    pub partition: TopicPartition,
+    pub source: SourceIndex,
+    pub lane: usize,
+}
+
+/// The operators of a task, and the records that they have yet to process.
+pub struct ReplayTask {
+    name: Arc<str>,
+    graph: TaskGraph,
+    collector: Rc<dyn Collector>,
+    inputs: Vec<Input>,
+    lanes: Vec<Lane>,
+    /// The last time at which the wall clock was advanced in vain.
+    idle_tick: i64,
+}
+
+impl ReplayTask {
+    /// `collector` is that of the graph. The inputs of a lane must be in declaration order.
+    pub fn new(
+        name: Arc<str>,
+        graph: TaskGraph,
+        collector: Rc<dyn Collector>,
+        inputs: Vec<ReplayInput>,
+        store: &Rc<dyn ChunkStore>,
+    ) -> Self {
+        let mut lanes: Vec<Lane> = Vec::new();
+        for (index, input) in inputs.iter().enumerate() {
+            match lanes.iter_mut().find(|lane| lane.number == input.lane) {
+                Some(lane) => lane.inputs.push(index),
+                None => lanes.push(Lane::new(input.lane, vec![index], &graph)),
+            }
+        }
+        let open = |ReplayInput { partition, source, .. }| {
+            let mut merge = Merge::new(store.clone(), Some(0), Checkpoint::default());
+            merge.wait_for(&[0]);
+            let mut input = Input::new(partition, source, None, (OffsetReset::Earliest, None));
+            input.by_pattern = graph.sources()[source.0 as usize].is_pattern();
+            input.order = InputOrder::Merge(Box::new(merge));
+            input
+        };
+        Self {
+            inputs: inputs.into_iter().map(open).collect(),
+            name,
+            graph,
+            collector,
+            lanes,
+            idle_tick: -1,
+        }
+    }
+
+    pub fn graph(&self) -> &TaskGraph {
+        &self.graph
+    }
+
+    /// Adds the task to an error.
+    pub fn failure(&self, error: ProcessError) -> Error {
+        failure(error, &self.name)
+    }
+
+    /// Buffers a record. Its writer is a number from the order plan and the partition of a task.
+    #[inline]
+    pub fn receive(&mut self, input: usize, stamp: u128, writer: [u16; 2], record: RawRecord<'_>) -> Result<()> {
+        let ([number, partition], InputOrder::Merge(merge)) = (writer, &mut self.inputs[input].order) else {
+            return Ok(());
+        };
+        let appended = merge.append(Stamp(stamp), WriterId { number, partition }, record);
+        appended.map_err(|e| buffer_failed(e, &self.name))
+    }
+
+    /// Returns a lower bound for the time at which the task has work without receiving a record.
+    pub fn next_due_time(&self) -> i64 {
+        let times = [self.graph.next_due_time(), self.graph.next_wall_clock_punctuation()];
+        times.into_iter().flatten().min().unwrap_or(i64::MAX)
+    }
+
+    /// Does all work of a lane up to the limit of the round. `wait` blocks until an async call may have ended.
+    pub fn run(&mut self, lane: usize, round: &Round, wait: &dyn Fn()) -> Result<()> {
+        let Some(index) = self.lanes.iter().position(|own| own.number == lane) else {
+            return Ok(());
+        };
+        self.drain(index, round, wait)?;
+        if round.finished > 0 {
+            self.collector.set_stamp((round.limit.saturating_sub(1), lane));
+            self.emit(round.finished)?;
+            self.drain(index, round, wait)?;
+        }
+        Ok(())
+    }
+
+    fn drain(&mut self, lane: usize, round: &Round, wait: &dyn Fn()) -> Result<()> {
+        loop {
+            if self.graph.is_emitting() || self.graph.pending_results().is_some_and(|(is_due, _)| is_due) {
+                self.emit(0)?;
+            }
+            let is_blocked = self.graph.is_emitting() || self.graph.is_full();
+            if !is_blocked && self.step(lane, round)? {
+                continue;
+            }
+            let has_polled = self.graph.has_async() && self.graph.poll(&mut || true).map_err(|e| self.failure(*e))?;
+            match self.graph.held_stamp() {
+                _ if has_polled || self.graph.wants_poll() => {}
+                Some(_) => wait(),
+                None if is_blocked => {}
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn emit(&self, finished: u32) -> Result<()> {
+        let emitted = self.graph.advance_time(&[], finished, &mut || true);
+        emitted.map(drop).map_err(|e| self.failure(*e))
+    }
+
+    /// Runs the earliest due work, wall-clock punctuation or record. Returns false if there is none.
+    #[inline]
+    fn step(&mut self, lane: usize, round: &Round) -> Result<bool> {
+        let (lane, graph) = (&self.lanes[lane], &self.graph);
+        let outlook = lane.outlook(&mut self.inputs, graph, &self.name)?;
+        let head = outlook.may_proceed(0).then_some(outlook.head);
+        let next = head.map_or(round.limit, |head| head.stamp.0);
+        let tick = self.next_tick(round).filter(|tick| *tick <= next);
+        if lane.has_due_work {
+            let has_run = graph.run_due(Some(lane.number), tick.unwrap_or(next), &mut || !graph.is_full());
+            if has_run.map_err(|e| self.failure(*e))? {
+                return Ok(true);
+            }
+        }
+        if let Some(tick) = tick {
+            let (current, _) = self.collector.stamp(false);
+            self.collector.set_stamp((current.max(tick), lane.number));
+            if !graph.advance_wall_clock(time_of(tick)).map_err(|e| self.failure(*e))? {
+                self.idle_tick = time_of(tick);
+            }
+            return Ok(true);
+        }
+        let Some(head) = head else { return Ok(false) };
+        if lane.has_due_work {
+            graph.enter_stamp(lane.number, head.stamp.0);
+        }
+        graph.follow_stamp(head.stamp.time());
+        self.collector.set_stamp((head.stamp.0, lane.number));
+        lane::process(
+            &mut self.inputs[lane.inputs[head.input]],
+            head.stamp,
+            0,
+            graph,
+            &self.name,
+        )?;
+        Ok(true)
+    }
+
+    /// Returns the stamp of the next wall-clock punctuation. It waits for the time of a row, of any partition, so that
+    /// a gap of years in the input does not run it millions of times.
+    #[inline]
+    fn next_tick(&self, round: &Round) -> Option<u128> {
+        let due = self.graph.next_wall_clock_punctuation()?;
+        let earliest = due
+            .max(self.graph.wall_clock_ms())
+            .max(self.idle_tick.saturating_add(1));
+        let time = round.times.get(round.times.partition_point(|time| *time < earliest))?;
+        Some(stamp_after(time - 1))
+    }
+}

@@ -1,0 +1,108 @@
+//! The topics that a topology reads and writes, with their serdes, for code that takes the place of Kafka.
+use std::{any::Any, sync::Arc};
+
+use super::{TopicRef, Topology, instantiate::assemble, node::NodeKind};
+use crate::{
+    engine::{ProcessError, TaskEnvironment, TaskGraph},
+    serde::SharedSerde,
+};
+
+/// A serde whose type is known only at run time. Not a stable interface.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct AnyTypeSerde {
+    serde: Arc<dyn Any + Send + Sync>,
+    pub type_name: &'static str,
+}
+
+#[doc(hidden)]
+impl AnyTypeSerde {
+    pub fn new<T: 'static>(serde: SharedSerde<T>) -> Self {
+        Self {
+            serde: Arc::new(serde),
+            type_name: std::any::type_name::<T>(),
+        }
+    }
+
+    /// Returns `None` if it is the serde of another type.
+    pub fn of<T: 'static>(&self) -> Option<SharedSerde<T>> {
+        self.serde.downcast_ref().cloned()
+    }
+}
+
+/// The serdes of a source or a sink. Not a stable interface.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct TopicSerdes {
+    pub key: AnyTypeSerde,
+    pub value: AnyTypeSerde,
+}
+
+#[doc(hidden)]
+impl TopicSerdes {
+    pub fn new<K: 'static, V: 'static>(key: &SharedSerde<K>, value: &SharedSerde<V>) -> Self {
+        Self {
+            key: AnyTypeSerde::new(key.clone()),
+            value: AnyTypeSerde::new(value.clone()),
+        }
+    }
+}
+
+/// A topic or pattern that the topology reads. Not a stable interface.
+#[doc(hidden)]
+pub struct SourceTopic {
+    pub topic: TopicRef,
+    /// `None` for a global store.
+    pub subtopology: Option<u32>,
+    /// `None` for a repartition topic.
+    pub serdes: Option<TopicSerdes>,
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Returns the source topics in declaration order.
+    pub fn source_topics(&self) -> Vec<SourceTopic> {
+        let nodes = self.inner.nodes.iter().enumerate();
+        let topics = nodes.flat_map(|(index, node)| node.source_topics().into_iter().map(move |topic| (index, topic)));
+        let source = |(index, topic): (usize, TopicRef)| SourceTopic {
+            subtopology: self
+                .subtopologies()
+                .iter()
+                .find(|s| s.nodes.contains(&index))
+                .map(|s| s.id),
+            serdes: match topic {
+                TopicRef::Internal(_) => None,
+                _ => self.inner.source_serdes.get(topic.name()).cloned(),
+            },
+            topic,
+        };
+        topics.map(source).collect()
+    }
+
+    /// Returns the topic and the serdes of each sink, except those of repartition topics. The topic is `None` if it is
+    /// chosen per record.
+    pub fn sink_topics(&self) -> Vec<(Option<Arc<str>>, TopicSerdes)> {
+        let sinks = self.inner.nodes.iter().filter_map(|node| match &node.kind {
+            NodeKind::Sink { target, factory } => match target.topic() {
+                Some(TopicRef::Internal(_)) => None,
+                topic => Some((topic.map(|topic| topic.name().clone()), factory.serdes()?)),
+            },
+            _ => None,
+        });
+        sinks.collect()
+    }
+
+    /// Builds the source of a topic without any operator, to extract timestamps. It needs no stores.
+    pub fn build_source(&self, topic: &TopicRef, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
+        let nodes = &self.inner.nodes;
+        let source = nodes.iter().position(|node| node.source_topics().contains(topic));
+        assemble(
+            &self.inner,
+            source.as_slice(),
+            vec![topic.clone()],
+            Vec::new(),
+            environment,
+            false,
+        )
+    }
+}

@@ -1,0 +1,341 @@
+//! [`Replay`]: its settings, and the start of its threads.
+use std::{
+    collections::BTreeMap,
+    io::IsTerminal,
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering::Relaxed, mpsc::channel},
+    thread,
+    time::Instant,
+};
+
+use super::{
+    Input, Output, Report,
+    plan::{Partitions, Plan, invalid},
+    progress::Progress,
+    resources::{Resources, Share, TemporaryDirectory},
+    rounds::{Outcome, Rounds},
+    sink::{self, Sink},
+    source::{Source, SourceSettings},
+    spool::Spool,
+    threads::{ReaderThread, Thread, WriterThread},
+};
+use crate::{
+    application_scope,
+    clock::Clock,
+    dsl::engine::{DropReason, Handlers, Topology, calls::CallRuntime},
+    error::{Error, ErrorKind, Result},
+    runtime::calls::on_current_runtime,
+    state::StateEngine,
+};
+
+const MIN_MEMORY_BYTES: usize = 1 << 20;
+
+/// Gets the topology and the dead-letter topic.
+type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>> + Send>;
+
+/// Runs a topology over finite inputs, without a broker.
+///
+/// For a topology with [`EventTime::ordered`](crate::prelude::EventTime::ordered), each output partition equals that
+/// of a live run with exactly-once and no record cache. The rows and their order do not depend on the number of threads.
+///
+/// ```
+/// use millstream::{prelude::*, replay::{MemoryInput, MemoryOutput, Replay}};
+///
+/// let builder = StreamsBuilder::new();
+/// builder.event_time(EventTime::ordered());
+/// builder.stream::<String, i64>("payments").group_by_key().count().to_stream().to("counts");
+///
+/// let payments = [("ada", 5_i64, 1_000), ("bob", 7, 2_000), ("ada", 9, 3_000)];
+/// let counts = MemoryOutput::<String, i64>::new();
+/// let report = Replay::new(&builder.build()?)
+///     .partitions(4)
+///     .input("payments", MemoryInput::new(payments.map(|(card, amount, at)| (card.to_owned(), amount, at))))
+///     .output("counts", counts.clone())
+///     .run()?;
+/// assert_eq!((report.read, report.written), (3, 3));
+/// assert_eq!(counts.take().iter().map(|row| row.value).collect::<Vec<_>>(), [Some(1), Some(1), Some(2)]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use = "call `run`"]
+pub struct Replay {
+    topology: Topology,
+    application_id: Arc<str>,
+    partitions: Partitions,
+    sources: Vec<Result<Source>>,
+    sinks: Vec<(Arc<str>, OpenSink)>,
+    handlers: Handlers,
+    threads: usize,
+    round_rows: usize,
+    memory_bytes: usize,
+    temporary_directory: PathBuf,
+    state_in_memory: bool,
+    closes_windows: bool,
+    allows_calls: bool,
+    shows_progress: bool,
+}
+
+impl Replay {
+    /// Creates a replay without inputs or outputs.
+    pub fn new(topology: &Topology) -> Self {
+        Self {
+            topology: topology.clone(),
+            application_id: "replay".into(),
+            partitions: Partitions {
+                default: 1,
+                of_topic: BTreeMap::new(),
+            },
+            sources: Vec::new(),
+            sinks: Vec::new(),
+            handlers: Handlers::default(),
+            threads: thread::available_parallelism().map_or(1, usize::from),
+            round_rows: 8192,
+            memory_bytes: 256 << 20,
+            temporary_directory: std::env::temp_dir(),
+            state_in_memory: false,
+            closes_windows: true,
+            allows_calls: false,
+            shows_progress: std::io::stderr().is_terminal(),
+        }
+    }
+
+    /// Gives a source topic its rows. They pass through the serdes and the timestamp extractor of its source.
+    ///
+    /// Their types are those of the source, with or without its `Option`. A key of `()` is null, and `Vec<u8>` for both
+    /// key and value means serialized rows.
+    pub fn input(mut self, topic: &str, input: impl Input) -> Self {
+        self.sources.push(Source::new(&self.topology, topic, input));
+        self
+    }
+
+    /// Takes the records of a sink topic or of the dead-letter topic, in the order of the input that caused them.
+    ///
+    /// The types follow the rules of [`input`](Self::input). Records for a topic without an output are only counted.
+    pub fn output(mut self, topic: &str, output: impl Output) -> Self {
+        let name: Arc<str> = topic.into();
+        let open: OpenSink = Box::new(move |topology, dead_letters| sink::open(topology, dead_letters, name, output));
+        self.sinks.push((topic.into(), open));
+        self
+    }
+
+    /// Sets the number of partitions of all source and sink topics. Use that of the live topics. Tasks run in parallel,
+    /// one per partition. Default: 1.
+    pub fn partitions(mut self, count: i32) -> Self {
+        self.partitions.default = count;
+        self
+    }
+
+    /// Sets the number of partitions of one source or sink topic.
+    pub fn partitions_of(mut self, topic: &str, count: i32) -> Self {
+        self.partitions.of_topic.insert(topic.into(), count);
+        self
+    }
+
+    /// Sets the error handlers and the dead-letter topic. The deserialization handler also decides about unreadable
+    /// rows. Default: any error ends the replay.
+    pub fn handlers(mut self, handlers: Handlers) -> Self {
+        self.handlers = handlers;
+        self
+    }
+
+    /// Sets the ID that processors and schema registry serdes see. Default: `replay`.
+    pub fn application_id(mut self, id: &str) -> Self {
+        self.application_id = id.into();
+        self
+    }
+
+    /// Sets the most threads that run tasks. Each input and output has another one. Default: the number of cores.
+    pub fn threads(mut self, count: usize) -> Self {
+        self.threads = count;
+        self
+    }
+
+    /// Sets the memory for stores, sorting and buffers, beyond which they use the temporary directory. Default: 256 MiB.
+    pub fn memory_bytes(mut self, bytes: usize) -> Self {
+        self.memory_bytes = bytes;
+        self
+    }
+
+    /// Sets where the replay creates its temporary directory, which it deletes at the end. Default: that of the system.
+    pub fn temporary_directory(mut self, parent: impl Into<PathBuf>) -> Self {
+        self.temporary_directory = parent.into();
+        self
+    }
+
+    /// Keeps all stores in memory, whatever their size, as a build without the feature `rocksdb` does. Default: false.
+    pub fn state_in_memory(mut self, yes: bool) -> Self {
+        self.state_in_memory = yes;
+        self
+    }
+
+    /// Sets whether the end of the input closes all windows, like [`KafkaStreams::finish`](crate::KafkaStreams::finish).
+    /// Otherwise the clock stops at the highest timestamp. Default: true.
+    pub fn close_windows(mut self, yes: bool) -> Self {
+        self.closes_windows = yes;
+        self
+    }
+
+    /// Lets async operators make their calls, on a tokio runtime of the replay. Otherwise such a topology is an error,
+    /// because a call for an old record may have an effect, or return what was not known then.
+    pub fn allow_async_calls(mut self) -> Self {
+        self.allows_calls = true;
+        self
+    }
+
+    /// Sets whether a line on the standard error shows the progress. Default: if it is a terminal.
+    pub fn show_progress(mut self, yes: bool) -> Self {
+        self.shows_progress = yes;
+        self
+    }
+
+    /// Sets the number of rows of a round, so that tests can show that results do not depend on it.
+    #[doc(hidden)]
+    pub fn round_rows(mut self, rows: usize) -> Self {
+        self.round_rows = rows.max(1);
+        self
+    }
+
+    /// Processes all input and commits the outputs. It blocks the calling thread.
+    ///
+    /// # Errors
+    /// `Configuration` for an unknown topic, wrong types or a source without input. `Processing` for a row out of order.
+    /// Any error of an input, an output or the topology. Outputs are committed only after all have been flushed.
+    pub fn run(mut self) -> Result<Report> {
+        let start = Instant::now();
+        self.check()?;
+        let sources: Vec<Source> = self.sources.drain(..).collect::<Result<_>>()?;
+        let dead_letters = self.handlers.dead_letter_topic.as_deref();
+        let open = |(topic, open): (Arc<str>, OpenSink)| Ok((topic, open(&self.topology, dead_letters)?));
+        let sinks: Vec<_> = self.sinks.drain(..).map(open).collect::<Result<_>>()?;
+        let calls = self.allows_calls.then(Calls::start).transpose()?;
+        let resources = self.resources(&sources, &sinks, calls.as_ref().map(|calls| calls.shared.clone()))?;
+        for warning in self.topology.warnings() {
+            tracing::warn!("{warning}");
+        }
+        let progress = Progress {
+            sources: sources.iter().map(|_| Default::default()).collect(),
+            ..Progress::default()
+        };
+        let id = Some(self.application_id.to_string());
+        let mut outcome = application_scope::within(id, || self.execute(&resources, sources, sinks, &progress))?;
+        outcome.sinks.iter_mut().try_for_each(|sink| sink.commit())?;
+        let late = outcome.dropped.of(DropReason::Late);
+        Ok(Report {
+            read: progress.sum(|source| &source.read),
+            written: progress.written.load(Relaxed),
+            late,
+            skipped: progress.sum(|source| &source.skipped) + outcome.dropped.total() - late,
+            left_out: progress.left_out.load(Relaxed) + outcome.left_out,
+            elapsed: start.elapsed(),
+        })
+    }
+
+    fn check(&self) -> Result<()> {
+        if self.threads == 0 {
+            return Err(invalid("a replay cannot run on 0 threads".into(), "choose at least 1"));
+        }
+        if self.memory_bytes < MIN_MEMORY_BYTES {
+            let message = format!("a memory budget of {} bytes is too small", self.memory_bytes);
+            return Err(invalid(message, "choose at least 1 MiB"));
+        }
+        Ok(())
+    }
+
+    fn resources(
+        &self,
+        sources: &[Source],
+        sinks: &[(Arc<str>, Box<dyn Sink>)],
+        calls: Option<Arc<CallRuntime>>,
+    ) -> Result<Resources> {
+        let inputs: Vec<_> = sources.iter().map(|source| source.topic.clone()).collect();
+        let outputs: Vec<_> = sinks.iter().map(|(topic, _)| topic.clone()).collect();
+        let (id, partitions) = (self.application_id.clone(), self.partitions.clone());
+        let plan = Plan::new(&self.topology, id, partitions, &inputs, &outputs)?;
+        let parts = plan.tasks.iter().filter_map(|task| plan.subtopology(task.subtopology));
+        let databases = parts.filter(|part| !part.stores.is_empty()).count();
+        let databases = databases + usize::from(!self.topology.global_stores().is_empty());
+        let directory = TemporaryDirectory::within(&self.temporary_directory);
+        let engine = match !self.state_in_memory && self.topology.all_stores().any(|store| store.spec.is_on_disk()) {
+            true => directory.engine(self.memory_bytes)?,
+            false => StateEngine::in_memory(),
+        };
+        engine.expect_databases(databases);
+        Ok(Resources {
+            plan: Arc::new(plan),
+            handlers: Arc::new(self.handlers.clone()),
+            calls,
+            engine,
+            spool: Spool::new(directory.path().into(), Share::Batches.of(self.memory_bytes)),
+            memory_bytes: self.memory_bytes,
+            databases,
+            now_ms: Clock::new().now().wall_ms,
+            directory,
+        })
+    }
+
+    fn execute(
+        &self,
+        resources: &Resources,
+        sources: Vec<Source>,
+        sinks: Vec<(Arc<str>, Box<dyn Sink>)>,
+        progress: &Progress,
+    ) -> Result<Outcome> {
+        let sort_bytes = Share::Sorting.of(self.memory_bytes) / sources.len().max(1);
+        let settings = |source: &Source| SourceSettings {
+            application_id: self.application_id.clone(),
+            partitions: self.partitions.of(&source.topic),
+            rank: resources.plan.topic(&source.topic).unwrap_or_default(),
+            handlers: resources.handlers.clone(),
+            sort_bytes,
+            // Sorted runs last until the end, so they must not use up the memory for batches.
+            spool: Spool::new(resources.directory.path().into(), 0),
+            now_ms: resources.now_ms,
+        };
+        thread::scope(|scope| {
+            let (_running, until_closed) = channel::<()>();
+            if self.shows_progress {
+                Thread::spawn(scope, resources, "replay-progress".into(), move || {
+                    progress.show(&until_closed);
+                    Ok(())
+                })?;
+            }
+            let readers = sources.into_iter().zip(&progress.sources).map(|(source, progress)| {
+                let settings = settings(&source);
+                ReaderThread::spawn(scope, resources, (source, settings), progress)
+            });
+            let writers = sinks
+                .into_iter()
+                .map(|sink| WriterThread::spawn(scope, resources, sink, progress));
+            let ends = (readers.collect::<Result<_>>()?, writers.collect::<Result<_>>()?);
+            Rounds::start(scope, resources, ends, (self.threads, self.round_rows))?.run(self.closes_windows)
+        })
+    }
+}
+
+/// The executor of async calls.
+struct Calls {
+    runtime: Option<tokio::runtime::Runtime>,
+    shared: Arc<CallRuntime>,
+}
+
+impl Calls {
+    fn start() -> Result<Self> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+        let runtime = runtime.map_err(|e| Error::new(ErrorKind::Fatal, format!("tokio cannot be started: {e}")))?;
+        let entered = runtime.enter();
+        let shared = on_current_runtime();
+        drop(entered);
+        Ok(Self {
+            runtime: Some(runtime),
+            shared,
+        })
+    }
+}
+
+impl Drop for Calls {
+    /// Dropping the runtime itself would panic if the caller is an async task.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Serialized rows, packed into buffers so that they cross threads and reach the disk without an allocation each.
+use crate::dsl::{
+    engine::{HeaderSource, RawHeaders, RawRecord},
+    prelude::Headers,
+};
+
+/// The size at which a buffer is passed on.
+pub(super) const CHUNK_BYTES: usize = 64 << 10;
+
+/// The positions of the fields. They follow the length of the row.
+const STAMP: usize = 8;
+const TIMESTAMP: usize = 24;
+const PARTITION: usize = 32;
+const WRITER: usize = 36;
+/// The key, the value, then the name and the value of each header.
+const PARTS: usize = 40;
+const NULL: usize = usize::MAX;
+
+/// A serialized row, before it is packed.
+#[derive(Clone, Copy)]
+pub(super) struct NewRow<'a> {
+    pub(super) stamp: u128,
+    pub(super) timestamp: i64,
+    pub(super) partition: i32,
+    pub(super) writer: [u16; 2],
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) value: Option<&'a [u8]>,
+    pub(super) headers: &'a Headers,
+}
+
+impl NewRow<'_> {
+    #[inline]
+    pub(super) fn pack(&self, out: &mut Vec<u8>) {
+        let (start, mut fixed) = (out.len(), [0; PARTS]);
+        fixed[STAMP..TIMESTAMP].copy_from_slice(&self.stamp.to_ne_bytes());
+        fixed[TIMESTAMP..PARTITION].copy_from_slice(&self.timestamp.to_ne_bytes());
+        fixed[PARTITION..WRITER].copy_from_slice(&self.partition.to_ne_bytes());
+        fixed[WRITER..].copy_from_slice(self.writer.map(u16::to_ne_bytes).as_flattened());
+        out.extend_from_slice(&fixed);
+        write_part(self.key, out);
+        write_part(self.value, out);
+        self.headers.for_each(|name, value| {
+            write_part(Some(name.as_bytes()), out);
+            write_part(value, out);
+        });
+        let length = (out.len() - start).to_ne_bytes();
+        out[start..start + length.len()].copy_from_slice(&length);
+    }
+}
+
+/// A row in a buffer.
+#[derive(Clone, Copy)]
+pub(crate) struct RawRow<'a>(&'a [u8]);
+
+impl<'a> RawRow<'a> {
+    /// Returns the row at the start of `bytes`, unless they are empty.
+    #[inline]
+    pub(super) fn first(bytes: &'a [u8]) -> Option<Self> {
+        bytes.get(..usize::from_ne_bytes(*bytes.first_chunk()?)).map(Self)
+    }
+
+    pub(super) fn all(mut bytes: &'a [u8]) -> impl Iterator<Item = Self> {
+        std::iter::from_fn(move || Self::first(bytes).inspect(|row| bytes = &bytes[row.0.len()..]))
+    }
+
+    #[inline]
+    pub(super) fn bytes(self) -> &'a [u8] {
+        self.0
+    }
+
+    #[inline]
+    fn field<const N: usize>(self, at: usize) -> [u8; N] {
+        self.0[at..].first_chunk().copied().unwrap_or([0; N])
+    }
+
+    /// Returns its position in the order of all input, which starts with the event time.
+    #[inline]
+    pub(crate) fn stamp(self) -> u128 {
+        u128::from_ne_bytes(self.field(STAMP))
+    }
+
+    #[inline]
+    pub(crate) fn partition(self) -> i32 {
+        i32::from_ne_bytes(self.field(PARTITION))
+    }
+
+    #[inline]
+    pub(super) fn writer(self) -> [u16; 2] {
+        [WRITER, WRITER + 2].map(|at| u16::from_ne_bytes(self.field(at)))
+    }
+
+    /// Returns it as a record without a topic or an offset. The timestamp is the row's, not the extractor's.
+    #[inline]
+    pub(crate) fn record(&self) -> RawRecord<'_> {
+        let mut rest = &self.0[PARTS..];
+        RawRecord {
+            topic: None,
+            key: read_part(&mut rest).flatten(),
+            value: read_part(&mut rest).flatten(),
+            timestamp: i64::from_ne_bytes(self.field(TIMESTAMP)),
+            offset: -1,
+            headers: match rest {
+                [] => RawHeaders::None,
+                _ => RawHeaders::Lazy(self),
+            },
+        }
+    }
+
+    fn headers(self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
+        let mut rest = &self.0[PARTS..];
+        let pairs =
+            std::iter::from_fn(move || Some((read_part(&mut rest)?.unwrap_or_default(), read_part(&mut rest)?)));
+        pairs.skip(1)
+    }
+}
+
+impl HeaderSource for RawRow<'_> {
+    fn len(&self) -> usize {
+        self.headers().count()
+    }
+
+    fn read_into(&self, headers: &Headers) {
+        self.headers()
+            .for_each(|(name, value)| headers.add(&String::from_utf8_lossy(name), value));
+    }
+}
+
+#[inline]
+fn write_part(part: Option<&[u8]>, out: &mut Vec<u8>) {
+    out.extend_from_slice(&part.map_or(NULL, <[u8]>::len).to_ne_bytes());
+    out.extend_from_slice(part.unwrap_or_default());
+}
+
+#[inline]
+fn read_part<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let (length, after) = rest.split_first_chunk()?;
+    *rest = after;
+    match usize::from_ne_bytes(*length) {
+        NULL => Some(None),
+        length => rest.split_off(..length).map(Some),
+    }
+}

@@ -1,0 +1,93 @@
+//! The counts of a replay: on a terminal while it runs, and in its report.
+use std::{
+    fmt,
+    io::{Write, stderr},
+    sync::{
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{Receiver, RecvTimeoutError},
+    },
+    time::Duration,
+};
+
+use super::source::SourceProgress;
+
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a [`Replay`](super::Replay) has done. Its `Display` is one line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report {
+    /// The rows of all inputs, including unreadable ones.
+    pub read: u64,
+    /// The rows that the outputs took.
+    pub written: u64,
+    /// The records that operators dropped because they were late.
+    pub late: u64,
+    /// The rows and records that were dropped for another reason, such as an error that a handler skipped or a null key.
+    pub skipped: u64,
+    /// The results for topics without an output, and those that an output left out.
+    pub left_out: u64,
+    /// The duration of the replay.
+    pub elapsed: Duration,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [read, written, late, skipped] = [self.read, self.written, self.late, self.skipped].map(grouped);
+        write!(f, "{read} rows read, {written} written, {late} late, {skipped} skipped")?;
+        if self.left_out > 0 {
+            write!(f, ", {} results left out", grouped(self.left_out))?;
+        }
+        write!(f, " in {:.1} s", self.elapsed.as_secs_f64())
+    }
+}
+
+/// Formats a number with a comma between groups of three digits.
+fn grouped(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) sources: Vec<SourceProgress>,
+    pub(super) written: AtomicU64,
+    pub(super) left_out: AtomicU64,
+}
+
+impl Progress {
+    pub(super) fn sum(&self, count: impl Fn(&SourceProgress) -> &AtomicU64) -> u64 {
+        self.sources.iter().map(|source| count(source).load(Relaxed)).sum()
+    }
+
+    /// Rewrites one line of the standard error until `running` is closed, then erases it.
+    pub(super) fn show(&self, running: &Receiver<()>) {
+        let mut width = 0;
+        // A terminal that has gone must not fail the replay.
+        while running.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            let line = self.line();
+            width = line.len().max(width);
+            let _ = write!(stderr(), "\r{line:width$}");
+        }
+        if width > 0 {
+            let _ = write!(stderr(), "\r{:width$}\r", "");
+        }
+    }
+
+    fn line(&self) -> String {
+        let (read, delivered) = (self.sum(|source| &source.read), self.sum(|source| &source.delivered));
+        let total = |source: &SourceProgress| {
+            (source.read.load(Relaxed).saturating_mul(1_000_000)).checked_div(source.millionths.load(Relaxed))
+        };
+        // An input that is sorted first has been read long before its rows are processed.
+        let total: Option<u64> = self.sources.iter().map(total).sum();
+        let percent = total.and_then(|total| (delivered * 100).checked_div(total));
+        let percent = percent
+            .map(|percent| format!("{} %, ", percent.min(100)))
+            .unwrap_or_default();
+        let written = grouped(self.written.load(Relaxed));
+        format!("replay: {percent}{} rows read, {written} written", grouped(read))
+    }
+}

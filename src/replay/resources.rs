@@ -1,0 +1,128 @@
+//! What the threads of a replay share: the stores' engine, the temporary directory and the memory budgets.
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    rc::Rc,
+    sync::Arc,
+};
+
+use super::{outbox::ReplayCollector, plan::Plan, spool::Spool};
+use crate::{
+    dsl::engine::{Handlers, TaskEnvironment, TaskGraph, calls::CallRuntime},
+    error::{Error, ErrorKind, Result},
+    state::{StateEngine, StateError, TaskState},
+};
+
+/// The shares of the memory budget, in sixteenths.
+#[derive(Clone, Copy)]
+pub(super) enum Share {
+    Databases,
+    RowCaches,
+    Uncommitted,
+    Sorting,
+    /// Rows between two tasks.
+    Batches,
+    /// Rows that a task has received.
+    Held,
+}
+
+impl Share {
+    pub(super) fn of(self, memory_bytes: usize) -> usize {
+        let sixteenths = match self {
+            Self::Databases | Self::RowCaches => 4,
+            Self::Uncommitted | Self::Sorting => 3,
+            Self::Batches | Self::Held => 1,
+        };
+        memory_bytes / 16 * sixteenths
+    }
+}
+
+pub(super) struct Resources {
+    pub(super) plan: Arc<Plan>,
+    pub(super) handlers: Arc<Handlers>,
+    pub(super) calls: Option<Arc<CallRuntime>>,
+    pub(super) engine: StateEngine,
+    pub(super) spool: Spool,
+    pub(super) memory_bytes: usize,
+    /// The number of tasks with stores, and one for the global stores.
+    pub(super) databases: usize,
+    /// The real time at the start.
+    pub(super) now_ms: i64,
+    // Declared after the engine, which has files in it.
+    pub(super) directory: TemporaryDirectory,
+}
+
+impl Resources {
+    /// Returns the part of a budget for the stores of one task.
+    pub(super) fn per_database(&self, share: Share) -> usize {
+        share.of(self.memory_bytes) / self.databases.max(1)
+    }
+
+    pub(super) fn environment(
+        &self,
+        (task_id, partition): (Arc<str>, i32),
+        collector: Rc<ReplayCollector>,
+        state: TaskState,
+        wall_clock_ms: i64,
+    ) -> TaskEnvironment {
+        TaskEnvironment {
+            application_id: self.plan.application_id.clone(),
+            task_id,
+            partition,
+            collector,
+            state,
+            handlers: self.handlers.clone(),
+            wall_clock_ms,
+        }
+    }
+
+    /// Returns whether the writes of a task have to move from its overlay to its database.
+    pub(super) fn must_commit(&self, graph: &TaskGraph) -> bool {
+        graph.state().uncommitted_bytes() > self.per_database(Share::Uncommitted)
+    }
+}
+
+pub(super) fn state_failed(error: StateError) -> Error {
+    Error::new(ErrorKind::State, format!("the temporary state is not usable: {error}"))
+        .advised("check the permissions and the free space of the temporary directory, or choose another one")
+        .caused_by(error)
+}
+
+/// A directory that exists only once it is needed, and is deleted with all its content.
+pub(super) struct TemporaryDirectory(PathBuf);
+
+impl TemporaryDirectory {
+    pub(super) fn within(parent: &Path) -> Self {
+        Self(parent.join(format!("millstream-replay-{}", uuid::Uuid::new_v4())))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    #[cfg(feature = "rocksdb")]
+    pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
+        StateEngine::rocksdb(&self.0, "state", Share::Databases.of(memory_bytes)).map_err(state_failed)
+    }
+
+    #[cfg(not(feature = "rocksdb"))]
+    pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
+        let unused = Share::Databases.of(memory_bytes);
+        tracing::info!(
+            unused,
+            "the memory budget does not limit the stores without the feature `rocksdb`"
+        );
+        Ok(StateEngine::in_memory())
+    }
+}
+
+impl Drop for TemporaryDirectory {
+    fn drop(&mut self) {
+        match fs::remove_dir_all(&self.0) {
+            Err(error) if self.0.exists() => {
+                tracing::warn!(%error, path = %self.0.display(), "could not delete the temporary directory");
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Merges the inputs into rounds, and takes each round through the lanes.
+//!
+//! Batches are delivered in the order of their tasks, and only between steps, so threads cannot affect a result.
+use std::{sync::Arc, thread::Scope};
+
+use super::{
+    globals::Globals,
+    outbox::{Batch, Outbox},
+    plan::{Plan, Reader},
+    resources::Resources,
+    sink::Sink,
+    spool::{MergedRuns, Run},
+    threads::{ReaderThread, WorkerThread, WriterThread},
+    worker::{Job, Status, Worker},
+};
+use crate::{
+    dsl::engine::DroppedRecords,
+    error::Result,
+    task::order::replay::{Round, stamp_after, time_of},
+};
+
+/// A round ends early at this size, so that it stays in memory.
+const ROUND_BYTES: usize = 2 << 20;
+
+/// What is left when all rows have been written.
+pub(super) struct Outcome {
+    /// Flushed, but not committed.
+    pub(super) sinks: Vec<Box<dyn Sink>>,
+    pub(super) dropped: DroppedRecords,
+    pub(super) left_out: u64,
+}
+
+pub(super) struct Rounds<'scope> {
+    resources: &'scope Resources,
+    plan: &'scope Plan,
+    /// In declaration order.
+    readers: Vec<ReaderThread<'scope>>,
+    /// Each with the runs of the current round.
+    writers: Vec<(WriterThread<'scope>, Vec<Run>)>,
+    /// The calling thread has tasks too, so one thread needs no channel.
+    worker: Worker<'scope>,
+    workers: Vec<WorkerThread<'scope>>,
+    globals: Option<Globals<'scope>>,
+    /// The batches that wait for each partition of each lane.
+    inboxes: Vec<Vec<Vec<Batch>>>,
+    /// Their number.
+    waiting: usize,
+    statuses: Vec<Status>,
+    rows: Outbox,
+    round_rows: usize,
+}
+
+impl<'scope> Rounds<'scope> {
+    pub(super) fn start(
+        scope: &'scope Scope<'scope, '_>,
+        resources: &'scope Resources,
+        (mut readers, writers): (Vec<ReaderThread<'scope>>, Vec<WriterThread<'scope>>),
+        (threads, round_rows): (usize, usize),
+    ) -> Result<Self> {
+        let plan = &*resources.plan;
+        readers.sort_by_key(|reader| reader.topic);
+        readers.iter_mut().try_for_each(ReaderThread::advance)?;
+        let first = readers.iter().filter_map(|reader| Some(reader.head()?.stamp())).min();
+        let globals = Globals::open(resources, first.map_or(0, time_of))?;
+        let reader = globals.as_ref().map(Globals::reader).transpose()?;
+        let width = |step: &Vec<usize>| step.iter().map(|lane| plan.lanes[*lane].tasks.len()).sum();
+        let (threads, round_rows) = match plan.has_cycle {
+            true => (1, 1),
+            false => (threads.min(plan.steps.iter().map(width).max().unwrap_or(1)), round_rows),
+        };
+        let spawn = |index| WorkerThread::spawn(scope, resources, reader.clone(), (index, threads));
+        let unopened = Status {
+            due: i64::MIN,
+            open_stage: u32::MAX,
+            dropped: DroppedRecords::default(),
+            left_out: 0,
+        };
+        let inboxes = plan
+            .lanes
+            .iter()
+            .map(|lane| lane.tasks.clone().map(|_| Vec::new()).collect());
+        Ok(Self {
+            resources,
+            plan,
+            readers,
+            writers: writers.into_iter().map(|writer| (writer, Vec::new())).collect(),
+            workers: (1..threads).map(spawn).collect::<Result<_>>()?,
+            worker: Worker::new(resources, reader, threads),
+            globals,
+            inboxes: inboxes.collect(),
+            waiting: 0,
+            statuses: vec![unopened; plan.tasks.len()],
+            rows: Outbox::default(),
+            round_rows,
+        })
+    }
+
+    pub(super) fn run(mut self, closes_windows: bool) -> Result<Outcome> {
+        let limit = loop {
+            let round = Arc::new(self.read_round()?);
+            self.process(&round)?;
+            if self.next_row().is_none() {
+                break round.limit;
+            }
+        };
+        // The results of one stage are input of the next.
+        while let Some(stage) = self.statuses.iter().map(|status| status.open_stage).min()
+            && stage < u32::MAX
+            && closes_windows
+        {
+            let (times, finished) = (Vec::new(), stage + 1);
+            self.process(&Arc::new(Round { limit, times, finished }))?;
+        }
+        self.close()
+    }
+
+    /// Returns the lowest stamp among the inputs, its reader, and whether it is for a global store. Such a row precedes
+    /// everything else of its time.
+    #[inline]
+    fn next_row(&self) -> Option<(u128, usize, bool)> {
+        let head = |(index, reader): (usize, &ReaderThread<'_>)| {
+            let stamp = reader.head()?.stamp();
+            Some(match self.plan.topics[reader.topic].reader {
+                Some((Reader::Global, _)) => (stamp_after(time_of(stamp) - 1), index, true),
+                _ => (stamp, index, false),
+            })
+        };
+        self.readers.iter().enumerate().filter_map(head).min()
+    }
+
+    /// Applies the global rows of the first time, and collects the other rows up to the next global one.
+    fn read_round(&mut self) -> Result<Round> {
+        let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
+        let limit = loop {
+            let Some((stamp, index, is_global)) = self.next_row() else {
+                break stamp_after(times.last().copied().unwrap_or(-1));
+            };
+            if times.last() != Some(&time_of(stamp)) {
+                times.push(time_of(stamp));
+            }
+            if (is_global && times.len() > 1) || rows >= self.round_rows || bytes >= ROUND_BYTES {
+                break stamp;
+            }
+            let reader = &mut self.readers[index];
+            match (reader.head(), &mut self.globals) {
+                (Some(row), Some(globals)) if is_global => globals.apply(reader.topic, row)?,
+                (Some(row), _) => {
+                    let buffer = self
+                        .rows
+                        .buffer(reader.topic, Some(row.partition()), &self.resources.spool)?;
+                    buffer.extend_from_slice(row.bytes());
+                    (rows, bytes) = (rows + 1, bytes + row.bytes().len());
+                }
+                (None, _) => {}
+            }
+            reader.advance()?;
+        };
+        let batches = self.rows.take();
+        self.deliver(batches)?;
+        Ok(Round {
+            limit,
+            times,
+            finished: 0,
+        })
+    }
+
+    fn process(&mut self, round: &Arc<Round>) -> Result<()> {
+        let plan = self.plan;
+        plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, true))?;
+        // Records that have come back through a cycle.
+        while self.waiting > 0 {
+            plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, false))?;
+        }
+        if let Some(dead_letters) = self
+            .globals
+            .as_ref()
+            .map(|globals| globals.collector.outbox.borrow_mut().take())
+        {
+            self.deliver(dead_letters)?;
+        }
+        for (writer, runs) in self.writers.iter_mut().filter(|(_, runs)| !runs.is_empty()) {
+            let mut merged = MergedRuns::new(runs.drain(..))?;
+            while let Some(row) = merged.next_row()? {
+                writer.write(row)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the tasks of these lanes that have records or, in the first pass, may have due work.
+    fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> Result<()> {
+        let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
+        let mut jobs: Vec<Vec<Job>> = Vec::new();
+        for &lane in lanes {
+            for (task, inbox) in self.plan.lanes[lane].tasks.clone().zip(&mut self.inboxes[lane]) {
+                let is_due = round.finished > 0 || self.statuses[task].due <= until;
+                if !inbox.is_empty() || (is_due && is_first_pass) {
+                    let batches = std::mem::take(inbox);
+                    self.waiting -= batches.len();
+                    jobs.resize_with(threads, Vec::new);
+                    jobs[task % threads].push(Job { task, lane, batches });
+                }
+            }
+        }
+        let Some(own) = jobs.pop() else { return Ok(()) };
+        self.globals.iter_mut().try_for_each(Globals::publish)?;
+        let mut busy = Vec::new();
+        for (worker, jobs) in self.workers.iter_mut().zip(jobs).filter(|(_, jobs)| !jobs.is_empty()) {
+            worker.start(round, jobs)?;
+            busy.push(worker);
+        }
+        let mut done = self.worker.run(round, own);
+        for worker in busy {
+            done.extend(worker.wait()?);
+        }
+        done.sort_by_key(|(task, _)| *task);
+        for (task, outcome) in done {
+            let (status, batches) = outcome?;
+            self.statuses[task] = status;
+            self.deliver(batches)?;
+        }
+        Ok(())
+    }
+
+    fn deliver(&mut self, batches: Vec<Batch>) -> Result<()> {
+        for batch in batches {
+            let topic = &self.plan.topics[batch.topic];
+            match (batch.partition, &topic.reader, &mut self.globals) {
+                (Some(partition), Some((Reader::Lane(lane), _)), _) => {
+                    self.inboxes[*lane][partition as usize].push(batch);
+                    self.waiting += 1;
+                }
+                (Some(_), _, Some(globals)) => batch.rows.for_each(|row| globals.apply(batch.topic, row))?,
+                _ => {
+                    if let Some(output) = topic.output {
+                        self.writers[output].1.push(batch.rows);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn close(mut self) -> Result<Outcome> {
+        let (mut dropped, mut left_out) = (DroppedRecords::default(), 0);
+        for status in &self.statuses {
+            dropped.add(&status.dropped);
+            left_out += status.left_out;
+        }
+        if let Some(globals) = &self.globals {
+            dropped.add(&globals.graph.dropped_by_reason());
+            left_out += globals.collector.left_out.get();
+            globals.close()?;
+        }
+        self.worker.close()?;
+        self.workers.into_iter().try_for_each(WorkerThread::close)?;
+        let sinks = self.writers.into_iter().map(|(writer, _)| writer.finish());
+        Ok(Outcome {
+            sinks: sinks.collect::<Result<_>>()?,
+            dropped,
+            left_out,
+        })
+    }
+}

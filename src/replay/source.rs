@@ -1,0 +1,356 @@
+//! Turns a typed [`Input`] into the serialized rows of a source topic, partitioned and in stamp order.
+use std::{
+    rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use super::{
+    Input, InputError, RowOrder,
+    codec::{Codec, codecs, unknown_topic},
+    packed::{CHUNK_BYTES, NewRow, RawRow},
+    sorter::Sorter,
+    spool::Spool,
+};
+use crate::{
+    dsl::{
+        engine::{
+            Collector, CollectorError, Handlers, HeaderSource, OutgoingRecord, ProcessError, RawHeaders, RawRecord,
+            SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, TopicRef, Topology,
+        },
+        prelude::Headers,
+        serde::{SerdeContext, SerdeError},
+    },
+    error::{Error, ErrorKind, Result},
+    runtime::patterns::Patterns,
+    state::{NoChangelog, StateEngine, TaskState},
+    task::{Sticky, order::replay::SourceStamps, partition_of},
+};
+
+/// The number of rows between two updates of the progress.
+const PROGRESS_ROWS: u64 = 1024;
+/// The writer of input rows. No task has this number.
+const WRITER: [u16; 2] = [u16::MAX, 0];
+
+/// How a [`Source`] is read.
+pub(crate) struct SourceSettings {
+    pub(crate) application_id: Arc<str>,
+    pub(crate) partitions: i32,
+    /// The position of the topic among the sources, which orders rows of equal time across topics.
+    pub(crate) rank: usize,
+    /// The deserialization handler decides about unreadable rows.
+    pub(crate) handlers: Arc<Handlers>,
+    /// The memory for sorting, beyond which rows go to the spool.
+    pub(crate) sort_bytes: usize,
+    pub(crate) spool: Spool,
+    pub(crate) now_ms: i64,
+}
+
+/// How far a [`Source`] has been read. Other threads may look at it.
+#[derive(Default)]
+pub(crate) struct SourceProgress {
+    /// Includes the skipped rows.
+    pub(crate) read: AtomicU64,
+    pub(crate) skipped: AtomicU64,
+    /// The rows that have left the sort.
+    pub(crate) delivered: AtomicU64,
+    /// The share of the input in millionths, or 0 if it is unknown.
+    pub(crate) millionths: AtomicU64,
+    /// Makes the reader fail soon, even during a sort.
+    pub(crate) is_cancelled: AtomicBool,
+}
+
+/// An input with the serdes of its topic.
+pub(crate) struct Source {
+    topology: Topology,
+    pub(crate) topic: Arc<str>,
+    /// The topic or the pattern that the topology declares.
+    pub(crate) declared: TopicRef,
+    input: Box<dyn RawInput>,
+}
+
+impl Source {
+    /// Fails if the topology does not read the topic, or with other types.
+    pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<Self> {
+        let mut sources = topology.source_topics();
+        sources.retain(|source| source.serdes.is_some());
+        let pattern = Patterns::of(topology, "")?.reader(topic).and_then(|(id, source)| {
+            let part = topology.subtopologies().iter().find(|part| part.id == id)?;
+            part.sources.get(source.0 as usize).cloned()
+        });
+        let declared = pattern.unwrap_or_else(|| TopicRef::External(topic.into()));
+        let Some(source) = sources.iter().find(|source| source.topic == declared) else {
+            let names = sources.iter().map(|source| &**source.topic.name());
+            return Err(unknown_topic(topic, "read", names));
+        };
+        let (key, value) = codecs(topic, source.serdes.as_slice())?;
+        Ok(Self {
+            topology: topology.clone(),
+            topic: topic.into(),
+            declared,
+            input: Box::new(Typed { input, key, value }),
+        })
+    }
+
+    /// Passes every row to `deliver`, in the order of stamp time, partition and position in the input.
+    pub(crate) fn read(
+        mut self,
+        settings: &SourceSettings,
+        progress: &SourceProgress,
+        mut deliver: impl FnMut(RawRow<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let mut reader = Reader::new(&self, settings)?;
+        let mut sorter = Sorter::new(settings.spool.clone(), settings.sort_bytes);
+        let (mut row, mut read, mut delivered) = (Encoded::default(), 0, 0);
+        let mut deliver = |row: RawRow<'_>| {
+            delivered += 1;
+            progress.delivered.store(delivered, Relaxed);
+            deliver(row)
+        };
+        loop {
+            if read % PROGRESS_ROWS == 0 {
+                self.publish(read, progress)?;
+            }
+            match self.input.read(&self.topic, settings.partitions, &mut row) {
+                Ok(true) => {
+                    let before = reader.time;
+                    let row = reader.stamp(&self, &row)?;
+                    // Rows of one time are ordered by partition, so only a later time completes them.
+                    if reader.order == RowOrder::Sorted && reader.time > before && sorter.exceeds(CHUNK_BYTES) {
+                        sorter.drain(&mut deliver)?;
+                    }
+                    sorter.push(&row)?;
+                }
+                Ok(false) => break,
+                Err(InputError::BadRow(error)) => {
+                    let decision = reader.graph.reject_row(SourceIndex(0), error.message());
+                    decision.map_err(|_| error)?;
+                    progress.skipped.fetch_add(1, Relaxed);
+                }
+                Err(InputError::Fatal(error)) => return Err(error),
+            }
+            read += 1;
+        }
+        self.publish(read, progress)?;
+        progress.millionths.store(1_000_000, Relaxed);
+        sorter.drain(&mut deliver)
+    }
+
+    fn publish(&self, read: u64, progress: &SourceProgress) -> Result<()> {
+        progress.read.store(read, Relaxed);
+        let share = self.input.progress().unwrap_or(0.0);
+        progress.millionths.store((share * 1e6) as u64, Relaxed);
+        match progress.is_cancelled.load(Relaxed) {
+            true => Err(Error::new(ErrorKind::IllegalState, "reading the input was cancelled")),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn failed(&self, what: &str) -> Error {
+        let message = format!("{} (topic `{}`): {what}", self.input.position(), self.topic);
+        Error::new(ErrorKind::Processing, message)
+    }
+}
+
+/// Finds the event time and the stamp of each row.
+struct Reader {
+    /// Only the source node.
+    graph: TaskGraph,
+    order: RowOrder,
+    /// The last valid event time.
+    time: i64,
+    /// The stamps and the highest event time of each partition.
+    partitions: Vec<(SourceStamps, i64)>,
+}
+
+impl Reader {
+    fn new(source: &Source, settings: &SourceSettings) -> Result<Self> {
+        let database = StateEngine::in_memory().open_task("input", &[]);
+        let database = database.map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
+        let environment = TaskEnvironment {
+            application_id: settings.application_id.clone(),
+            task_id: "input".into(),
+            partition: -1,
+            collector: Rc::new(NoDeadLetters),
+            state: TaskState::new(database, Rc::new(NoChangelog), 0),
+            handlers: settings.handlers.clone(),
+            wall_clock_ms: settings.now_ms,
+        };
+        let graph = source.topology.build_source(&source.declared, environment);
+        let graph = graph.map_err(|e| Error::new(ErrorKind::Topology, e.message.clone()).caused_by(*e))?;
+        graph.start_replay(settings.now_ms);
+        let stamps = |partition| (SourceStamps::new(settings.rank, partition, settings.now_ms), -1);
+        Ok(Self {
+            graph,
+            order: source.input.order(),
+            time: -1,
+            partitions: (0..settings.partitions).map(stamps).collect(),
+        })
+    }
+
+    #[inline]
+    fn stamp<'a>(&mut self, source: &Source, row: &'a Encoded) -> Result<NewRow<'a>> {
+        let count = self.partitions.len();
+        let Some((stamps, partition_time)) = self.partitions.get_mut(row.partition as usize) else {
+            let what = format!("the row is for partition {}, but the topic has {count}", row.partition);
+            return Err(source.failed(&what).advised("give the topic its number of partitions"));
+        };
+        let record = row.record();
+        // A row counts as written at its timestamp.
+        self.graph.replay_at(row.timestamp);
+        let topic = Some(&*source.topic);
+        let time = self
+            .graph
+            .extract_timestamp(SourceIndex(0), &RawRecord { topic, ..record }, *partition_time);
+        let time = time.map_err(|e| no_time(source, &e, row.timestamp))?;
+        if self.order == RowOrder::Sorted && (0..self.time).contains(&time) {
+            let what = format!("the row is {} ms older than the one before it", self.time - time);
+            return Err(source.failed(&what).advised(UNSORTED));
+        }
+        // A row without a valid time stays behind its predecessor. The task drops it or calls a handler.
+        if time >= 0 {
+            (self.time, *partition_time) = (time, time.max(*partition_time));
+        }
+        Ok(NewRow {
+            stamp: match self.order {
+                RowOrder::Arrival => stamps.in_arrival_order(time),
+                _ => stamps.in_time_order(self.time),
+            },
+            timestamp: row.timestamp,
+            partition: row.partition,
+            writer: WRITER,
+            key: record.key,
+            value: record.value,
+            headers: &row.headers,
+        })
+    }
+}
+
+const UNSORTED: &str = "let the input sort its rows (RowOrder::Sort), or keep their order and accept late rows \
+    (RowOrder::Arrival)";
+
+#[cold]
+fn no_time(source: &Source, error: &ProcessError, timestamp: i64) -> Error {
+    let what = match error.kind {
+        crate::dsl::engine::ProcessErrorKind::InvalidTimestamp => format!("the row has the timestamp {timestamp}"),
+        _ => format!("the timestamp extractor failed: {}", error.message),
+    };
+    source
+        .failed(&what)
+        .advised("give each row a time in milliseconds since 1970, or correct the source's timestamp extractor")
+}
+
+/// An unreadable row has no bytes to keep.
+struct NoDeadLetters;
+
+impl Collector for NoDeadLetters {
+    fn send(&self, _: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
+        Ok(())
+    }
+
+    fn partition_count(&self, _: SinkTopic<'_>) -> std::result::Result<i32, CollectorError> {
+        Ok(1)
+    }
+}
+
+/// The current row, in reused buffers.
+#[derive(Default)]
+struct Encoded {
+    key: (bool, Vec<u8>),
+    value: (bool, Vec<u8>),
+    timestamp: i64,
+    partition: i32,
+    headers: Headers,
+    without_key: Option<Sticky>,
+}
+
+impl Encoded {
+    fn record(&self) -> RawRecord<'_> {
+        RawRecord {
+            topic: None,
+            key: self.key.0.then_some(&self.key.1[..]),
+            value: self.value.0.then_some(&self.value.1[..]),
+            timestamp: self.timestamp,
+            offset: -1,
+            headers: RawHeaders::Lazy(self),
+        }
+    }
+}
+
+impl HeaderSource for Encoded {
+    fn len(&self) -> usize {
+        self.headers.len()
+    }
+
+    fn read_into(&self, headers: &Headers) {
+        self.headers.for_each(|name, value| headers.add(name, value));
+    }
+}
+
+/// An [`Input`] without its types.
+trait RawInput: Send {
+    /// Returns false at the end.
+    fn read(&mut self, topic: &str, partitions: i32, out: &mut Encoded) -> std::result::Result<bool, InputError>;
+    fn position(&self) -> String;
+    fn progress(&self) -> Option<f64>;
+    fn order(&self) -> RowOrder;
+}
+
+struct Typed<I: Input> {
+    input: I,
+    key: Codec<I::Key>,
+    value: Codec<I::Value>,
+}
+
+impl<I: Input> Typed<I> {
+    #[cold]
+    fn not_serialized(&self, part: &str, error: SerdeError) -> InputError {
+        let message = format!("{}: the {part} cannot be serialized: {error}", self.input.position());
+        let kind = match error.is_unavailable() || error.is_wrong_type() {
+            true => InputError::Fatal,
+            false => InputError::BadRow,
+        };
+        kind(Error::new(ErrorKind::Processing, message).caused_by(error))
+    }
+}
+
+impl<I: Input> RawInput for Typed<I> {
+    fn read(&mut self, topic: &str, partitions: i32, out: &mut Encoded) -> std::result::Result<bool, InputError> {
+        let Some(row) = self.input.next_row()? else {
+            return Ok(false);
+        };
+        let (key_at, value_at) = (
+            SerdeContext::key(topic, &row.headers),
+            SerdeContext::value(topic, &row.headers),
+        );
+        let key = self.key.encode(row.key, &key_at, &mut out.key.1);
+        out.key.0 = key.map_err(|e| self.not_serialized("key", e))?;
+        let value = self.value.encode(row.value, &value_at, &mut out.value.1);
+        out.value.0 = value.map_err(|e| self.not_serialized("value", e))?;
+        out.partition = match row.partition {
+            Some(partition) => partition,
+            None if out.key.0 => partition_of(self.key.partition_bytes(&out.key.1), partitions),
+            None => {
+                let sticky = out.without_key.get_or_insert(Sticky::starting_at(0));
+                sticky.next(out.value.1.len(), partitions)
+            }
+        };
+        (out.timestamp, out.headers) = (row.timestamp, row.headers);
+        Ok(true)
+    }
+
+    fn position(&self) -> String {
+        self.input.position()
+    }
+
+    fn progress(&self) -> Option<f64> {
+        self.input.progress()
+    }
+
+    fn order(&self) -> RowOrder {
+        self.input.order()
+    }
+}

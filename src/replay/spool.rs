@@ -1,0 +1,203 @@
+//! Sequences of packed rows that move to a temporary file beyond a memory budget, and their merge by stamp.
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},
+    fs::File,
+    io::{self, Read, Seek, SeekFrom, Write},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use super::packed::{CHUNK_BYTES, RawRow};
+use crate::{
+    error::{Error, ErrorKind, Result},
+    runtime::spill::temporary_file,
+};
+
+/// The memory budget and the file that runs share. Clones share them too.
+#[derive(Clone)]
+pub(crate) struct Spool(Arc<Mutex<Space>>);
+
+struct Space {
+    directory: PathBuf,
+    room: usize,
+    /// Exists while it has a chunk.
+    file: Option<File>,
+    chunks_on_disk: usize,
+}
+
+enum Place {
+    Memory(Vec<u8>),
+    Disk(u64),
+}
+
+struct Chunk {
+    spool: Spool,
+    place: Place,
+    length: usize,
+}
+
+impl Spool {
+    pub(crate) fn new(directory: PathBuf, memory_bytes: usize) -> Self {
+        Self(Arc::new(Mutex::new(Space {
+            directory,
+            room: memory_bytes,
+            file: None,
+            chunks_on_disk: 0,
+        })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Space> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn keep(&self, bytes: Vec<u8>) -> Result<Chunk> {
+        let (mut space, length) = (self.lock(), bytes.len());
+        let place = match space.room.checked_sub(length) {
+            Some(room) => {
+                space.room = room;
+                Place::Memory(bytes)
+            }
+            None => Place::Disk(space.append(&bytes).map_err(|e| space.failed(e))?),
+        };
+        Ok(Chunk {
+            spool: self.clone(),
+            place,
+            length,
+        })
+    }
+}
+
+impl Space {
+    fn append(&mut self, bytes: &[u8]) -> io::Result<u64> {
+        let file = match &mut self.file {
+            Some(file) => file,
+            none => none.insert(temporary_file(&self.directory)?),
+        };
+        let at = file.seek(SeekFrom::End(0))?;
+        file.write_all(bytes)?;
+        self.chunks_on_disk += 1;
+        Ok(at)
+    }
+
+    fn read(&mut self, at: u64, length: usize) -> io::Result<Vec<u8>> {
+        let (file, mut bytes) = (self.file.as_mut().ok_or(io::ErrorKind::NotFound)?, vec![0; length]);
+        file.seek(SeekFrom::Start(at))?;
+        file.read_exact(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn failed(&self, error: io::Error) -> Error {
+        let message = format!("rows cannot be buffered in {}: {error}", self.directory.display());
+        Error::new(ErrorKind::State, message)
+            .advised("choose a writable directory with more free space, or raise the memory budget")
+            .caused_by(error)
+    }
+}
+
+impl Chunk {
+    fn load(mut self) -> Result<Vec<u8>> {
+        match &mut self.place {
+            Place::Memory(bytes) => Ok(std::mem::take(bytes)),
+            Place::Disk(at) => {
+                let mut space = self.spool.lock();
+                space.read(*at, self.length).map_err(|e| space.failed(e))
+            }
+        }
+    }
+}
+
+impl Drop for Chunk {
+    fn drop(&mut self) {
+        let mut space = self.spool.lock();
+        match self.place {
+            Place::Memory(_) => space.room += self.length,
+            Place::Disk(_) => space.chunks_on_disk -= 1,
+        }
+        if space.chunks_on_disk == 0 {
+            space.file = None;
+        }
+    }
+}
+
+/// A queue of packed rows.
+#[derive(Default)]
+pub(super) struct Run {
+    full: VecDeque<Chunk>,
+    last: Vec<u8>,
+}
+
+impl Run {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.last.is_empty() && self.full.is_empty()
+    }
+
+    /// Returns the buffer to which the next row must be appended.
+    #[inline]
+    pub(super) fn buffer(&mut self, spool: &Spool) -> Result<&mut Vec<u8>> {
+        if self.last.len() >= CHUNK_BYTES {
+            let mut full = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8));
+            full.shrink_to_fit();
+            self.full.push_back(spool.keep(full)?);
+        }
+        Ok(&mut self.last)
+    }
+
+    /// Removes the first rows. The result is empty at the end.
+    pub(super) fn take_chunk(&mut self) -> Result<Vec<u8>> {
+        match self.full.pop_front() {
+            Some(chunk) => chunk.load(),
+            None => Ok(std::mem::take(&mut self.last)),
+        }
+    }
+
+    pub(super) fn for_each(mut self, mut f: impl FnMut(RawRow<'_>) -> Result<()>) -> Result<()> {
+        while !self.is_empty() {
+            RawRow::all(&self.take_chunk()?).try_for_each(&mut f)?;
+        }
+        Ok(())
+    }
+}
+
+/// Merges runs by stamp. Of equal stamps, that of the earlier run comes first.
+#[derive(Default)]
+pub(super) struct MergedRuns {
+    /// Each run with its first chunk and the position in it.
+    runs: Vec<(Run, Vec<u8>, usize)>,
+    heads: BinaryHeap<Reverse<(u128, usize)>>,
+    /// The size of the row that was returned last.
+    returned: usize,
+}
+
+impl MergedRuns {
+    pub(super) fn new(runs: impl IntoIterator<Item = Run>) -> Result<Self> {
+        let mut merged = Self::default();
+        for mut run in runs {
+            let chunk = run.take_chunk()?;
+            let head = RawRow::first(&chunk).map(|row| Reverse((row.stamp(), merged.runs.len())));
+            merged.heads.extend(head);
+            merged.runs.push((run, chunk, 0));
+        }
+        Ok(merged)
+    }
+
+    #[inline]
+    pub(super) fn next_row(&mut self) -> Result<Option<RawRow<'_>>> {
+        if let Some(mut first) = self.heads.peek_mut().filter(|_| self.returned > 0) {
+            let (run, chunk, at) = &mut self.runs[first.0.1];
+            *at += self.returned;
+            if *at >= chunk.len() {
+                (*chunk, *at) = (run.take_chunk()?, 0);
+            }
+            match RawRow::first(&chunk[*at..]) {
+                Some(row) => first.0.0 = row.stamp(),
+                None => _ = PeekMut::pop(first),
+            }
+        }
+        let first = self.heads.peek().map(|Reverse((_, n))| &self.runs[*n]);
+        let row = first.and_then(|(_, chunk, at)| RawRow::first(&chunk[*at..]));
+        self.returned = row.map_or(0, |row| row.bytes().len());
+        Ok(row)
+    }
+}

@@ -1,0 +1,190 @@
+//! The tasks of one thread. A task stays on the thread that opened it.
+use std::{rc::Rc, sync::Arc, thread, time::Duration};
+
+use super::{
+    outbox::{Batch, ReplayCollector},
+    plan::invalid,
+    resources::{Resources, Share, state_failed},
+};
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
+    error::Result,
+    runtime::{spill::Spill, stream::assignment::not_built},
+    state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
+    task::{
+        order::{
+            ChunkStore,
+            replay::{ReplayInput, ReplayTask, Round},
+        },
+        task_name,
+    },
+};
+
+/// The longest wait for an async call. Its end wakes the thread earlier.
+const CALL_WAIT: Duration = Duration::from_millis(50);
+
+/// One round of one lane of a task.
+pub(super) struct Job {
+    pub(super) task: usize,
+    pub(super) lane: usize,
+    pub(super) batches: Vec<Batch>,
+}
+
+/// The state of a task after a job.
+#[derive(Clone, Copy)]
+pub(super) struct Status {
+    /// A lower bound for the time at which it has work without a record.
+    pub(super) due: i64,
+    /// The first stage with an open window, or `u32::MAX`.
+    pub(super) open_stage: u32,
+    pub(super) dropped: DroppedRecords,
+    pub(super) left_out: u64,
+}
+
+/// The index of a task, and the outcome of its job.
+pub(super) type Done = (usize, Result<(Status, Vec<Batch>)>);
+
+struct OpenTask {
+    task: ReplayTask,
+    collector: Rc<ReplayCollector>,
+    /// The topic of each input.
+    topics: Vec<usize>,
+}
+
+pub(super) struct Worker<'a> {
+    resources: &'a Resources,
+    globals: Option<GlobalReader>,
+    held: Rc<dyn ChunkStore>,
+    /// By index in the plan.
+    tasks: Vec<Option<OpenTask>>,
+}
+
+impl<'a> Worker<'a> {
+    pub(super) fn new(resources: &'a Resources, globals: Option<GlobalReader>, threads: usize) -> Self {
+        let held_bytes = Share::Held.of(resources.memory_bytes) / threads;
+        Self {
+            resources,
+            globals,
+            held: Spill::new(resources.directory.path().into(), held_bytes),
+            tasks: resources.plan.tasks.iter().map(|_| None).collect(),
+        }
+    }
+
+    /// Stops after the first job that fails.
+    pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<Done> {
+        let mut done: Vec<Done> = Vec::with_capacity(jobs.len());
+        for job in jobs {
+            done.push((job.task, self.run_job(round, job)));
+            if matches!(done.last(), Some((_, Err(_)))) {
+                break;
+            }
+        }
+        done
+    }
+
+    fn run_job(&mut self, round: &Round, job: Job) -> Result<(Status, Vec<Batch>)> {
+        if self.tasks[job.task].is_none() {
+            self.tasks[job.task] = Some(self.open(job.task, round.times.first().copied().unwrap_or(0))?);
+        }
+        let Some(OpenTask {
+            task,
+            collector,
+            topics,
+        }) = &mut self.tasks[job.task]
+        else {
+            unreachable!("the task was just opened")
+        };
+        for batch in job.batches {
+            let input = topics.partition_point(|topic| *topic < batch.topic);
+            batch
+                .rows
+                .for_each(|row| task.receive(input, row.stamp(), row.writer(), row.record()))?;
+        }
+        task.run(job.lane, round, &|| thread::park_timeout(CALL_WAIT))?;
+        let graph = task.graph();
+        if self.resources.must_commit(graph) {
+            graph.flush_caches().map_err(|e| task.failure(*e))?;
+            graph.state().commit(&[]).map_err(state_failed)?;
+        }
+        let status = Status {
+            due: task.next_due_time(),
+            open_stage: graph.pending_results().map_or(u32::MAX, |(_, stage)| stage),
+            dropped: graph.dropped_by_reason(),
+            left_out: collector.left_out.get(),
+        };
+        Ok((status, collector.outbox.borrow_mut().take()))
+    }
+
+    fn open(&self, index: usize, wall_ms: i64) -> Result<OpenTask> {
+        let (resources, plan) = (self.resources, &self.resources.plan);
+        let id = plan.tasks[index];
+        let (name, part): (Arc<str>, _) = (task_name(id).into(), plan.subtopology(id.subtopology));
+        let stores = part.iter().flat_map(|part| &part.stores);
+        let specs: Vec<StoreSpec> = stores.map(|store| store.spec.clone()).collect();
+        let database = resources.engine.open_task(&name, &specs).map_err(state_failed)?;
+        let options = TaskOptions {
+            cache_bytes: 0,
+            row_cache_bytes: resources.per_database(Share::RowCaches),
+            globals: self.globals.as_ref(),
+        };
+        let state = TaskState::with(database, Rc::new(NoChangelog), options);
+        let sinks = part.map_or(&[][..], |part| &part.sinks);
+        let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
+        let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
+        let graph = plan.topology.build_task(id.subtopology, environment);
+        let graph = graph.map_err(|error| not_built(*error, name.clone()))?;
+        graph.track_effects();
+        graph.start_replay(resources.now_ms);
+        self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;
+        let inputs = plan.inputs_of(id);
+        let topics = inputs.iter().map(|(topic, ..)| *topic).collect();
+        let input = |(topic, lane, source): (usize, _, _)| ReplayInput {
+            partition: TopicPartition::new(plan.topics[topic].name.clone(), id.partition),
+            source,
+            lane,
+        };
+        let inputs = inputs.into_iter().map(input).collect();
+        Ok(OpenTask {
+            task: ReplayTask::new(name, graph, collector.clone(), inputs, &self.held),
+            collector,
+            topics,
+        })
+    }
+
+    fn connect_calls(&self, graph: &TaskGraph) -> Result<()> {
+        match &self.resources.calls {
+            Some(calls) => {
+                let thread = thread::current();
+                graph.connect_calls(calls, &(Arc::new(move || thread.unpark()) as Notify), true);
+                Ok(())
+            }
+            None if graph.has_async() => Err(invalid(
+                "the topology has an async operator, which would make its calls for every old record".into(),
+                "call allow_async_calls() if these calls are harmless",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Closes the user's processors and the databases. Returns the first error.
+    pub(super) fn close(&mut self) -> Result<()> {
+        let close = |OpenTask { task, .. }| {
+            let closed = task.graph().close().map_err(|e| task.failure(*e));
+            task.graph().state().discard();
+            closed
+        };
+        let mut result = Ok(());
+        for closed in self.tasks.drain(..).flatten().map(close) {
+            result = result.and(closed);
+        }
+        result
+    }
+}
+
+impl Drop for Worker<'_> {
+    fn drop(&mut self) {
+        // Only a replay that has already failed gets here with open tasks.
+        let _ = self.close();
+    }
+}

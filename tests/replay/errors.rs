@@ -1,0 +1,102 @@
+//! Wrong settings, bad rows, and what a failure leaves behind.
+use std::sync::Arc;
+
+use millstream::{
+    Error, ErrorKind,
+    prelude::*,
+    replay::{Input, InputError, MemoryInput, MemoryOutput, Replay, Row},
+};
+
+use crate::{input, ordered, run};
+
+fn copy() -> Replay {
+    Replay::new(&ordered(|builder| builder.stream::<i64, i64>("in").to("out")))
+}
+
+#[test]
+fn a_wrong_setting_is_an_error_that_lists_what_exists() {
+    let fed = || copy().input("in", input(&[]));
+    let cases = [
+        (copy(), "reads `in`, which has no input"),
+        (copy().input("inn", input(&[])), "it does read `in`"),
+        (
+            copy().input("in", MemoryInput::new([(1_i64, 1.0_f64, 0_i64)])),
+            "declares (i64, i64)",
+        ),
+        (fed().input("in", input(&[])), "two inputs"),
+        (
+            fed().output("in", MemoryOutput::<i64, i64>::new()),
+            "it does write `out`",
+        ),
+        (
+            fed().output("out", MemoryOutput::<i64, String>::new()),
+            "declares (i64, i64)",
+        ),
+        (fed().partitions_of("other", 2), "`in`, `out`"),
+        (fed().partitions(0), "0 partitions"),
+    ];
+    for (replay, text) in cases {
+        let error = replay.run().unwrap_err();
+        assert!(
+            error.kind() == ErrorKind::Configuration && error.message().contains(text),
+            "{error}"
+        );
+    }
+    assert_eq!(run(fed()).0, []);
+}
+
+/// Has 5,000 rows, and the one before the last is unreadable.
+struct Flawed(i64);
+
+impl Input for Flawed {
+    type Key = i64;
+    type Value = i64;
+
+    fn next_row(&mut self) -> Result<Option<Row<i64, i64>>, InputError> {
+        self.0 += 1;
+        match self.0 {
+            4_999 => Err(InputError::BadRow(Error::new(ErrorKind::Processing, self.position()))),
+            n => Ok((n <= 5_000).then(|| (n, n, n).into())),
+        }
+    }
+
+    fn position(&self) -> String {
+        format!("line {}", self.0)
+    }
+}
+
+#[test]
+fn the_deserialization_handler_decides_about_a_bad_row() {
+    let output = MemoryOutput::<i64, i64>::new();
+    let failing = copy()
+        .round_rows(10)
+        .input("in", Flawed(0))
+        .output("out", output.clone());
+    assert_eq!(failing.run().unwrap_err().message(), "line 4999");
+    assert!(output.take().is_empty());
+    let handlers = Handlers {
+        deserialization: Arc::new(LogAndContinue),
+        ..Handlers::default()
+    };
+    let (_, report) = run(copy().handlers(handlers).input("in", Flawed(0)));
+    assert_eq!((report.read, report.written, report.skipped), (5_000, 4_999, 1));
+}
+
+#[test]
+fn a_failing_operator_or_input_ends_the_replay() {
+    let topology = ordered(|builder| {
+        let stream = builder.stream::<i64, i64>("in").repartition();
+        stream.try_map_values(|n| u8::try_from(*n).map(i64::from)).to("out");
+    });
+    let endless = MemoryInput::new((0_i64..).map(|n| (n, n, n)));
+    let error = Replay::new(&topology)
+        .partitions(3)
+        .threads(3)
+        .input("in", endless)
+        .run()
+        .unwrap_err();
+    assert!(error.context().operator.is_some(), "{error}");
+    let panicking = MemoryInput::new((0_i64..).map(|n| (n, 10 / (3 - n), n)));
+    let error = copy().input("in", panicking).run().unwrap_err();
+    assert!(error.message().contains("replay-read-in has panicked"), "{error}");
+}
