@@ -279,6 +279,11 @@ fn ordered_combinations_equal_the_model() {
 }
 
 #[test]
+fn replays_equal_the_ordered_live_run() {
+    combinations_pass(Mode::Replay, 24);
+}
+
+#[test]
 fn at_least_once_combinations_lose_no_input() {
     combinations_pass(Mode::AtLeastOnce, 100);
 }

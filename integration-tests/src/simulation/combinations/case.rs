@@ -14,6 +14,7 @@ use super::plan::{Op, Plan, Promise, source_topic};
 /// The wall clock at the start of a simulation. All windows are aligned with it.
 const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
+pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
 /// Long enough for any due work to pass through all repartition topics.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
@@ -43,7 +44,7 @@ impl Case<'_> {
         let origin = if self.arrival == Arrival::Live {
             NOW_MS
         } else {
-            NOW_MS - HOUR_MS
+            BACKLOG_ORIGIN_MS
         };
         let simulator = adjust(self.simulator(&mut draw, origin)?);
         let attempt = |wait: Duration| {

@@ -88,11 +88,11 @@ fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
     !plan.ordered && (0..plan.nodes.len()).any(|n| starves(n) && holds(n))
 }
 
-fn number(bytes: Option<&[u8]>) -> i64 {
+pub(super) fn number(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(DELETED, |bytes| bytes.try_into().map_or(i64::MIN, i64::from_be_bytes))
 }
 
-fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) -> Sequences {
+pub(super) fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) -> Sequences {
     let mut sequences = Sequences::new();
     for (key, value, time) in records.into_iter().filter(|(key, ..)| *key < closing_key) {
         if defined != Defined::LastValues {
@@ -109,7 +109,7 @@ fn sequences(records: Vec<(i64, i64, i64)>, defined: Defined, closing_key: i64) 
     sequences
 }
 
-fn difference(found: &Sequences, expected: &Sequences) -> Option<String> {
+pub(super) fn difference(found: &Sequences, expected: &Sequences) -> Option<String> {
     let key = expected
         .keys()
         .chain(found.keys())

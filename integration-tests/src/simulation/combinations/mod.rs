@@ -8,6 +8,7 @@ mod draw;
 mod functions;
 mod model;
 mod plan;
+mod replay;
 
 use std::ops::Range;
 
@@ -23,6 +24,8 @@ use plan::{CLOSING_KEY, Plan, Promise};
 /// The start of the seeds of all modes.
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
+/// The upper half of the ordered seeds.
+const REPLAY_SEEDS: Range<u64> = FIRST_SEED + SEEDS_PER_MODE / 2..FIRST_SEED + SEEDS_PER_MODE;
 
 /// Only events that every mode has: without fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
@@ -38,22 +41,37 @@ pub enum Mode {
     Unordered,
     /// Exactly-once, with table operators that a deployment adds: the final table is the model's.
     Backfill,
+    /// Strict order without caches: a replay has the results of the live run, with any threads and rounds.
+    Replay,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 4] = [Self::Ordered, Self::AtLeastOnce, Self::Unordered, Self::Backfill];
+    pub const ALL: [Self; 5] = [
+        Self::Ordered,
+        Self::AtLeastOnce,
+        Self::Unordered,
+        Self::Backfill,
+        Self::Replay,
+    ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
+        if REPLAY_SEEDS.contains(&seed) {
+            return Some(Self::Replay);
+        }
         Self::ALL
             .get((seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE) as usize)
             .copied()
+            .filter(|mode| *mode != Self::Replay)
     }
 
     /// Returns the start of its range of seeds.
     pub fn first_seed(self) -> u64 {
-        FIRST_SEED + self as u64 * SEEDS_PER_MODE
+        match self {
+            Self::Replay => REPLAY_SEEDS.start,
+            _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
+        }
     }
 
     /// Returns the injected bugs that its seeds must detect.
@@ -70,7 +88,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay => &[],
             Self::Unordered => &["HeldResultsThrottled"],
         }
     }
@@ -85,6 +103,7 @@ impl Mode {
     pub fn name(self) -> &'static str {
         match self {
             Self::Ordered => "ordered combinations",
+            Self::Replay => "replayed combinations",
             Self::AtLeastOnce => "at-least-once combinations",
             Self::Unordered => "unordered combinations",
             Self::Backfill => "back-filled combinations",
@@ -108,10 +127,15 @@ impl Combination {
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
             Mode::Backfill => Promise::Backfill,
+            Mode::Replay => Promise::Ordered,
         };
         // The first draws of neighbouring seeds are correlated.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
-        let (plan, results) = draw::plan(&mut draw, promise);
+        let (mut plan, mut results) = draw::plan(&mut draw, promise);
+        // A replay has no caches, and its input is never idle.
+        while REPLAY_SEEDS.contains(&seed) && (plan.caches || plan.closes_when_idle) {
+            (plan, results) = draw::plan(&mut draw, promise);
+        }
         Some(Self { seed, plan, results })
     }
 
@@ -139,7 +163,11 @@ impl Combination {
             }
             .run(adjust, keeps_trace)
         };
-        Ok([run(Arrival::Live)?, run(Arrival::Backlog)?])
+        let (live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
+        if REPLAY_SEEDS.contains(seed) {
+            backlog.1 = replay::compare(plan, &backlog.0, *seed)?;
+        }
+        Ok([live, backlog])
     }
 
     /// Describes the plan. If it fails, also describes the smallest part of it that still fails.
