@@ -30,6 +30,7 @@ pub(crate) mod receiver;
 mod record;
 #[doc(hidden)]
 pub mod repeats;
+mod replay;
 mod saved_time;
 pub(crate) mod schedule;
 mod shared;
