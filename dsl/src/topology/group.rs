@@ -44,6 +44,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
             passing_sinks: writer.passing_sinks,
+            source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,
             global_stores_built: writer.global_stores,
