@@ -5,10 +5,7 @@ use std::{
 };
 
 use crate::{
-    dsl::{
-        serde::{BytesSerde, Serde, SerdeContext, SerdeError, SharedSerde},
-        topology::{AnyTypeSerde, TopicSerdes},
-    },
+    dsl::serde::{AnyTypeSerde, BytesSerde, Serde, SerdeContext, SerdeError, SharedSerde, TopicSerdes},
     error::{Error, ErrorKind, Result},
 };
 

@@ -69,7 +69,7 @@ pub trait NodeFactory: Send + Sync {
     }
     /// Returns the serdes of a sink.
     #[doc(hidden)]
-    fn serdes(&self) -> Option<crate::topology::TopicSerdes> {
+    fn serdes(&self) -> Option<crate::serde::TopicSerdes> {
         None
     }
 }

@@ -5,6 +5,7 @@
 #[cfg(test)]
 pub(crate) mod decoders;
 mod default;
+mod erased;
 pub(crate) mod framing;
 mod grouped_change;
 mod json;
@@ -25,6 +26,8 @@ use millstream_state::Headers;
 
 pub use default::DefaultSerde;
 pub(crate) use default::{default_serde_of, scalar_serde_of};
+#[doc(hidden)]
+pub use erased::{AnyTypeSerde, TopicSerdes};
 pub(crate) use grouped_change::{GroupedChange, GroupedChangeSerde};
 pub use json::{JsonSerde, json};
 pub use optional::OptionSerde;

@@ -262,7 +262,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         if let Some((key, value)) = key.as_ref().zip(value.as_ref()) {
             for topic in self.topics.refs() {
                 let serdes = builder.source_serdes.entry(topic.name().clone());
-                serdes.or_insert_with(|| crate::topology::TopicSerdes::new(key, value));
+                serdes.or_insert_with(|| crate::serde::TopicSerdes::new(key, value));
             }
         }
         (key, value)

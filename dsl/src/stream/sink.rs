@@ -9,8 +9,7 @@ use crate::{
         ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
-    serde::{SerdeContext, SerdeError, SharedSerde, write_at},
-    topology::TopicSerdes,
+    serde::{SerdeContext, SerdeError, SharedSerde, TopicSerdes, write_at},
 };
 
 /// Chooses the partitions of a record. Kafka Streams: `StreamPartitioner`.

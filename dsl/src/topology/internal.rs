@@ -55,7 +55,7 @@ pub(crate) struct Builder {
     /// The generated store names, including those of stores that may never be created.
     pub(crate) generated_names: Vec<Arc<str>>,
     /// By the name or pattern of each source topic.
-    pub(crate) source_serdes: std::collections::HashMap<Arc<str>, super::TopicSerdes>,
+    pub(crate) source_serdes: std::collections::HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.

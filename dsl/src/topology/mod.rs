@@ -51,7 +51,7 @@ use call_site::CallSite;
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub(crate) use deadlines::Ttl;
 #[doc(hidden)]
-pub use endpoints::{AnyTypeSerde, SourceTopic, TopicSerdes};
+pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
@@ -115,7 +115,7 @@ pub(crate) struct TopologyData {
     pub(crate) order_plan: OrderPlan,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
-    pub(crate) source_serdes: HashMap<Arc<str>, TopicSerdes>,
+    pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
 

@@ -49,7 +49,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
-    pub(crate) source_serdes: HashMap<Arc<str>, super::TopicSerdes>,
+    pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
