@@ -9,8 +9,7 @@ use crate::{
         ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
-    serde::{SerdeContext, SerdeError, SharedSerde, read_at, write_at, write_key},
-    topology::TopicSerdes,
+    serde::{SerdeContext, SerdeError, SharedSerde, TopicSerdes, read_at, write_at, write_key},
 };
 
 /// Chooses the partitions of a record. Kafka Streams: `StreamPartitioner`.
