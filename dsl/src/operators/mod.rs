@@ -60,5 +60,5 @@ pub use number::{FeatureError, Numeric};
 pub use print::Printed;
 pub use process::Processing;
 pub(crate) use repartition::{RepartitionParts, burn_names, repartition, repartition_topic};
-pub use rolling::{Feature, Features, Rolling};
+pub use rolling::{Feature, FeatureColumns, Features, Rolling};
 pub use split::Branches;

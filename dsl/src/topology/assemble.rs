@@ -1,5 +1,5 @@
 //! Queries on stores that keep several rows per key.
-use std::{rc::Rc, sync::Arc};
+use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, StateError};
 
@@ -8,7 +8,7 @@ use crate::engine::BoxError;
 
 /// Builds the value of a key from its rows.
 #[doc(hidden)]
-pub trait Assemble: Send + Sync {
+pub trait Assemble: Any + Send + Sync {
     /// Returns the value's timestamp, and its bytes for the store's value serde.
     fn value(
         &self,

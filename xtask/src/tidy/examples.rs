@@ -5,7 +5,7 @@ use super::files::File;
 /// The files that define the methods of streams, tables and groups.
 const OPERATORS: [&str; 3] = ["dsl/src/operators/", "dsl/src/grouped/", "dsl/src/stream/builder.rs"];
 /// Option types, which the examples of their operators cover.
-const OPTIONS: [&str; 4] = ["Processing", "Printed<", "Rolling<", "Features"];
+const OPTIONS: [&str; 4] = ["Processing", "Printed<", "Rolling<", "Feature"];
 
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let operators = files.iter().filter(|f| OPERATORS.iter().any(|o| f.path.starts_with(o)));

@@ -2,6 +2,7 @@
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use super::{
+    columns::Cell,
     features::{Feature, Features, hash},
     layout::{Input, Plan},
     partial::{Fold, Kind, Op, put_float, put_int},
@@ -38,6 +39,7 @@ impl<V: 'static> Rolling<V> {
             tile: 1,
             exact_up_to: i64::MAX,
             inputs: Vec::new(),
+            columns: Vec::new(),
         };
         Self {
             plan,
@@ -163,7 +165,7 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    fn numeric<N: Numeric, T, const H: usize>(
+    fn numeric<N: Numeric, T: 'static, const H: usize>(
         &mut self,
         name: &str,
         op: Op,
@@ -188,7 +190,7 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    fn add<T, const H: usize>(
+    fn add<T: 'static, const H: usize>(
         &mut self,
         name: &str,
         kind: Kind,
@@ -197,7 +199,12 @@ impl<V: 'static> Rolling<V> {
     ) -> [Feature<T>; H] {
         let (owner, first) = (hash(&self.plan.name), self.plan.features().count());
         let (name, horizons) = (name.into(), horizons.map(whole_millis).to_vec());
-        self.plan.inputs.push(Input { name, kind, horizons });
+        self.plan.inputs.push(Input {
+            name,
+            kind,
+            horizons,
+            sample: Cell::sample::<T>(),
+        });
         self.extractors.push(Box::new(extract));
         std::array::from_fn(|n| Feature {
             owner,

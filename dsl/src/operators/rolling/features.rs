@@ -73,20 +73,32 @@ impl Value {
     }
 }
 
-/// The values of all features of a key at one time. Index it with a [`Feature`].
+/// The values of all features of a key at one time. Index it with a [`Feature`], or take its named
+/// [`columns`](Self::columns).
 ///
 /// # Panics
 /// Indexing panics if the handle belongs to another [`Rolling`](super::Rolling).
-#[derive(Debug)]
 pub struct Features {
+    pub(super) plan: Arc<Plan>,
     owner: u64,
     /// Each with whether it is complete.
     pub(super) values: Vec<(Value, bool)>,
 }
 
+impl fmt::Debug for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = f.debug_struct("Features");
+        fields
+            .field("owner", &self.owner)
+            .field("values", &self.values)
+            .finish()
+    }
+}
+
 impl Features {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn new(plan: &Arc<Plan>) -> Self {
         Self {
+            plan: plan.clone(),
             owner: hash(&plan.name),
             values: Vec::new(),
         }

@@ -8,6 +8,7 @@ use millstream_state::KeyValueStore;
 
 use super::{
     catalog::Catalog,
+    columns::{Cell, Column},
     partial::{Kind, Partial},
     rows::Result,
 };
@@ -20,6 +21,8 @@ pub(super) struct Input {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
     pub(super) horizons: Vec<i64>,
+    /// A value of the type of its columns.
+    pub(super) sample: Cell,
 }
 
 /// The definition, without the functions that read records. Times are in milliseconds.
@@ -29,6 +32,8 @@ pub(super) struct Plan {
     pub(super) tile: i64,
     pub(super) exact_up_to: i64,
     pub(super) inputs: Vec<Input>,
+    /// Empty until the definition is complete.
+    pub(super) columns: Vec<Column>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

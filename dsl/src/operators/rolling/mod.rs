@@ -5,6 +5,7 @@
 //! value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every prefix of
 //! the changelog is a usable state.
 mod catalog;
+mod columns;
 mod definition;
 mod distinct;
 mod evaluate;
@@ -19,5 +20,6 @@ mod query;
 mod rows;
 mod sweep;
 
+pub use columns::FeatureColumns;
 pub use definition::Rolling;
 pub use features::{Feature, Features};

@@ -71,10 +71,11 @@ struct Operator<K, V, W> {
 
 impl<V: 'static> Rolling<V> {
     pub(crate) fn into_operator<K: 'static, W: 'static>(
-        self,
+        mut self,
         key: SharedSerde<K>,
         output: Output<V, W>,
     ) -> (StoreBuilder, Arc<dyn NodeFactory>) {
+        self.plan.columns = self.plan.name_columns();
         let (plan, extractors) = (Arc::new(self.plan), self.extractors);
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
         let mut store = operator_store(plan.name.clone(), plan.settings()).with_serdes(StoreSerdes::<K, Features> {
@@ -130,7 +131,7 @@ fn forget_mark_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore
 }
 
 impl Update {
-    fn open(plan: &Plan, store: &Rc<KeyValueStore>, now: i64, first: i64) -> Result<Box<Self>> {
+    fn open(plan: &Arc<Plan>, store: &Rc<KeyValueStore>, now: i64, first: i64) -> Result<Box<Self>> {
         let (layout, catalog) = Layout::read(plan, store, now, first)?;
         let times = layout.features.iter().map(|feature| feature.added_at);
         let since = times.filter(|time| *time >= 0 && [now, first].contains(time)).max();

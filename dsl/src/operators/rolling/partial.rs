@@ -195,6 +195,6 @@ impl<A: Clone + Send + Sync + 'static, M: Fn(A, &A) -> A + Send + Sync> AnyFold 
         }
     }
     fn json(&self, folded: &Folded) -> Option<String> {
-        value_json(&*self.serde, typed::<A>(folded)?)
+        typed::<A>(folded).map_or_else(|| Some("null".to_owned()), |value| value_json(&*self.serde, value))
     }
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod bad_input;
 mod collections;
+mod columns;
 mod features;
 mod top_n;
 

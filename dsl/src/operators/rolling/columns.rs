@@ -1,0 +1,352 @@
+//! Features as named columns, for rows that go to a topic or a file.
+use std::{
+    any::{Any, TypeId},
+    fmt,
+};
+
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor},
+    ser::Error as _,
+};
+use serde_json::Value as Json;
+
+use super::{
+    features::{Features, FeaturesSerde, Value},
+    layout::Plan,
+    partial::Kind,
+};
+use crate::topology::Topology;
+
+/// The value of one column.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Cell {
+    Null,
+    Int(i64),
+    Float(f64),
+    Other(Box<Json>),
+    /// Its serde has failed, which is reported when the row is serialized.
+    Unwritable,
+}
+
+impl Cell {
+    /// Returns a value of the column type for `T`, or null if the type does not tell.
+    pub(super) fn sample<T: 'static>() -> Self {
+        fn is<T: 'static, U: 'static>() -> bool {
+            let (plain, optional) = (TypeId::of::<U>(), TypeId::of::<Option<U>>());
+            [plain, optional, TypeId::of::<Option<Option<U>>>()].contains(&TypeId::of::<T>())
+        }
+        match () {
+            () if is::<T, i64>() || is::<T, i32>() || is::<T, u32>() => Self::Int(0),
+            () if is::<T, f64>() || is::<T, f32>() => Self::Float(0.0),
+            () if is::<T, String>() => Self::Other(Box::new("".into())),
+            () if is::<T, bool>() => Self::Other(Box::new(false.into())),
+            () => Self::Null,
+        }
+    }
+
+    fn of(value: &Value, kind: &Kind) -> Self {
+        match (value, kind) {
+            (Value::Int(Some(n)), _) => Self::Int(*n),
+            (Value::Float(Some(x)), _) => Self::Float(*x),
+            (Value::Folded(folded), Kind::Fold(fold)) => {
+                let cell = fold.json(folded).and_then(|json| serde_json::from_str(&json).ok());
+                cell.unwrap_or(Self::Unwritable)
+            }
+            _ => Self::Null,
+        }
+    }
+
+    fn number(&self) -> Option<f64> {
+        match self {
+            Self::Int(n) => Some(*n as f64),
+            Self::Float(x) => Some(*x),
+            _ => None,
+        }
+    }
+}
+
+/// A column of a definition.
+pub(super) struct Column {
+    name: String,
+    /// The indexes of its input and its feature.
+    input: usize,
+    feature: usize,
+}
+
+/// Formats a horizon in its largest whole unit. `lt` marks one that excludes its start, such as one day less 1 ms.
+fn suffix(ms: i64) -> String {
+    const UNITS: [(i64, &str); 4] = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")];
+    let whole = |ms: i64| {
+        let (size, unit) = UNITS.iter().find(|(size, _)| ms > 0 && ms % size == 0)?;
+        Some(format!("{}{unit}", ms / size))
+    };
+    let open = || Some(format!("lt{}", whole(ms.checked_add(1)?)?));
+    whole(ms).or_else(open).unwrap_or_else(|| format!("{ms}ms"))
+}
+
+impl Plan {
+    pub(super) fn name_columns(&self) -> Vec<Column> {
+        let inputs = self.inputs.iter().enumerate();
+        let features = inputs.flat_map(|(index, input)| input.horizons.iter().map(move |ms| (index, *ms)));
+        let mut columns: Vec<Column> = Vec::new();
+        for (feature, (input, ms)) in features.enumerate() {
+            let name = format!("{}_{}_{}", self.name, self.inputs[input].name, suffix(ms));
+            // A horizon may be listed twice.
+            if columns.iter().all(|column| column.name != name) {
+                columns.push(Column { name, input, feature });
+            }
+        }
+        columns
+    }
+}
+
+/// An owned copy of [`Features`], as named columns in the order of their definition.
+///
+/// It serializes as a map, so `#[serde(flatten)]` makes the columns part of a row. A name consists of the operator, the
+/// feature and the horizon, such as `card_spent_7d`. Integers and floats keep their types. The format must describe itself,
+/// as JSON does.
+///
+/// A flattened field reads all columns that no earlier field has taken. Give a row only one, as its last field, and add
+/// the features of further operators with [`and`](Self::and).
+///
+/// ```
+/// # use millstream_dsl::testing::millstream;
+/// use millstream::prelude::*;
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Row {
+///     cents: i64,
+///     #[serde(flatten)]
+///     features: FeatureColumns,
+/// }
+/// impl DefaultSerde for Row {
+///     fn default_serde() -> SharedSerde<Self> {
+///         std::sync::Arc::new(json())
+///     }
+/// }
+///
+/// let builder = StreamsBuilder::new();
+/// let mut features = Rolling::<i64>::named("card");
+/// features.mean("spent", [days(7)], |cents| *cents);
+/// let cards = builder.stream::<String, i64>("payments").group_by_key();
+/// cards.rolling(features, |cents, r| Row { cents: *cents, features: r.columns() }).to("rows");
+/// let driver = TopologyTestDriver::new(&builder.build()?)?;
+/// driver.pipe("payments", "ann".to_owned(), 5i64)?;
+/// let rows = driver.output("rows", StringSerde, StringSerde)?.read_values()?;
+/// assert_eq!(rows, [r#"{"cents":5,"card_spent_7d":5.0}"#]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Clone, Default, PartialEq)]
+pub struct FeatureColumns {
+    /// All names in one buffer, so that a row takes two allocations and shares nothing between threads.
+    names: String,
+    /// Each with the end of its name.
+    cells: Vec<(usize, Cell)>,
+}
+
+crate::json_serde!(FeatureColumns);
+
+impl FeatureColumns {
+    /// Appends the features of another operator.
+    #[must_use]
+    pub fn and(mut self, features: &Features) -> Self {
+        let columns = &features.plan.columns;
+        self.names.reserve(columns.iter().map(|column| column.name.len()).sum());
+        self.cells.reserve(columns.len());
+        features.cells().for_each(|(name, cell)| self.push(name, cell));
+        self
+    }
+
+    /// Returns the number in a column. `None`: there is no such column, or it is null or not a number.
+    pub fn get(&self, name: &str) -> Option<f64> {
+        self.iter().find(|(known, _)| *known == name)?.1
+    }
+
+    /// Returns the name of each column with its number, as the input of a model. `None`: it is null or not a number.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, Option<f64>)> {
+        self.entries().map(|(name, cell)| (name, cell.number()))
+    }
+
+    fn push(&mut self, name: &str, cell: Cell) {
+        self.names.push_str(name);
+        self.cells.push((self.names.len(), cell));
+    }
+
+    fn entries(&self) -> impl ExactSizeIterator<Item = (&str, &Cell)> {
+        let mut start = 0;
+        let cells = self.cells.iter();
+        cells.map(move |(end, cell)| (&self.names[std::mem::replace(&mut start, *end)..*end], cell))
+    }
+}
+
+impl Features {
+    /// Returns an owned copy with a named column for each feature, which can be serialized and deserialized.
+    pub fn columns(&self) -> FeatureColumns {
+        FeatureColumns::default().and(self)
+    }
+
+    fn cells(&self) -> impl ExactSizeIterator<Item = (&str, Cell)> {
+        self.plan.columns.iter().map(|column| {
+            let (value, kind) = (&self.values[column.feature].0, &self.plan.inputs[column.input].kind);
+            (&*column.name, Cell::of(value, kind))
+        })
+    }
+}
+
+impl Topology {
+    /// Returns a sample row with the columns of all rolling features, each with a value of its type: `0`, `0.0`, `""` or
+    /// `false`, or null for a custom type. A writer of files needs it for a column that is null in all its early rows.
+    ///
+    /// ```
+    /// # use millstream_dsl::testing::millstream;
+    /// use millstream::prelude::*;
+    /// let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    /// features.min("cents", [days(1)], |cents| *cents);
+    /// builder.stream::<String, i64>("in").group_by_key().rolling(features, |_, r| r.columns()).to("out");
+    /// assert_eq!(builder.build()?.feature_columns().get("card_cents_1d"), Some(0.0));
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    #[doc(hidden)]
+    pub fn feature_columns(&self) -> FeatureColumns {
+        let mut sample = FeatureColumns::default();
+        for assembler in self.all_stores().filter_map(|store| self.assembler(&store.spec.name)) {
+            if let Some(FeaturesSerde { plan, .. }) = (&*assembler as &dyn Any).downcast_ref() {
+                for column in &plan.columns {
+                    sample.push(&column.name, plan.inputs[column.input].sample.clone());
+                }
+            }
+        }
+        sample
+    }
+}
+
+impl fmt::Debug for FeatureColumns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.entries()).finish()
+    }
+}
+
+/// The same map as that of [`columns`](Features::columns).
+impl Serialize for Features {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(self.cells())
+    }
+}
+
+impl Serialize for FeatureColumns {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(self.entries())
+    }
+}
+
+impl Serialize for Cell {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Null => to.serialize_none(),
+            Self::Int(n) => to.serialize_i64(*n),
+            Self::Float(x) => to.serialize_f64(*x),
+            Self::Other(json) => json.serialize(to),
+            Self::Unwritable => Err(S::Error::custom(
+                "the serde of a rolling feature cannot write its value",
+            )),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for FeatureColumns {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(ColumnsVisitor)
+    }
+}
+
+struct ColumnsVisitor;
+
+impl<'de> Visitor<'de> for ColumnsVisitor {
+    type Value = FeatureColumns;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map of feature columns")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<FeatureColumns, A::Error> {
+        // Neither JSON nor a flattened map tells its length.
+        let (mut names, mut cells) = (String::with_capacity(384), Vec::with_capacity(16));
+        while map.next_key_seed(AppendName(&mut names))?.is_some() {
+            cells.push((names.len(), map.next_value()?));
+        }
+        Ok(FeatureColumns { names, cells })
+    }
+}
+
+struct AppendName<'a>(&'a mut String);
+
+impl<'de> DeserializeSeed<'de> for AppendName<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_str(self)
+    }
+}
+
+impl Visitor<'_> for AppendName<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the name of a column")
+    }
+
+    fn visit_str<E>(self, name: &str) -> Result<(), E> {
+        self.0.push_str(name);
+        Ok(())
+    }
+}
+
+impl<'de> Deserialize<'de> for Cell {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(CellVisitor)
+    }
+}
+
+struct CellVisitor;
+
+fn other(json: impl Into<Json>) -> Cell {
+    Cell::Other(Box::new(json.into()))
+}
+
+impl<'de> Visitor<'de> for CellVisitor {
+    type Value = Cell;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the value of a feature")
+    }
+    fn visit_unit<E>(self) -> Result<Cell, E> {
+        Ok(Cell::Null)
+    }
+    fn visit_none<E>(self) -> Result<Cell, E> {
+        Ok(Cell::Null)
+    }
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Cell, D::Error> {
+        Cell::deserialize(from)
+    }
+    fn visit_i64<E>(self, n: i64) -> Result<Cell, E> {
+        Ok(Cell::Int(n))
+    }
+    fn visit_u64<E>(self, n: u64) -> Result<Cell, E> {
+        Ok(i64::try_from(n).map_or_else(|_| other(n), Cell::Int))
+    }
+    fn visit_f64<E>(self, x: f64) -> Result<Cell, E> {
+        Ok(Cell::Float(x))
+    }
+    fn visit_bool<E>(self, value: bool) -> Result<Cell, E> {
+        Ok(other(value))
+    }
+    fn visit_str<E>(self, text: &str) -> Result<Cell, E> {
+        Ok(other(text))
+    }
+    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Cell, A::Error> {
+        Json::deserialize(de::value::SeqAccessDeserializer::new(items)).map(other)
+    }
+    fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<Cell, A::Error> {
+        Json::deserialize(de::value::MapAccessDeserializer::new(entries)).map(other)
+    }
+}
