@@ -269,3 +269,31 @@ fn late_records_can_be_merged_with_the_results_and_no_name_changes() {
         assert_eq!(driver.dropped_records(), 0);
     }
 }
+
+/// A different digest means a change of the stored format or of a result.
+#[test]
+fn rows_and_results_keep_their_bytes() {
+    let (mut features, show) = Settings {
+        horizons: [30, 900, 200],
+        grace: 40,
+        tile: 7,
+        exact_up_to: 200,
+    }
+    .define();
+    let [inexact] = features.sum("inexact", [millis(900)], |n| *n as f64 / 7.0);
+    let driver = TopologyTestDriver::new(&rolling(features, move |r| format!("{} {}", show(r), r[inexact]))).unwrap();
+    let mut random = Random(1);
+    for now in 40..1_500 {
+        let (key, value, time) = (random.key(), random.below(50) - 25, now - random.below(40));
+        driver.pipe_at("in", key, value, time).unwrap();
+    }
+    let records = driver.produced().into_iter();
+    let bytes = records
+        .flat_map(|record| [record.key, record.value])
+        .flatten()
+        .flatten();
+    let digest = bytes.fold(0_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    assert_eq!(digest, 12_539_644_252_384_821_313);
+}
