@@ -19,6 +19,20 @@ pub(super) struct Assembled {
     rows: Rc<KeyValueStore>,
 }
 
+impl Source {
+    pub(super) fn unassembled(&self, error: AssembleError) -> Error {
+        let what = format!("store `{}` cannot serve the query: {error}", self.store);
+        match error {
+            AssembleError::State(error) => self.failed(error),
+            AssembleError::Changing => Error::new(ErrorKind::Retry, what),
+            AssembleError::Unsupported(_) => Error::new(ErrorKind::Topology, what).advised("change the query"),
+            AssembleError::Invalid(_) => {
+                Error::new(ErrorKind::Processing, what).advised("check the feature's definition")
+            }
+        }
+    }
+}
+
 impl Assembled {
     pub(super) fn of(source: &Source, store: &CommittedStore) -> Option<Self> {
         let CommittedStore::KeyValue(rows) = store else {
@@ -31,25 +45,14 @@ impl Assembled {
         })
     }
 
-    fn failed(&self, error: AssembleError) -> Error {
-        let what = format!("store `{}` cannot serve the query: {error}", self.source.store);
-        match error {
-            AssembleError::State(error) => self.source.failed(error),
-            AssembleError::Changing => Error::new(ErrorKind::Retry, what),
-            AssembleError::Unsupported(_) => Error::new(ErrorKind::Topology, what).advised("change the query"),
-            AssembleError::Invalid(_) => {
-                Error::new(ErrorKind::Processing, what).advised("check the feature's definition")
-            }
-        }
-    }
-
     pub(super) fn find(&self, key: &[u8], query: KeyQuery) -> Result<Vec<FoundRow>> {
         let found = self.source.in_application(|| match query {
             KeyQuery::Latest => self.assembler.value(&self.rows, key, None),
             KeyQuery::AsOf(time) => self.assembler.value(&self.rows, key, Some(time)),
+            KeyQuery::Preview { time, or_new } => self.assembler.preview(&self.rows, key, time, or_new),
             KeyQuery::History(..) | KeyQuery::Windows(..) => Err(AssembleError::Unsupported("it has no time ranges")),
         });
-        let found = found.map_err(|error| self.failed(error))?;
+        let found = found.map_err(|error| self.source.unassembled(error))?;
         Ok(Vec::from_iter(found.map(|(from_ms, value)| FoundRow {
             from_ms,
             to_ms: None,

@@ -15,6 +15,9 @@ pub(crate) enum KeyQuery {
     History(i64, i64),
     /// The windows that start in an inclusive time range, or the sessions that overlap it.
     Windows(i64, i64),
+    /// The rolling features of a record at this time. The key bytes include the record. With `or_new`, a key without rows
+    /// has a result too.
+    Preview { time: i64, or_new: bool },
 }
 
 /// A serialized row.

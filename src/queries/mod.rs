@@ -9,6 +9,7 @@ mod borrowed;
 mod deferred;
 mod local;
 pub(crate) mod lookup;
+mod preview;
 #[cfg(feature = "http")]
 pub(crate) mod remote;
 mod result;

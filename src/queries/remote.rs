@@ -13,6 +13,7 @@ use super::{
 };
 use crate::{
     dsl::{
+        operators::Features,
         serde::SerdeError,
         store::{QueryKey, ValueAndTimestamp, VersionedRecord},
         window::{Window, Windowed},
@@ -167,6 +168,23 @@ impl<K: 'static, V> Remote<Windowed<K>, V> {
         let query = KeyQuery::Windows(from_ms, to_ms);
         let found = self.find(self.local.get()?.key_of_windows(key), query).await?;
         self.decoder()?.windows(found)
+    }
+}
+
+impl<K> Remote<K, Features> {
+    /// Like [`Local::preview`].
+    ///
+    /// # Errors
+    /// Same as [`get`](Self::get) and [`Local::preview`]. What another instance rejects is a `Topology` or `Processing` error.
+    pub async fn preview<V: 'static>(&self, key: &K, record: &V, time_ms: i64) -> Result<QueryResult<Features>> {
+        let (local, deadline) = (self.local.get()?, Instant::now() + self.timeout);
+        let (bytes, request) = local.preview_request(key, record)?;
+        let [existing, new] = local.preview_steps(time_ms);
+        let mut found = existing.0.find_anywhere(&bytes, &request, existing.1, deadline).await?;
+        if found.0.is_empty() {
+            found = new.0.find_anywhere(&bytes, &request, new.1, deadline).await?;
+        }
+        local.read_preview(found)
     }
 }
 

@@ -167,6 +167,7 @@ fn query_string(query: KeyQuery, window: Option<Window>) -> String {
         (KeyQuery::AsOf(time), _) => ("as-of", time, time),
         (KeyQuery::History(from, to), _) => ("history", from, to),
         (KeyQuery::Windows(from, to), _) => ("windows", from, to),
+        (KeyQuery::Preview { time, or_new }, _) => (if or_new { "preview-new" } else { "preview" }, time, time),
     };
     format!("ask={ask}&from={from}&to={to}")
 }
@@ -179,6 +180,10 @@ pub(crate) fn read(ask: &str, from: i64, to: i64) -> Option<(KeyQuery, Option<Wi
         "as-of" => (KeyQuery::AsOf(from), None),
         "history" => (KeyQuery::History(from, to), None),
         "windows" => (KeyQuery::Windows(from, to), None),
+        "preview" | "preview-new" => {
+            let or_new = ask == "preview-new";
+            (KeyQuery::Preview { time: from, or_new }, None)
+        }
         _ => return None,
     })
 }

@@ -387,6 +387,7 @@ impl Source {
         let lacks = match query {
             KeyQuery::AsOf(_) | KeyQuery::History(..) => "keeps no history: make it with Materialized::versioned",
             KeyQuery::Windows(..) => "has no windows",
+            KeyQuery::Preview { .. } => "has no rolling features",
             KeyQuery::Latest => "has rows by key and window: query the windows of a key",
         };
         let what = format!("store `{}` {lacks}", self.store);

@@ -117,6 +117,45 @@ async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
+#[tokio::test]
+async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
+    let (builder, mut f) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    f.sum("sum", [days(1)], |n| *n);
+    f.distinct("values", [days(1)], |n| *n);
+    f.last("last", 2, [days(1)], |n| *n);
+    let query = f.queryable::<String>();
+    let payments = builder.stream(Consumed::<String, i64>::topic("in").event_time(|n: &i64| START_MS + n));
+    // Not the partitions that a query tries first.
+    let by_length = Repartitioned::named("by-length")
+        .partitioner(|_: &str, key: &String, _: &i64, _: i32| Some(vec![key.len() as i32]));
+    let cards = payments.repartition_with(by_length).group_by_key();
+    cards.rolling(f, |_, r| r.columns()).to("out");
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    cluster.create_topics(&["in", "out"], 4).unwrap();
+    let app = app(&dir)
+        .start_on(cluster.clone(), builder.build().unwrap())
+        .await
+        .unwrap();
+    let (local, mut previews) = (app.local(&query).unwrap(), Vec::new());
+    for n in [5i64, 9, 7] {
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        for card in CARDS.map(str::to_owned) {
+            let preview = local.preview(&card, &n, START_MS + n).unwrap();
+            previews.push((card, preview.columns()));
+        }
+        cluster
+            .write("in", StringSerde, I64Serde, CARDS.map(|card| (card, n)))
+            .unwrap();
+    }
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    let mut results: Vec<(String, FeatureColumns)> = cluster.read("out", StringSerde, json()).unwrap();
+    results.sort_by(|a, b| a.0.cmp(&b.0));
+    previews.sort_by(|a, b| a.0.cmp(&b.0));
+    assert_eq!(previews, results);
+    assert_eq!(results[2].1.get("card_sum_1d"), Some(12.0));
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
 #[cfg(feature = "http")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_replicas_and_other_instances_serve_queries() {
@@ -151,6 +190,19 @@ async fn standby_replicas_and_other_instances_serve_queries() {
                     .unwrap()
                     .value[count],
                 10
+            );
+        }
+        for (card, expected) in [("a", 11), ("ab", 11), ("b", 11), ("c", 11), ("new", 1), ("other", 1)] {
+            let (card, time) = (card.to_owned(), START_MS + 660_000);
+            assert_eq!(remote.preview(&card, &0i64, time).await.unwrap()[count], expected);
+            until("all replicas", || {
+                local.preview(&card, &0i64, time).is_ok_and(|r| r[count] == expected)
+            })
+            .await;
+            let late = remote.preview(&card, &0i64, -1).await.unwrap_err();
+            assert_eq!(
+                (late.kind(), late.to_string().contains("late")),
+                (ErrorKind::Topology, true)
             );
         }
         let (_, body) = get(*port, &format!("/tables/card/a?as_of={}", START_MS + 660_000), "").await;

@@ -1,6 +1,6 @@
 //! Interactive queries in the test driver.
 use super::{DriverError, Result, TopologyTestDriver, wrong_type};
-use crate::{engine::BoxError, store::Queryable};
+use crate::{engine::BoxError, operators::Features, store::Queryable};
 
 impl TopologyTestDriver {
     /// Looks a key up as an interactive query does: in rolling features, a map or list store, or a table without windows.
@@ -16,6 +16,29 @@ impl TopologyTestDriver {
         time_ms: i64,
     ) -> Result<Option<V>> {
         self.look_up(store, key, Some(time_ms))
+    }
+
+    /// Returns the rolling features that a record with this key and time would get, without processing it.
+    pub fn preview<K: 'static, V: 'static>(
+        &self,
+        store: &Queryable<K, Features>,
+        key: &K,
+        record: &V,
+        time_ms: i64,
+    ) -> Result<Features> {
+        let (name, topology, state) = (store.store_name(), &self.core.topology, self.state()?);
+        let preview = || -> std::result::Result<_, BoxError> {
+            let format = store.format(topology)?;
+            let Some((rows, assembler)) = state.key_value(name).zip(topology.assembler(name)) else {
+                return Ok(None);
+            };
+            let request = assembler.preview_request(&format.key(key)?.bytes, record)?;
+            let found = assembler.preview(&rows, &request, time_ms, true)?;
+            Ok(found.map(|(_, bytes)| format.read_value(&bytes)).transpose()?)
+        };
+        let store = name.to_owned();
+        let features = preview().map_err(|source| DriverError::Query { store, source })?;
+        features.ok_or_else(|| wrong_type(name, "rolling"))
     }
 
     fn look_up<K: 'static, V: 'static>(

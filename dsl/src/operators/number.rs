@@ -57,7 +57,10 @@ pub enum FeatureError {
     /// A sum does not fit its type.
     #[error("the sum for `{0}` overflows; use a larger unit, or filter out implausible values")]
     Overflow(Arc<str>),
-    /// A value for a distinct count is longer than 1,024 bytes.
-    #[error("the value for `{0}` is longer than 1,024 bytes; count a hash or an ID instead")]
+    /// A value for `distinct` or `last` is longer than 1,024 bytes.
+    #[error("the value for `{0}` is longer than 1,024 bytes; use a hash or an ID instead")]
     TooLong(Arc<str>),
+    /// The magnitude of a number for a variance, a quantile or a decayed feature exceeds 1e19.
+    #[error("the number for `{0}` is beyond 1e19; use a larger unit, or filter out implausible values")]
+    TooLarge(Arc<str>),
 }

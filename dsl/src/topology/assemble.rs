@@ -16,6 +16,22 @@ pub trait Assemble: Any + Send + Sync {
         key: &[u8],
         as_of: Option<i64>,
     ) -> Result<Option<(i64, Vec<u8>)>, AssembleError>;
+
+    /// Serializes a key with a record that has not arrived, for [`preview`](Self::preview) on any instance.
+    fn preview_request(&self, _key: &[u8], _record: &dyn Any) -> Result<Vec<u8>, AssembleError> {
+        Err(AssembleError::NO_PREVIEW)
+    }
+
+    /// Returns the value that the record would get at this time. A key without rows has one only if `or_new` is set.
+    fn preview(
+        &self,
+        _store: &Rc<KeyValueStore>,
+        _request: &[u8],
+        _time: i64,
+        _or_new: bool,
+    ) -> Result<Option<(i64, Vec<u8>)>, AssembleError> {
+        Err(AssembleError::NO_PREVIEW)
+    }
 }
 
 /// The reason that a value could not be assembled.
@@ -30,6 +46,10 @@ pub enum AssembleError {
     Unsupported(&'static str),
     #[error("{0}")]
     Invalid(BoxError),
+}
+
+impl AssembleError {
+    pub const NO_PREVIEW: Self = Self::Unsupported("only rolling features have a preview");
 }
 
 impl Topology {

@@ -12,11 +12,15 @@ use serde::{
 use serde_json::Value as Json;
 
 use super::{
-    features::{Features, FeaturesSerde, Value},
+    features::{Features, Value},
     layout::Plan,
     partial::Kind,
+    query::Assembler,
 };
-use crate::topology::Topology;
+use crate::{
+    serde::{Serde, framing::value_json},
+    topology::Topology,
+};
 
 /// The value of one column.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,7 +38,7 @@ impl Cell {
     pub(super) fn sample<T: 'static>() -> Self {
         fn is<T: 'static, U: 'static>() -> bool {
             let (plain, optional) = (TypeId::of::<U>(), TypeId::of::<Option<U>>());
-            [plain, optional, TypeId::of::<Option<Option<U>>>()].contains(&TypeId::of::<T>())
+            [plain, optional].contains(&TypeId::of::<T>())
         }
         match () {
             () if is::<T, i64>() || is::<T, i32>() || is::<T, u32>() => Self::Int(0),
@@ -45,16 +49,28 @@ impl Cell {
         }
     }
 
-    fn of(value: &Value, kind: &Kind) -> Self {
+    fn of(value: &Value, kind: &Kind, element: usize) -> Self {
         match (value, kind) {
             (Value::Int(Some(n)), _) => Self::Int(*n),
             (Value::Float(Some(x)), _) => Self::Float(*x),
-            (Value::Folded(folded), Kind::Fold(fold)) => {
-                let cell = fold.json(folded).and_then(|json| serde_json::from_str(&json).ok());
-                cell.unwrap_or(Self::Unwritable)
-            }
+            (Value::Folded(folded), Kind::Fold(fold)) => Self::parse(fold.json(folded)),
+            (Value::Folded(folded), Kind::Last(list)) => (list.element)(folded, element),
             _ => Self::Null,
         }
+    }
+
+    pub(super) fn of_element<T: 'static>(serde: &dyn Serde<T>, value: &T) -> Self {
+        let any: &dyn Any = value;
+        match (any.downcast_ref(), any.downcast_ref()) {
+            (Some(n), _) => Self::Int(*n),
+            (_, Some(x)) => Self::Float(*x),
+            _ => Self::parse(value_json(serde, value)),
+        }
+    }
+
+    fn parse(json: Option<String>) -> Self {
+        let cell = json.and_then(|json| serde_json::from_str(&json).ok());
+        cell.unwrap_or(Self::Unwritable)
     }
 
     fn number(&self) -> Option<f64> {
@@ -69,9 +85,10 @@ impl Cell {
 /// A column of a definition.
 pub(super) struct Column {
     name: String,
-    /// The indexes of its input and its feature.
+    /// The indexes of its input, its feature, and its element of a list.
     input: usize,
     feature: usize,
+    element: usize,
 }
 
 /// Formats a horizon in its largest whole unit. `lt` marks one that excludes its start, such as one day less 1 ms.
@@ -92,9 +109,19 @@ impl Plan {
         let mut columns: Vec<Column> = Vec::new();
         for (feature, (input, ms)) in features.enumerate() {
             let name = format!("{}_{}_{}", self.name, self.inputs[input].name, suffix(ms));
+            let names = match &self.inputs[input].kind {
+                Kind::Last(list) => (1..=list.length).map(|n| format!("{name}_{n}")).collect(),
+                _ => vec![name],
+            };
             // A horizon may be listed twice.
-            if columns.iter().all(|column| column.name != name) {
-                columns.push(Column { name, input, feature });
+            if columns.iter().all(|column| Some(&column.name) != names.first()) {
+                let column = |(element, name)| Column {
+                    name,
+                    input,
+                    feature,
+                    element,
+                };
+                columns.extend(names.into_iter().enumerate().map(column));
             }
         }
         columns
@@ -119,11 +146,8 @@ impl Plan {
 ///     #[serde(flatten)]
 ///     features: FeatureColumns,
 /// }
-/// impl DefaultSerde for Row {
-///     fn default_serde() -> SharedSerde<Self> {
-///         std::sync::Arc::new(json())
-///     }
-/// }
+/// # use millstream_dsl::json_serde;
+/// json_serde!(Row);
 ///
 /// let builder = StreamsBuilder::new();
 /// let mut features = Rolling::<i64>::named("card");
@@ -188,7 +212,7 @@ impl Features {
     fn cells(&self) -> impl ExactSizeIterator<Item = (&str, Cell)> {
         self.plan.columns.iter().map(|column| {
             let (value, kind) = (&self.values[column.feature].0, &self.plan.inputs[column.input].kind);
-            (&*column.name, Cell::of(value, kind))
+            (&*column.name, Cell::of(value, kind, column.element))
         })
     }
 }
@@ -210,7 +234,8 @@ impl Topology {
     pub fn feature_columns(&self) -> FeatureColumns {
         let mut sample = FeatureColumns::default();
         for assembler in self.all_stores().filter_map(|store| self.assembler(&store.spec.name)) {
-            if let Some(FeaturesSerde { plan, .. }) = (&*assembler as &dyn Any).downcast_ref() {
+            if let Some(Assembler { serde, .. }) = (&*assembler as &dyn Any).downcast_ref() {
+                let plan = &serde.plan;
                 for column in &plan.columns {
                     sample.push(&column.name, plan.inputs[column.input].sample.clone());
                 }

@@ -4,20 +4,30 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 use super::{
     columns::Cell,
     features::{Feature, Features, hash},
+    histogram::Histogram,
     layout::{Input, Plan},
-    partial::{Fold, Kind, Op, put_float, put_int},
+    partial::{Fold, Folded, Kind, List, Op, put_float, put_int, put_with, typed},
     rows::{Fault, Result},
+    statistics::Moments,
 };
 use crate::{
     operators::{FeatureError, Numeric, number::sealed::Number},
-    serde::{DefaultSerde, framing::put_field, write, write_key},
+    serde::{
+        DefaultSerde,
+        framing::{SequenceSerde, put_field},
+        write, write_key,
+    },
     store::Queryable,
     window::{hours, whole_millis},
 };
 
-const MAX_DISTINCT_BYTES: usize = 1024;
+const MAX_VALUE_BYTES: usize = 1024;
+const MAX_LAST_VALUES: usize = 100;
+/// Above every `i64`. It keeps squares finite and bounds the size of a histogram.
+const MAX_MAGNITUDE: f64 = 1e19;
 
-/// Writes a record's cell to an empty buffer, or for a distinct count its value. False: the record is left out.
+/// Writes a record's cell to an empty buffer, or its value if the cell depends on the time or the store. False: the
+/// record is left out.
 pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync>;
 
 /// Defines the features that [`KGroupedStream::rolling`](crate::grouped::KGroupedStream::rolling) computes for records
@@ -80,7 +90,7 @@ impl<V: 'static> Rolling<V> {
         horizons: [Duration; H],
         predicate: impl Fn(&V) -> bool + Send + Sync + 'static,
     ) -> [Feature<i64>; H] {
-        self.add(name, Kind::Count, horizons, move |record, out| {
+        self.add(name, Kind::Count, Cell::Int(0), horizons, move |record, out| {
             put_int(1, out);
             Ok(predicate(record))
         })
@@ -126,6 +136,111 @@ impl<V: 'static> Rolling<V> {
         self.numeric(name, Op::Mean, horizons, number)
     }
 
+    /// Computes the sample variance, as SQL's `VAR_SAMP`. It is `None` for fewer than two numbers.
+    pub fn variance<N: Numeric, const H: usize>(
+        &mut self,
+        name: &str,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<Option<f64>>; H] {
+        self.statistic(name, Kind::Variance, horizons, number)
+    }
+
+    /// Computes the standard deviation, which is the square root of the [`variance`](Self::variance).
+    pub fn std_dev<N: Numeric, const H: usize>(
+        &mut self,
+        name: &str,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<Option<f64>>; H] {
+        self.statistic(name, Kind::StdDev, horizons, number)
+    }
+
+    /// Finds the smallest number that at least a `share` (0 to 1) of the numbers does not exceed, as SQL's
+    /// `PERCENTILE_DISC`.
+    ///
+    /// The result is that number rounded to seven significant bits, so it is off by at most 0.79 %. Magnitudes below
+    /// 2.4e-10 may count as 0.
+    #[doc(alias("percentile", "median"))]
+    pub fn quantile<N: Numeric, const H: usize>(
+        &mut self,
+        name: &str,
+        share: f64,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<Option<f64>>; H] {
+        self.statistic(name, Kind::Quantile(share), horizons, number)
+    }
+
+    /// Adds numbers with a weight that starts at 1 and halves with each `half_life` of their age. A horizon of ten
+    /// half-lives leaves out only weights below 0.1 %.
+    pub fn decayed_sum<N: Numeric, const H: usize>(
+        &mut self,
+        name: &str,
+        half_life: Duration,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<f64>; H] {
+        self.statistic(name, Kind::Decayed(Op::Sum, whole_millis(half_life)), horizons, number)
+    }
+
+    /// Computes the mean with the weights of [`decayed_sum`](Self::decayed_sum).
+    #[doc(alias = "ewma")]
+    pub fn decayed_mean<N: Numeric, const H: usize>(
+        &mut self,
+        name: &str,
+        half_life: Duration,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<Option<f64>>; H] {
+        self.statistic(name, Kind::Decayed(Op::Mean, whole_millis(half_life)), horizons, number)
+    }
+
+    /// Lists the values of the last `n` records (1 to 100), newest first, so a record's own value is the first. Of records
+    /// with equal times, the later arrival is newer. A value has at most 1,024 bytes. `None` is left out.
+    #[doc(alias = "lag")]
+    pub fn last<D: DefaultSerde + Clone + Send + Sync, const H: usize>(
+        &mut self,
+        name: &str,
+        n: usize,
+        horizons: [Duration; H],
+        value: impl Fn(&V) -> D + Send + Sync + 'static,
+    ) -> [Feature<Vec<D>>; H] {
+        let (serde, too_long) = (D::default_serde(), FeatureError::TooLong(name.into()));
+        let of_element = serde.clone();
+        let kind = Kind::Last(Arc::new(List {
+            length: n,
+            values: Box::new(Fold::<Vec<D>, _> {
+                serde: Arc::new(SequenceSerde(serde.clone())),
+                merge: |list: Vec<D>, _: &Vec<D>| list,
+            }),
+            element: Box::new(move |list: &Folded, index: usize| {
+                let value = typed::<Vec<D>>(list).and_then(|list| list.get(index));
+                value.map_or(Cell::Null, |value| Cell::of_element(&*of_element, value))
+            }),
+        }));
+        self.add(name, kind, Cell::sample::<D>(), horizons, move |record, out| {
+            let is_present = write(&*serde, &value(record), out).map_err(Fault::Unwritable)?;
+            match out.len() {
+                ..=MAX_VALUE_BYTES => Ok(is_present),
+                _ => Err(Fault::Rejected(too_long.clone())),
+            }
+        })
+    }
+
+    /// Measures the milliseconds since the newest other record in the horizon that matches a predicate. A query measures
+    /// them from the newest such record to its own time.
+    pub fn since_previous<const H: usize>(
+        &mut self,
+        name: &str,
+        horizons: [Duration; H],
+        predicate: impl Fn(&V) -> bool + Send + Sync + 'static,
+    ) -> [Feature<Option<i64>>; H] {
+        self.add(name, Kind::SincePrevious, Cell::Int(0), horizons, move |record, _| {
+            Ok(predicate(record))
+        })
+    }
+
     /// Counts distinct values exactly. Values are compared as serialized keys, of at most 1,024 bytes. `None` is left out.
     pub fn distinct<D: DefaultSerde, const H: usize>(
         &mut self,
@@ -134,10 +249,10 @@ impl<V: 'static> Rolling<V> {
         value: impl Fn(&V) -> D + Send + Sync + 'static,
     ) -> [Feature<i64>; H] {
         let (serde, too_long) = (D::default_serde(), FeatureError::TooLong(name.into()));
-        self.add(name, Kind::Distinct, horizons, move |record, out| {
+        self.add(name, Kind::Distinct, Cell::Int(0), horizons, move |record, out| {
             let is_present = write_key(&*serde, &value(record), out).map_err(Fault::Unwritable)?;
             match out.len() {
-                ..=MAX_DISTINCT_BYTES => Ok(is_present),
+                ..=MAX_VALUE_BYTES => Ok(is_present),
                 _ => Err(Fault::Rejected(too_long.clone())),
             }
         })
@@ -157,7 +272,7 @@ impl<V: 'static> Rolling<V> {
             serde: serde.clone(),
             merge,
         }));
-        self.add(name, kind, horizons, move |record, out| {
+        self.add(name, kind, Cell::sample::<A>(), horizons, move |record, out| {
             let mut bytes = Vec::new();
             let is_present = write(&*serde, &lift(record), &mut bytes).map_err(Fault::Unwritable)?;
             put_field(Some(&bytes), out);
@@ -165,7 +280,7 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    fn numeric<N: Numeric, T: 'static, const H: usize>(
+    fn numeric<N: Numeric, T, const H: usize>(
         &mut self,
         name: &str,
         op: Op,
@@ -178,7 +293,12 @@ impl<V: 'static> Rolling<V> {
             Kind::Int(op)
         };
         let not_finite = FeatureError::NotFinite(name.into());
-        self.add(name, kind, horizons, move |record, out| {
+        let sample = if kind.is_float() {
+            Cell::Float(0.0)
+        } else {
+            Cell::Int(0)
+        };
+        self.add(name, kind, sample, horizons, move |record, out| {
             match number(record).number() {
                 None => return Ok(false),
                 Some(Number::Int(n)) if op == Op::Mean => put_float(n as f64, 1, out),
@@ -190,10 +310,38 @@ impl<V: 'static> Rolling<V> {
         })
     }
 
-    fn add<T: 'static, const H: usize>(
+    fn statistic<N: Numeric, T, const H: usize>(
         &mut self,
         name: &str,
         kind: Kind,
+        horizons: [Duration; H],
+        number: impl Fn(&V) -> N + Send + Sync + 'static,
+    ) -> [Feature<T>; H] {
+        let feature: Arc<str> = name.into();
+        self.add(name, kind.clone(), Cell::Float(0.0), horizons, move |record, out| {
+            let x = match number(record).number() {
+                None => return Ok(false),
+                Some(Number::Int(n)) => n as f64,
+                Some(Number::Float(x)) if x.abs() <= MAX_MAGNITUDE => x,
+                Some(Number::Float(x)) if x.is_finite() => {
+                    return Err(Fault::Rejected(FeatureError::TooLarge(feature.clone())));
+                }
+                Some(Number::Float(_)) => return Err(Fault::Rejected(FeatureError::NotFinite(feature.clone()))),
+            };
+            match kind {
+                Kind::Quantile(_) => put_with(out, |out| Histogram::of(x).write(out)),
+                Kind::Decayed(..) => out.extend(x.to_be_bytes()),
+                _ => put_with(out, |out| Moments::of(x).write(out)),
+            }
+            Ok(true)
+        })
+    }
+
+    fn add<T, const H: usize>(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        sample: Cell,
         horizons: [Duration; H],
         extract: impl Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync + 'static,
     ) -> [Feature<T>; H] {
@@ -203,7 +351,7 @@ impl<V: 'static> Rolling<V> {
             name,
             kind,
             horizons,
-            sample: Cell::sample::<T>(),
+            sample,
         });
         self.extractors.push(Box::new(extract));
         std::array::from_fn(|n| Feature {
@@ -228,6 +376,15 @@ impl<V: 'static> Rolling<V> {
         }
         if inputs.is_empty() || inputs.iter().any(|input| input.horizons.is_empty()) {
             return Some("define at least one feature, and at least one horizon for each".to_owned());
+        }
+        for Input { name, kind, .. } in inputs {
+            let rule = match kind {
+                Kind::Quantile(share) if !(0.0..=1.0).contains(share) => "a share from 0 to 1",
+                Kind::Decayed(_, ..1) => "a half-life of at least one millisecond",
+                Kind::Last(list) if !(1..=MAX_LAST_VALUES).contains(&list.length) => "from 1 to 100 values",
+                _ => continue,
+            };
+            return Some(format!("give the feature `{name}` {rule}"));
         }
         (self.plan.tile < 1).then(|| "tiles must be at least one millisecond long".to_owned())
     }

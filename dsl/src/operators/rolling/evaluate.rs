@@ -8,7 +8,7 @@ use super::{
     history::History,
     layout::Layout,
     log::Visitor,
-    partial::Partial,
+    partial::{Kind, Partial, cell},
     rows::{Fault, Result, Rows},
 };
 use crate::operators::FeatureError;
@@ -103,15 +103,44 @@ impl Bands {
         Ok(())
     }
 
-    pub(super) fn finish(&self, layout: &Layout, history: &History, end: i64, out: &mut Features) -> Result<()> {
+    /// `own`: the cells of the record for which the features are computed; empty in a query.
+    pub(super) fn finish(
+        &self,
+        layout: &Layout,
+        history: &History,
+        end: i64,
+        own: &[u8],
+        out: &mut Features,
+    ) -> Result<()> {
         out.values.clear();
         for feature in &layout.features {
-            let value = match layout.distinct.binary_search(&(feature.slot, feature.horizon)) {
-                Ok(index) => Value::of(&feature.kind, &Partial::Int(history.counters[index].count().into())),
-                Err(_) => Value::of(
-                    &feature.kind,
-                    &self.totals[feature.band * layout.slots.len() + feature.slot],
-                ),
+            let total = &self.totals[feature.band * layout.slots.len() + feature.slot];
+            let value = match (&feature.kind, total) {
+                (Kind::Distinct, _) => {
+                    let index = layout
+                        .distinct
+                        .partition_point(|other| *other < (feature.slot, feature.horizon));
+                    Value::of(
+                        &feature.kind,
+                        &Partial::Int(history.counters[index].count().into()),
+                        end,
+                    )
+                }
+                (Kind::SincePrevious, Partial::Recent(recent)) => {
+                    let previous = recent.time(usize::from(cell(own, feature.slot)?.is_some()));
+                    Some(Value::Int(previous.map(|time| end.saturating_sub(time))))
+                }
+                (Kind::Last(list), _) => {
+                    let values = if let Partial::Recent(recent) = total {
+                        recent.values()
+                    } else {
+                        Vec::new()
+                    };
+                    Some(Value::Folded(
+                        list.values.read(Some(&values)).map_err(Fault::Unreadable)?,
+                    ))
+                }
+                (kind, _) => Value::of(kind, total, end),
             };
             let value = value.ok_or_else(|| Fault::Rejected(FeatureError::Overflow(feature.name.clone())))?;
             let is_complete = self.starts[feature.band] > feature.added_at && history.covers(feature.horizon, end);

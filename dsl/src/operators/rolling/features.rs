@@ -3,7 +3,7 @@ use std::{any::Any, fmt, marker::PhantomData, ops::Index, sync::Arc};
 
 use super::{
     layout::Plan,
-    partial::{Folded, Kind, Op, Partial},
+    partial::{Folded, Kind, Op, Partial, typed},
 };
 use crate::serde::{
     Serde, SerdeError,
@@ -46,7 +46,7 @@ pub(super) enum Value {
 
 impl Value {
     /// Returns `None` on overflow.
-    pub(super) fn of(kind: &Kind, total: &Partial) -> Option<Self> {
+    pub(super) fn of(kind: &Kind, total: &Partial, end: i64) -> Option<Self> {
         Some(match (kind, total) {
             (Kind::Fold(fold), Partial::Folded(folded)) => Self::Folded(fold.copy(Some(folded))),
             (Kind::Fold(fold), _) => Self::Folded(fold.copy(None)),
@@ -54,8 +54,16 @@ impl Value {
             (_, Partial::Float(x, _)) if !x.is_finite() => return None,
             (Kind::Float(Op::Mean), Partial::Float(sum, count)) => Self::Float(Some(sum / *count as f64)),
             (_, Partial::Float(x, _)) => Self::Float(Some(*x)),
-            (Kind::Float(op), _) => Self::Float((*op == Op::Sum).then_some(0.0)),
-            (Kind::Int(Op::Min | Op::Max), _) => Self::Int(None),
+            (Kind::StdDev, Partial::Moments(moments)) => Self::Float(moments.sample_variance().map(f64::sqrt)),
+            (_, Partial::Moments(moments)) => Self::Float(moments.sample_variance()),
+            (Kind::Quantile(share), Partial::Histogram(histogram)) => Self::Float(histogram.quantile(*share)),
+            (Kind::Decayed(Op::Mean, _), Partial::Decayed(decayed)) => Self::Float(Some(decayed.mean())),
+            (Kind::Decayed(_, half_life), Partial::Decayed(decayed)) => {
+                Self::Float(Some(decayed.sum_at(end, *half_life)))
+            }
+            (Kind::Float(Op::Sum) | Kind::Decayed(Op::Sum, _), _) => Self::Float(Some(0.0)),
+            _ if kind.is_float() => Self::Float(None),
+            (Kind::Int(Op::Min | Op::Max) | Kind::SincePrevious, _) => Self::Int(None),
             _ => Self::Int(Some(0)),
         })
     }
@@ -68,7 +76,7 @@ impl Value {
         match self {
             Self::Int(number) => whole_or_inner(number),
             Self::Float(number) => whole_or_inner(number),
-            Self::Folded(folded) => folded.downcast_ref(),
+            Self::Folded(folded) => folded.downcast_ref().or_else(|| typed(folded)),
         }
     }
 }
@@ -136,14 +144,14 @@ impl<T: 'static> Index<Feature<T>> for Features {
 pub(super) struct FeaturesSerde {
     pub(super) plan: Arc<Plan>,
     /// Detects a response from an instance with other features, during a rolling upgrade.
-    fingerprint: [u8; 8],
+    pub(super) fingerprint: [u8; 8],
 }
 
 impl FeaturesSerde {
     pub(super) fn new(plan: Arc<Plan>) -> Self {
         let ids: Vec<_> = plan
             .features()
-            .map(|(input, horizon)| plan.feature_id(input, horizon))
+            .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.setting())
             .collect();
         let fingerprint = hash(&ids.join("\n")).to_be_bytes();
         Self { plan, fingerprint }
@@ -155,10 +163,10 @@ impl Serde<Features> for FeaturesSerde {
         out.extend(self.fingerprint);
         for ((input, _), (value, is_complete)) in self.plan.features().zip(&features.values) {
             out.push(u8::from(*is_complete));
-            match (value, &input.kind) {
+            match (value, input.kind.folded()) {
                 (Value::Int(Some(n)), _) => put_field(Some(&n.to_be_bytes()), out),
                 (Value::Float(Some(x)), _) => put_field(Some(&x.to_be_bytes()), out),
-                (Value::Folded(folded), Kind::Fold(fold)) => fold.put(folded, out)?,
+                (Value::Folded(folded), Some(fold)) => fold.put(folded, out)?,
                 _ => put_field(None, out),
             }
         }
@@ -175,10 +183,10 @@ impl Serde<Features> for FeaturesSerde {
         for (input, _) in self.plan.features() {
             let ([is_complete], field) = (bytes.array::<1>()?, bytes.field()?);
             let number = || field.map(|field| Reader(field).array::<8>()).transpose();
-            let value = match &input.kind {
-                Kind::Fold(fold) => Value::Folded(fold.read(field)?),
-                Kind::Float(_) => Value::Float(number()?.map(f64::from_be_bytes)),
-                _ => Value::Int(number()?.map(i64::from_be_bytes)),
+            let value = match input.kind.folded() {
+                Some(fold) => Value::Folded(fold.read(field)?),
+                None if input.kind.is_float() => Value::Float(number()?.map(f64::from_be_bytes)),
+                None => Value::Int(number()?.map(i64::from_be_bytes)),
             };
             features.values.push((value, is_complete == 1));
         }
@@ -188,10 +196,10 @@ impl Serde<Features> for FeaturesSerde {
     fn to_json(&self, features: &Features) -> Option<String> {
         let mut objects = Vec::new();
         for ((input, horizon), (value, is_complete)) in self.plan.features().zip(&features.values) {
-            let value = match (value, &input.kind) {
+            let value = match (value, input.kind.folded()) {
                 (Value::Int(n), _) => serde_json::to_string(n).ok(),
                 (Value::Float(x), _) => serde_json::to_string(x).ok(),
-                (Value::Folded(folded), Kind::Fold(fold)) => fold.json(folded),
+                (Value::Folded(folded), Some(fold)) => fold.json(folded),
                 (Value::Folded(_), _) => None,
             };
             objects.push(format!(

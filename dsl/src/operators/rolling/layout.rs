@@ -65,7 +65,12 @@ impl Horizon {
 impl Plan {
     pub(super) fn settings(&self) -> Settings {
         let name = |(input, horizon): (&Input, Horizon)| {
-            format!("{} {} over {} ms", input.kind.name(), input.name, horizon.length)
+            format!(
+                "{} {} over {} ms",
+                input.kind.name() + &input.kind.setting(),
+                input.name,
+                horizon.length
+            )
         };
         let mut features: Vec<String> = self.features().map(name).collect();
         features.sort();
@@ -145,6 +150,8 @@ pub(super) struct Layout {
     pub(super) features: Vec<Placed>,
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
+    /// Whether an input needs the order of records with equal times.
+    pub(super) orders_ties: bool,
     /// Shortest first.
     pub(super) horizons: Vec<Horizon>,
     pub(super) longest_exact: Horizon,
@@ -198,6 +205,7 @@ impl Layout {
             slots: ids.iter().map(slot).collect(),
             features,
             distinct,
+            orders_ties: plan.inputs.iter().any(|input| matches!(input.kind, Kind::Last(_))),
             longest_exact: plan.longest_exact(),
             longest: horizons.last().copied().unwrap_or(plan.longest_exact()),
             horizons,

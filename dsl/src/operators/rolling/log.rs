@@ -115,8 +115,19 @@ impl Log {
     }
 
     /// A page is missing only if it has expired, and a crash has left the head behind.
-    fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<[u8]>>> {
+    fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
         rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG)
+    }
+
+    /// Returns a number above those that it gave for earlier entries with this time. It counts only such entries, because
+    /// older ones may be trimmed from the head row in between.
+    pub(super) fn next_arrival(&self, time: i64) -> Result<u64> {
+        let mut arrival = self.pages.end.saturating_mul(PAGE_ENTRIES);
+        each_entry(&self.tail, |other, _| {
+            arrival = arrival.saturating_add(u64::from(other == time));
+            Ok(())
+        })?;
+        Ok(arrival)
     }
 
     pub(super) fn push(&mut self, time: i64, cells: &[u8]) {

@@ -11,14 +11,18 @@ mod distinct;
 mod evaluate;
 mod expiry;
 mod features;
+mod histogram;
 mod history;
 mod layout;
 mod log;
 mod operator;
 mod partial;
 mod query;
+mod recent;
 mod rows;
+mod statistics;
 mod sweep;
+mod update;
 
 pub use columns::FeatureColumns;
 pub use definition::Rolling;

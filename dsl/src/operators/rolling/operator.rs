@@ -1,20 +1,19 @@
 //! The operator: computes the result for a record, and stores the record only if that succeeds.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, UpdateContext};
+use millstream_state::KeyValueStore;
 
 use super::{
     Features, Rolling,
     catalog::Catalog,
     definition::Extract,
-    distinct::Occurrence,
-    evaluate::Bands,
     expiry::IdleKeys,
     features::FeaturesSerde,
-    history::History,
-    layout::{Layout, Plan},
-    rows::{Fault, Result, Row, Rows},
+    layout::Plan,
+    query::Assembler,
+    rows::{Fault, Result, Rows},
     sweep::Sweep,
+    update::Update,
 };
 use crate::{
     engine::{
@@ -23,11 +22,10 @@ use crate::{
         factory::{ObservesOrder, factory},
         grace::Grace,
         marks::Mark,
-        mutants::is_injected,
         port,
         time::{Clock, HasTime, TimedOperator},
     },
-    serde::{SharedSerde, framing::put_field, write_key},
+    serde::{SharedSerde, write_key},
     store::{StoreSerdes, composite::operator_store},
     table::getter,
     topology::StoreBuilder,
@@ -39,22 +37,8 @@ type Output<V, W> = Box<dyn Fn(&V, &Features) -> W + Send + Sync>;
 struct Definition<K, V, W> {
     plan: Arc<Plan>,
     key: SharedSerde<K>,
-    extractors: Vec<Extract<V>>,
+    extractors: Arc<[Extract<V>]>,
     output: Output<V, W>,
-}
-
-/// The record in progress. Only `layout` and the page cache carry information to the next one.
-struct Update {
-    layout: Layout,
-    /// The catalog row, until it is written.
-    catalog: Option<Catalog>,
-    rows: Rows,
-    history: History,
-    bands: Bands,
-    features: Features,
-    key: Vec<u8>,
-    cells: Vec<u8>,
-    buffer: Vec<u8>,
 }
 
 struct Operator<K, V, W> {
@@ -76,13 +60,13 @@ impl<V: 'static> Rolling<V> {
         output: Output<V, W>,
     ) -> (StoreBuilder, Arc<dyn NodeFactory>) {
         self.plan.columns = self.plan.name_columns();
-        let (plan, extractors) = (Arc::new(self.plan), self.extractors);
+        let (plan, extractors) = (Arc::new(self.plan), Arc::<[_]>::from(self.extractors));
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
         let mut store = operator_store(plan.name.clone(), plan.settings()).with_serdes(StoreSerdes::<K, Features> {
             key: key.clone(),
             value: serde.clone(),
         });
-        store.assembler = Some(serde);
+        store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
         let timing = Timing {
             store: plan.name.clone(),
             span_ms: Some(0),
@@ -130,116 +114,6 @@ fn forget_mark_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore
     });
 }
 
-impl Update {
-    fn open(plan: &Arc<Plan>, store: &Rc<KeyValueStore>, now: i64, first: i64) -> Result<Box<Self>> {
-        let (layout, catalog) = Layout::read(plan, store, now, first)?;
-        let times = layout.features.iter().map(|feature| feature.added_at);
-        let since = times.filter(|time| *time >= 0 && [now, first].contains(time)).max();
-        if let Some(since_ms) = since.filter(|_| catalog.is_some()) {
-            let operator = &*plan.name;
-            tracing::warn!(
-                operator,
-                since_ms,
-                "new rolling features are incomplete until their horizon has passed"
-            );
-        }
-        Ok(Box::new(Self {
-            history: History::new(&layout),
-            layout,
-            catalog,
-            rows: Rows::new(store.clone()),
-            bands: Bands::default(),
-            features: Features::new(plan),
-            key: Vec::new(),
-            cells: Vec::new(),
-            buffer: Vec::new(),
-        }))
-    }
-
-    fn extract<V>(&mut self, extractors: &[Extract<V>], record: &V) -> Result<()> {
-        self.cells.clear();
-        for (index, slot) in self.layout.slots.iter().enumerate() {
-            self.buffer.clear();
-            if let Some(slot) = slot
-                && extractors[slot.input](record, &mut self.buffer)?
-            {
-                if slot.kind.is_distinct() {
-                    let (previous, value) = (self.rows.last_seen(index, &self.buffer)?, &self.buffer[..]);
-                    Occurrence { previous, value }.put(&mut self.cells);
-                } else {
-                    self.cells.extend_from_slice(&self.buffer);
-                }
-            } else {
-                put_field(None, &mut self.cells);
-            }
-        }
-        Ok(())
-    }
-
-    /// Computes the features without writing to the store.
-    fn evaluate(&mut self, time: i64, cutoff: i64) -> Result<()> {
-        let Self {
-            layout,
-            rows,
-            history,
-            bands,
-            ..
-        } = self;
-        match rows.get(Row::Head)? {
-            Some(head) => history.read(layout, head)?,
-            None => history.clear(layout, cutoff),
-        }
-        history.records.push(time, &self.cells);
-        let end = if is_injected("RollingSeesLaterRecords") {
-            time.max(history.newest)
-        } else {
-            time
-        };
-        bands.fill(rows, layout, history, end)?;
-        for counter in &mut history.counters {
-            counter.add(time, &self.cells)?;
-        }
-        bands.finish(layout, history, time, &mut self.features)
-    }
-
-    fn store(&mut self, idle: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
-        let Self {
-            layout, rows, history, ..
-        } = self;
-        let time = context.timestamp();
-        if let Some(catalog) = &self.catalog {
-            catalog.write(&rows.store, context)?;
-            self.catalog = None;
-        }
-        if history.newest < 0 {
-            idle.file(&self.key, time, context)?;
-        }
-        history.newest = history.newest.max(time);
-        history.age(
-            rows,
-            layout,
-            if is_injected("RollingTrimsWithinGrace") {
-                time
-            } else {
-                cutoff
-            },
-            context,
-        )?;
-        history.write(layout, &mut self.buffer);
-        rows.put(Row::Head, &self.buffer, context)?;
-        rows.delete_obsolete(context)?;
-        for (index, slot) in layout.slots.iter().enumerate() {
-            if slot.as_ref().is_some_and(|slot| slot.kind.is_distinct())
-                && let Some(Occurrence { previous, value }) = Occurrence::read(&self.cells, index)?
-                && previous < time
-            {
-                rows.put(Row::Value(index, value), &time.to_be_bytes(), context)?;
-            }
-        }
-        Ok(())
-    }
-}
-
 impl<K, V, W> Operator<K, V, W> {
     fn process(
         &self,
@@ -258,14 +132,18 @@ impl<K, V, W> Operator<K, V, W> {
             Some(update) => update,
             None => {
                 let first = cx.marks.get(Mark::AddedAt, &plan.name).unwrap_or(-1);
-                Update::open(plan, &self.store, self.clock.now().max(cx.stream_time()), first).map_err(failed)?
+                let now = self.clock.now().max(cx.stream_time());
+                let update = Update::open(plan, Rows::new(self.store.clone()), now, first).map_err(failed)?;
+                update.warn_of_new_features(&plan.name, [now, first]);
+                update
             }
         };
         let result = cx.call(&plan.name, || -> Result<W> {
             write_key(&**key, record.key, &mut update.key).map_err(Fault::Unwritable)?;
             update.rows.select(&update.key);
-            update.extract(extractors, record.value)?;
-            update.evaluate(record.timestamp, cutoff)?;
+            update.evaluate(record.timestamp, cutoff, |input, out| {
+                extractors[input](record.value, out)
+            })?;
             let result = output(record.value, &update.features);
             update.store(&self.idle, cutoff, &cx.update_context(record.timestamp, record.headers))?;
             Ok(result)

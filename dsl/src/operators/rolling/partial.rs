@@ -1,7 +1,13 @@
 //! Partial aggregates and their encoding. A record, a tile and a summary of pages all have one per input.
 use std::{any::Any, sync::Arc};
 
-use super::rows::{Fault, Result};
+use super::{
+    columns::Cell,
+    histogram::Histogram,
+    recent::{Position, Recent},
+    rows::{Fault, Result},
+    statistics::{Decayed, Moments},
+};
 use crate::serde::{
     SerdeError, SharedSerde,
     framing::{Malformed, Reader, put_field, put_varint, value_json},
@@ -25,7 +31,25 @@ pub(super) enum Kind {
     /// Has no partial aggregate.
     Distinct,
     Fold(Arc<dyn AnyFold>),
+    Variance,
+    StdDev,
+    Quantile(f64),
+    /// A sum or a mean, with its half-life.
+    Decayed(Op, i64),
+    Last(Arc<List>),
+    SincePrevious,
 }
+
+/// The result type of [`Kind::Last`].
+pub(super) struct List {
+    pub(super) length: usize,
+    /// Reads and writes the `Vec`, and never merges.
+    pub(super) values: Box<dyn AnyFold>,
+    pub(super) element: Element,
+}
+
+/// Returns one element of a list as a column.
+type Element = Box<dyn Fn(&Folded, usize) -> Cell + Send + Sync>;
 
 /// The `Option<A>` of a fold.
 pub(super) type Folded = Box<dyn Any + Send + Sync>;
@@ -39,12 +63,16 @@ pub(super) enum Partial {
     /// With the number of records, for a mean.
     Float(f64, u64),
     Folded(Folded),
+    Moments(Moments),
+    Histogram(Histogram),
+    Decayed(Decayed),
+    Recent(Recent),
 }
 
 impl Kind {
     /// Part of the stored format.
-    pub(super) fn name(&self) -> &'static str {
-        match self {
+    pub(super) fn name(&self) -> String {
+        String::from(match self {
             Self::Count => "count",
             Self::Int(Op::Sum) => "sum-i64",
             Self::Int(Op::Min) => "min-i64",
@@ -55,7 +83,57 @@ impl Kind {
             Self::Int(Op::Mean) | Self::Float(Op::Mean) => "mean",
             Self::Distinct => "distinct",
             Self::Fold(_) => "fold",
+            Self::Variance => "variance",
+            Self::StdDev => "std-dev",
+            Self::Quantile(_) => "quantile",
+            Self::Decayed(Op::Mean, half_life) => return format!("decayed-mean-{half_life}"),
+            Self::Decayed(_, half_life) => return format!("decayed-sum-{half_life}"),
+            Self::Last(list) => return format!("last-{}", list.length),
+            Self::SincePrevious => "since-previous",
+        })
+    }
+
+    /// What else determines the result. It can change without a loss of stored values.
+    pub(super) fn setting(&self) -> String {
+        match self {
+            Self::Quantile(share) => format!("-{share}"),
+            _ => String::new(),
         }
+    }
+
+    /// Returns the serde of a result that is not a number.
+    pub(super) fn folded(&self) -> Option<&dyn AnyFold> {
+        match self {
+            Self::Fold(fold) => Some(&**fold),
+            Self::Last(list) => Some(&*list.values),
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_float(&self) -> bool {
+        matches!(
+            self,
+            Self::Float(_) | Self::Variance | Self::StdDev | Self::Quantile(_) | Self::Decayed(..)
+        )
+    }
+
+    /// How many of the newest records it needs. The previous record comes after the record itself.
+    fn newest_needed(&self) -> usize {
+        match self {
+            Self::Last(list) => list.length,
+            _ => 2,
+        }
+    }
+
+    /// Appends the cell of one record, given what its extractor has written.
+    #[inline]
+    pub(super) fn put_record(&self, input: &[u8], position: Position, out: &mut Vec<u8>) -> Result<()> {
+        match self {
+            Self::Decayed(..) => self.put(&Partial::Decayed(Decayed::of(input, position.time)?), out)?,
+            Self::Last(_) | Self::SincePrevious => put_with(out, |out| position.write_with(input, out)),
+            _ => out.extend_from_slice(input),
+        }
+        Ok(())
     }
 
     pub(super) fn is_distinct(&self) -> bool {
@@ -73,11 +151,30 @@ impl Kind {
                 add_float(*op, total, f64::from_be_bytes(cell.array()?), cell.varint()?);
             }
             Self::Distinct => {}
-            Self::Fold(fold) => self.merge(
-                total,
-                &Partial::Folded(fold.read(Some(cell)).map_err(Fault::Unreadable)?),
-            ),
+            _ => return self.add_compound(total, Reader(cell)),
         }
+        Ok(())
+    }
+
+    /// Keeps the loop over plain numbers small.
+    #[inline(never)]
+    fn add_compound(&self, total: &mut Partial, cell: Reader<'_>) -> Result<()> {
+        let other = match (self, &mut *total) {
+            (_, Partial::Histogram(total)) => return total.add(cell),
+            (_, Partial::Recent(total)) => return total.add(cell, self.newest_needed()),
+            (Self::Fold(fold), _) => Partial::Folded(fold.read(Some(cell.0)).map_err(Fault::Unreadable)?),
+            (Self::Variance | Self::StdDev, _) => Partial::Moments(Moments::read(cell)?),
+            (Self::Decayed(..), _) => Partial::Decayed(Decayed::read(cell)?),
+            (Self::Quantile(_), _) => {
+                *total = Partial::Histogram(Histogram::default());
+                return self.add_compound(total, cell);
+            }
+            _ => {
+                *total = Partial::Recent(Recent::default());
+                return self.add_compound(total, cell);
+            }
+        };
+        self.merge(total, &other);
         Ok(())
     }
 
@@ -90,6 +187,22 @@ impl Kind {
                 Partial::Folded(total) => fold.merge(total, other),
                 _ => *total = Partial::Folded(fold.copy(Some(other))),
             },
+            (_, Partial::Moments(other)) => match total {
+                Partial::Moments(total) => total.merge(other),
+                _ => *total = Partial::Moments(*other),
+            },
+            (_, Partial::Histogram(other)) => match total {
+                Partial::Histogram(total) => total.merge(other),
+                _ => *total = Partial::Histogram(other.clone()),
+            },
+            (Self::Decayed(_, half_life), Partial::Decayed(other)) => match total {
+                Partial::Decayed(total) => total.merge(other, *half_life),
+                _ => *total = Partial::Decayed(*other),
+            },
+            (_, Partial::Recent(other)) => match total {
+                Partial::Recent(total) => total.merge(other, self.newest_needed()),
+                _ => *total = Partial::Recent(other.clone()),
+            },
             _ => {}
         }
     }
@@ -100,10 +213,23 @@ impl Kind {
             (Partial::Int(n), _) => put_int(*n, out),
             (Partial::Float(x, count), _) => put_float(*x, *count, out),
             (Partial::Folded(folded), Self::Fold(fold)) => fold.put(folded, out).map_err(Fault::Unwritable)?,
+            (Partial::Moments(moments), _) => put_with(out, |out| moments.write(out)),
+            (Partial::Histogram(histogram), _) => put_with(out, |out| histogram.write(out)),
+            (Partial::Decayed(decayed), _) => put_with(out, |out| decayed.write(out)),
+            (Partial::Recent(recent), _) => put_with(out, |out| recent.write(out)),
             _ => put_field(None, out),
         }
         Ok(())
     }
+}
+
+/// Appends what `write` appends as a field.
+pub(super) fn put_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+    let start = out.len();
+    write(out);
+    let end = out.len();
+    put_varint((end - start) as u64 + 1, out);
+    out[start..].rotate_left(end - start);
 }
 
 #[inline]
@@ -171,7 +297,7 @@ pub(super) struct Fold<A, M> {
     pub(super) merge: M,
 }
 
-fn typed<A: 'static>(folded: &Folded) -> Option<&A> {
+pub(super) fn typed<A: 'static>(folded: &Folded) -> Option<&A> {
     folded.downcast_ref::<Option<A>>()?.as_ref()
 }
 

@@ -1,65 +1,158 @@
-//! Interactive queries: computes the features of a key from committed rows.
-use std::rc::Rc;
+//! Interactive queries: computes the features of a key from committed rows, also with a record that has not arrived.
+use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::KeyValueStore;
 
 use super::{
+    definition::Extract,
     evaluate::Bands,
     features::{Features, FeaturesSerde},
     history::History,
     layout::{Layout, Placed},
     rows::{Fault, Row, Rows},
+    update::Update,
 };
 use crate::{
-    serde::Serde,
+    serde::{
+        Serde,
+        framing::{Malformed, Reader, put_field},
+    },
     topology::{Assemble, AssembleError},
 };
 
 const ATTEMPTS: usize = 8;
+const EXPIRED: &str = "records for that time have expired; query a time within the grace period, or later";
+const LATE: &str =
+    "the record would be late; preview a time within the grace period of the key's newest record, or later";
+const OTHER_TYPE: &str = "the previewed record does not have the type of the `Rolling`";
+const OTHER_FEATURES: &str = "the instance that hosts the key defines other features";
 
-impl FeaturesSerde {
-    /// Returns `None` if records that the time needs have expired.
-    fn evaluate(&self, rows: &mut Rows, head: &[u8], as_of: Option<i64>) -> Result<Option<(i64, Vec<u8>)>, Fault> {
-        let newest = History::newest_of(head)?;
-        let (layout, _) = Layout::read(&self.plan, &rows.store, newest, -1)?;
-        let (mut history, time) = (History::new(&layout), as_of.unwrap_or(newest));
-        history.read(&layout, head)?;
-        let has_expired = |f: &Placed| history.covers(f.horizon, newest) && !history.covers(f.horizon, time);
-        if layout.features.iter().any(has_expired) {
-            return Ok(None);
+type Found = Option<(i64, Vec<u8>)>;
+/// The error is the reason that the time cannot be served.
+type Outcome = Result<Found, &'static str>;
+/// Appends a field with each input of a record.
+type ExtractAll = Box<dyn Fn(&dyn Any, &mut Vec<u8>) -> Result<(), AssembleError> + Send + Sync>;
+
+pub(super) struct Assembler {
+    pub(super) serde: Arc<FeaturesSerde>,
+    extract: ExtractAll,
+}
+
+/// Calls `read` with the key's head row until that has not changed meanwhile. Reads have no snapshot, but every record
+/// changes the head.
+fn read_unchanged(
+    store: &Rc<KeyValueStore>,
+    key: &[u8],
+    read: impl Fn(Rows, Option<&[u8]>) -> Result<Outcome, Fault>,
+) -> Result<Found, AssembleError> {
+    let rows = || {
+        let mut rows = Rows::new(store.clone());
+        rows.select(key);
+        rows
+    };
+    let (mut heads, failed) = (rows(), |fault: Fault| fault.in_query(store.name()));
+    for _ in 0..ATTEMPTS {
+        let head = heads.get(Row::Head).map_err(failed)?.map(<[u8]>::to_vec);
+        let result = read(rows(), head.as_deref());
+        if heads.get(Row::Head).map_err(failed)? == head.as_deref() {
+            return result.map_err(failed)?.map_err(AssembleError::Unsupported);
         }
-        let (mut bands, mut features, mut bytes) = (Bands::default(), Features::new(&self.plan), Vec::new());
-        bands.fill(rows, &layout, &mut history, time)?;
-        bands.finish(&layout, &history, time, &mut features)?;
-        self.serialize(&features, &mut bytes).map_err(Fault::Unwritable)?;
-        Ok(Some((time, bytes)))
+    }
+    Err(AssembleError::Changing)
+}
+
+impl Assembler {
+    pub(super) fn new<V: 'static>(serde: Arc<FeaturesSerde>, extractors: Arc<[Extract<V>]>) -> Self {
+        let name = serde.plan.name.clone();
+        let extract = move |record: &dyn Any, out: &mut Vec<u8>| {
+            let record = record.downcast_ref().ok_or(AssembleError::Unsupported(OTHER_TYPE))?;
+            for extract in &*extractors {
+                let mut input = Vec::new();
+                let is_present = extract(record, &mut input).map_err(|fault| fault.in_query(&name))?;
+                put_field(is_present.then_some(&input), out);
+            }
+            Ok(())
+        };
+        Self {
+            serde,
+            extract: Box::new(extract),
+        }
+    }
+
+    fn found(&self, time: i64, features: &Features) -> Result<Outcome, Fault> {
+        let mut bytes = Vec::new();
+        self.serde.serialize(features, &mut bytes).map_err(Fault::Unwritable)?;
+        Ok(Ok(Some((time, bytes))))
     }
 }
 
-impl Assemble for FeaturesSerde {
-    fn value(
+/// Returns the key, the fingerprint and the inputs.
+#[expect(clippy::type_complexity, reason = "the three parts of one request")]
+fn parse(request: &[u8]) -> Result<(&[u8], [u8; 8], Vec<Option<&[u8]>>), Malformed> {
+    let mut request = Reader(request);
+    let (key, fingerprint, mut inputs) = (request.bytes()?, request.array()?, Vec::new());
+    while !request.is_empty() {
+        inputs.push(request.field()?);
+    }
+    Ok((key, fingerprint, inputs))
+}
+
+impl Assemble for Assembler {
+    fn value(&self, store: &Rc<KeyValueStore>, key: &[u8], as_of: Option<i64>) -> Result<Found, AssembleError> {
+        let plan = &self.serde.plan;
+        read_unchanged(store, key, |mut rows, head| {
+            let Some(head) = head else { return Ok(Ok(None)) };
+            let newest = History::newest_of(head)?;
+            let (layout, _) = Layout::read(plan, store, newest, -1)?;
+            let (mut history, time) = (History::new(&layout), as_of.unwrap_or(newest));
+            history.read(&layout, head)?;
+            let has_expired = |f: &Placed| history.covers(f.horizon, newest) && !history.covers(f.horizon, time);
+            if layout.features.iter().any(has_expired) {
+                return Ok(Err(EXPIRED));
+            }
+            let (mut bands, mut features) = (Bands::default(), Features::new(plan));
+            bands.fill(&mut rows, &layout, &mut history, time)?;
+            bands.finish(&layout, &history, time, &[], &mut features)?;
+            self.found(time, &features)
+        })
+    }
+
+    /// The caller's instance applies the functions, because the record may have no serde.
+    fn preview_request(&self, key: &[u8], record: &dyn Any) -> Result<Vec<u8>, AssembleError> {
+        let mut request = Vec::new();
+        put_field(Some(key), &mut request);
+        request.extend(self.serde.fingerprint);
+        (self.extract)(record, &mut request)?;
+        Ok(request)
+    }
+
+    fn preview(
         &self,
         store: &Rc<KeyValueStore>,
-        key: &[u8],
-        as_of: Option<i64>,
-    ) -> Result<Option<(i64, Vec<u8>)>, AssembleError> {
-        let failed = |fault: Fault| fault.in_query(store);
-        for _ in 0..ATTEMPTS {
-            let mut rows = Rows::new(store.clone());
-            rows.select(key);
-            let Some(head) = rows.get(Row::Head).map_err(failed)?.map(<[u8]>::to_vec) else {
-                return Ok(None);
-            };
-            let result = self.evaluate(&mut rows, &head, as_of);
-            // Reads have no snapshot, but every record changes the head.
-            if rows.get(Row::Head).map_err(failed)? == Some(&head[..]) {
-                let expired = "records for that time have expired; query a time within the grace period, or later";
-                return result
-                    .map_err(failed)?
-                    .ok_or(AssembleError::Unsupported(expired))
-                    .map(Some);
+        request: &[u8],
+        time: i64,
+        or_new: bool,
+    ) -> Result<Found, AssembleError> {
+        let plan = &self.serde.plan;
+        let is_known = |fingerprint, inputs| fingerprint == self.serde.fingerprint && inputs == plan.inputs.len();
+        let request = parse(request)
+            .ok()
+            .filter(|(_, id, inputs)| is_known(*id, inputs.len()));
+        let (key, _, inputs) = request.ok_or(AssembleError::Unsupported(OTHER_FEATURES))?;
+        read_unchanged(store, key, |rows, head| {
+            if head.is_none() && !or_new {
+                return Ok(Ok(None));
             }
-        }
-        Err(AssembleError::Changing)
+            let newest = head.map_or(Ok(0), History::newest_of)?;
+            if time < newest.saturating_sub(plan.grace).max(0) {
+                return Ok(Err(LATE));
+            }
+            let mut update = Update::open(plan, rows, newest.max(time), -1)?;
+            update.evaluate(time, 0, |input, out| {
+                out.extend_from_slice(inputs[input].unwrap_or_default());
+                Ok(inputs[input].is_some())
+            })?;
+            self.found(time, &update.features)
+        })
     }
 }

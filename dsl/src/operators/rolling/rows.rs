@@ -13,7 +13,7 @@ use crate::{
     },
     store::{
         StoreFailure,
-        composite::{KEYED, malformed, unescape, write_prefix},
+        composite::{KEYED, unescape, write_prefix},
     },
     table::faults,
     topology::AssembleError,
@@ -72,10 +72,12 @@ impl Fault {
         }
     }
 
-    pub(super) fn in_query(self, store: &KeyValueStore) -> AssembleError {
+    pub(super) fn in_query(self, store: &str) -> AssembleError {
         match self {
             Self::State(error) => AssembleError::State(*error),
-            Self::Malformed => AssembleError::State(malformed(store)),
+            Self::Malformed => AssembleError::State(StateError::MalformedRow {
+                store: store.to_owned(),
+            }),
             Self::Unreadable(error) | Self::Unwritable(error) => AssembleError::Invalid(error.into()),
             Self::Rejected(error) => AssembleError::Invalid(error.into()),
         }
@@ -101,7 +103,7 @@ pub(super) enum Row<'a> {
 /// Pages of keys with long logs. Each record rereads the same few, and the row cache takes no new rows once it is full.
 #[derive(Default)]
 struct PageCache {
-    pages: FxHashMap<Vec<u8>, Rc<[u8]>>,
+    pages: FxHashMap<Vec<u8>, Rc<Vec<u8>>>,
     bytes: usize,
 }
 
@@ -110,6 +112,8 @@ pub(super) struct Rows {
     prefix_len: usize,
     key: Vec<u8>,
     value: Vec<u8>,
+    /// The last page that was read. Its buffer is reused unless a caller still has it.
+    page: Rc<Vec<u8>>,
     cache: PageCache,
     /// Row keys to delete once the head is written.
     obsolete: Vec<Vec<u8>>,
@@ -122,6 +126,7 @@ impl Rows {
             prefix_len: 0,
             key: Vec::new(),
             value: Vec::new(),
+            page: Rc::default(),
             cache: PageCache::default(),
             obsolete: Vec::new(),
         }
@@ -161,23 +166,22 @@ impl Rows {
         Ok(row.map_or(Ok(-1), |row| Reader(row).long())?)
     }
 
-    pub(super) fn page(&mut self, series: Series, number: u64, cache: bool) -> Result<Option<Rc<[u8]>>> {
+    pub(super) fn page(&mut self, series: Series, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
         self.seek(Row::Page(series, number));
         if cache && let Some(page) = self.cache.pages.get(&self.key) {
             return Ok(Some(page.clone()));
         }
-        if self.store.get(&self.key, &mut self.value)?.is_none() {
+        if self.store.get(&self.key, Rc::make_mut(&mut self.page))?.is_none() {
             return Ok(None);
         }
-        let page: Rc<[u8]> = self.value[..].into();
         if cache {
             if self.cache.bytes > PAGE_CACHE_BYTES {
                 self.cache = PageCache::default();
             }
-            self.cache.bytes += self.key.len() + page.len();
-            self.cache.pages.insert(self.key.clone(), page.clone());
+            self.cache.bytes += self.key.len() + self.page.len();
+            self.cache.pages.insert(self.key.clone(), Rc::new(self.page.to_vec()));
         }
-        Ok(Some(page))
+        Ok(Some(self.page.clone()))
     }
 
     pub(super) fn put(&mut self, row: Row<'_>, value: &[u8], context: &dyn UpdateContext) -> Result<()> {

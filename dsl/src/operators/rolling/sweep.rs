@@ -31,7 +31,7 @@ fn first_affected(catalog: &Catalog, plan: &Plan) -> Option<Vec<u8>> {
         .iter()
         .zip(&reduced.inputs)
         .filter(|(_, kept)| kept.is_none());
-    if removed.any(|(id, _)| id.as_ref().is_some_and(|id| id.contains(Kind::Distinct.name()))) {
+    if removed.any(|(id, _)| id.as_ref().is_some_and(|id| id.contains(&Kind::Distinct.name()))) {
         return Some(vec![KEYED]);
     }
     (catalog.retention_or(plan.grace) > plan.retention()).then(|| vec![INDEX])

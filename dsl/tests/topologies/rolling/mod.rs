@@ -4,6 +4,7 @@ mod bad_input;
 mod collections;
 mod columns;
 mod features;
+mod statistics;
 mod top_n;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,152 @@
+//! One record's effect on its key: first the features, which need no write, and then the new rows.
+use std::sync::Arc;
+
+use millstream_state::UpdateContext;
+
+use super::{
+    catalog::Catalog,
+    distinct::Occurrence,
+    evaluate::Bands,
+    expiry::IdleKeys,
+    features::Features,
+    history::History,
+    layout::{Layout, Plan},
+    recent::Position,
+    rows::{Result, Row, Rows},
+};
+use crate::{engine::mutants::is_injected, serde::framing::put_field};
+
+/// The record in progress. Only `layout` and the page cache carry information to the next one.
+pub(super) struct Update {
+    layout: Layout,
+    /// The catalog row, until it is written.
+    catalog: Option<Catalog>,
+    pub(super) rows: Rows,
+    history: History,
+    bands: Bands,
+    pub(super) features: Features,
+    pub(super) key: Vec<u8>,
+    cells: Vec<u8>,
+    buffer: Vec<u8>,
+}
+
+impl Update {
+    /// New features count as added at `now`, and those of a new store at `first`.
+    pub(super) fn open(plan: &Arc<Plan>, rows: Rows, now: i64, first: i64) -> Result<Box<Self>> {
+        let (layout, catalog) = Layout::read(plan, &rows.store, now, first)?;
+        Ok(Box::new(Self {
+            history: History::new(&layout),
+            layout,
+            catalog,
+            rows,
+            bands: Bands::default(),
+            features: Features::new(plan),
+            key: Vec::new(),
+            cells: Vec::new(),
+            buffer: Vec::new(),
+        }))
+    }
+
+    /// Logs it if features were added at one of these times.
+    pub(super) fn warn_of_new_features(&self, operator: &str, added_at: [i64; 2]) {
+        let times = self.layout.features.iter().map(|feature| feature.added_at);
+        let since = times.filter(|time| *time >= 0 && added_at.contains(time)).max();
+        if let Some(since_ms) = since.filter(|_| self.catalog.is_some()) {
+            tracing::warn!(
+                operator,
+                since_ms,
+                "new rolling features are incomplete until their horizon has passed"
+            );
+        }
+    }
+
+    fn make_cells(&mut self, time: i64, extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>) -> Result<()> {
+        let arrival = match self.layout.orders_ties {
+            true => self.history.records.next_arrival(time)?,
+            false => 0,
+        };
+        self.cells.clear();
+        for (index, slot) in self.layout.slots.iter().enumerate() {
+            self.buffer.clear();
+            if let Some(slot) = slot
+                && extract(slot.input, &mut self.buffer)?
+            {
+                if slot.kind.is_distinct() {
+                    let (previous, value) = (self.rows.last_seen(index, &self.buffer)?, &self.buffer[..]);
+                    Occurrence { previous, value }.put(&mut self.cells);
+                } else {
+                    slot.kind
+                        .put_record(&self.buffer, Position { time, arrival }, &mut self.cells)?;
+                }
+            } else {
+                put_field(None, &mut self.cells);
+            }
+        }
+        Ok(())
+    }
+
+    /// Computes the features of the selected key without writing to the store. `extract` writes the record's value for an
+    /// input.
+    pub(super) fn evaluate(
+        &mut self,
+        time: i64,
+        cutoff: i64,
+        extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>,
+    ) -> Result<()> {
+        match self.rows.get(Row::Head)? {
+            Some(head) => self.history.read(&self.layout, head)?,
+            None => self.history.clear(&self.layout, cutoff),
+        }
+        self.make_cells(time, extract)?;
+        let (layout, history) = (&self.layout, &mut self.history);
+        history.records.push(time, &self.cells);
+        let end = if is_injected("RollingSeesLaterRecords") {
+            time.max(history.newest)
+        } else {
+            time
+        };
+        self.bands.fill(&mut self.rows, layout, history, end)?;
+        for counter in &mut history.counters {
+            counter.add(time, &self.cells)?;
+        }
+        self.bands
+            .finish(layout, history, time, &self.cells, &mut self.features)
+    }
+
+    pub(super) fn store(&mut self, idle: &IdleKeys, cutoff: i64, context: &dyn UpdateContext) -> Result<()> {
+        let Self {
+            layout, rows, history, ..
+        } = self;
+        let time = context.timestamp();
+        if let Some(catalog) = &self.catalog {
+            catalog.write(&rows.store, context)?;
+            self.catalog = None;
+        }
+        if history.newest < 0 {
+            idle.file(&self.key, time, context)?;
+        }
+        history.newest = history.newest.max(time);
+        history.age(
+            rows,
+            layout,
+            if is_injected("RollingTrimsWithinGrace") {
+                time
+            } else {
+                cutoff
+            },
+            context,
+        )?;
+        history.write(layout, &mut self.buffer);
+        rows.put(Row::Head, &self.buffer, context)?;
+        rows.delete_obsolete(context)?;
+        for (index, slot) in layout.slots.iter().enumerate() {
+            if slot.as_ref().is_some_and(|slot| slot.kind.is_distinct())
+                && let Some(Occurrence { previous, value }) = Occurrence::read(&self.cells, index)?
+                && previous < time
+            {
+                rows.put(Row::Value(index, value), &time.to_be_bytes(), context)?;
+            }
+        }
+        Ok(())
+    }
+}

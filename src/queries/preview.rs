@@ -1,0 +1,67 @@
+//! Previews: the rolling features that a record would get.
+use std::any::Any;
+
+use super::{
+    local::{Local, invalid_key},
+    lookup::KeyQuery,
+    result::{Found, QueryResult, unreadable},
+    source::Source,
+};
+use crate::{
+    dsl::{operators::Features, serde::SerdeError, store::QueryKey, topology::AssembleError},
+    error::Result,
+};
+
+impl<K> Local<K, Features> {
+    /// Returns the features that `rolling` would give this record if it were the key's next one, without writing anything.
+    /// `record` has the type of the `Rolling`, and its time is in milliseconds since the epoch.
+    ///
+    /// A preview sees only committed records. Take it before you send the record, which could otherwise count twice.
+    ///
+    /// # Errors
+    /// Same as [`get`](Self::get). `Processing`: the operator would reject the record. `Topology`: the record has another
+    /// type, or is more than the grace period behind the key's newest record.
+    pub fn preview<V: 'static>(&self, key: &K, record: &V, time_ms: i64) -> Result<QueryResult<Features>> {
+        let (partition_bytes, request) = self.preview_request(key, record)?;
+        let [existing, new] = self.preview_steps(time_ms);
+        let mut found = existing.0.find_here(&partition_bytes, &request, existing.1)?;
+        if found.0.is_empty() {
+            found = new.0.find_here(&partition_bytes, &request, new.1)?;
+        }
+        self.read_preview(found)
+    }
+
+    /// Returns the bytes that select the first partition, and the key of the query.
+    pub(super) fn preview_request(&self, key: &K, record: &dyn Any) -> Result<(Vec<u8>, QueryKey)> {
+        let source = &self.source;
+        let key = self.key(key).map_err(|error| invalid_key(&source.store, &error))?;
+        let assembler = source.queries.topology.assembler(&source.store);
+        let bytes = source.in_application(|| {
+            assembler
+                .ok_or(AssembleError::NO_PREVIEW)?
+                .preview_request(&key.bytes, record)
+        });
+        let bytes = bytes.map_err(|error| source.unassembled(error))?;
+        let partition_bytes = self.format.partition_bytes(&key.bytes).to_vec();
+        Ok((partition_bytes, QueryKey { bytes, window: None }))
+    }
+
+    /// Any partition may hold the key, so it is new only after a search. Its first partition then knows which features are
+    /// complete.
+    pub(super) fn preview_steps(&self, time: i64) -> [(Source, KeyQuery); 2] {
+        [false, true].map(|or_new| {
+            let mut source = self.source.clone();
+            source.default_partitioner |= or_new;
+            (source, KeyQuery::Preview { time, or_new })
+        })
+    }
+
+    pub(super) fn read_preview(&self, (rows, freshness): Found) -> Result<QueryResult<Features>> {
+        let row = rows
+            .first()
+            .ok_or_else(|| SerdeError::new("the response has no preview"));
+        let value = row.and_then(|row| self.format.read_value(&row.value));
+        let value = value.map_err(|error| unreadable(&self.source.store, &error))?;
+        Ok(QueryResult { value, freshness })
+    }
+}
