@@ -45,6 +45,14 @@ impl Algebra {
         }
     }
 
+    /// Tags a value with rolling features.
+    pub(super) fn tag_features(self, value: i64, exact: [Option<i64>; 4], floats: [Option<f64>; 3]) -> i64 {
+        // The offset keeps simple fractions away from a step, where a rounding error would show.
+        let rounded = floats.map(|x| x.map(|x| (x * 16.0 + std::f64::consts::FRAC_1_PI) as i64));
+        let features = exact.into_iter().chain(rounded);
+        features.fold(value, |value, feature| self.tag(value, feature.unwrap_or(-1)))
+    }
+
     /// Converts an update of a table into the value of a stream record.
     pub(super) fn update(self, key: Key, value: Option<i64>) -> i64 {
         self.tag(self.tag(value.unwrap_or(0), key.start), key.end)

@@ -130,7 +130,16 @@ impl Site<'_> {
         let (algebra, mut features) = (self.algebra, Rolling::<i64>::named(self.name()).grace(ms(grace)));
         let [count] = features.count("count", [ms(horizon)]);
         let [xor] = features.fold("xor", [ms(horizon)], |value| *value, |a, b| a ^ b);
-        let output = move |value: &i64, r: &Features| algebra.tag(algebra.tag(*value, r[count]), r[xor].unwrap_or(0));
+        let (horizons, small) = ([ms(horizon)], |value: &i64| value.rem_euclid(100));
+        let [last] = features.last("last", 2, horizons, |value| *value);
+        let [gap] = features.since_previous("gap", horizons, |_| true);
+        let [median] = features.quantile("median", 0.5, horizons, small);
+        let [variance] = features.variance("variance", horizons, small);
+        let [decayed] = features.decayed_sum("decayed", ms(horizon / 4 + 1), horizons, small);
+        let output = move |value: &i64, r: &Features| {
+            let exact = [Some(r[count]), r[xor], r[last].get(1).copied(), r[gap]];
+            algebra.tag_features(*value, exact, [r[median], r[variance], Some(r[decayed])])
+        };
         Some(self.grouped(0)?.rolling(features, output))
     }
 

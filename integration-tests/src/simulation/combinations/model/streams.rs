@@ -71,9 +71,28 @@ impl Model<'_> {
         log.push(record);
         let times = record.time - horizon..=record.time;
         let recent = log.iter().filter(|r| r.key == record.key && times.contains(&r.time));
-        let (count, xor) = recent.fold((0, 0), |(count, xor), r| (count + 1, xor ^ r.value()));
+        let mut recent: Vec<_> = recent.copied().collect();
+        recent.sort_by_key(|r| r.time);
+        let (count, previous) = (recent.len(), recent.iter().rev().nth(1));
+        let exact = [
+            Some(count as i64),
+            recent.iter().map(|r| r.value()).reduce(|a, b| a ^ b),
+            previous.map(|r| r.value()),
+            previous.map(|r| record.time - r.time),
+        ];
+        let small = |r: &Record| r.value().rem_euclid(100) as f64;
+        let weight = |r: &Record| 0.5_f64.powf((record.time - r.time) as f64 / (horizon / 4 + 1) as f64);
+        let mut numbers: Vec<_> = recent.iter().map(small).collect();
+        numbers.sort_by(f64::total_cmp);
+        let mean = numbers.iter().sum::<f64>() / count as f64;
+        let squares: f64 = numbers.iter().map(|x| (x - mean).powi(2)).sum();
+        let floats = [
+            numbers.get((count - 1) / 2).copied(),
+            (count > 1).then(|| squares / (count - 1) as f64),
+            Some(recent.iter().map(|r| small(r) * weight(r)).sum()),
+        ];
         let algebra = self.plan.nodes[n].algebra;
-        self.forward(n, record.with(algebra.tag(algebra.tag(record.value(), count), xor)));
+        self.forward(n, record.with(algebra.tag_features(record.value(), exact, floats)));
     }
 
     pub(super) fn deduplicate(&mut self, n: usize, within: i64, record: Record) {
