@@ -13,6 +13,8 @@ mod timers {}
 mod ttl {}
 #[doc = include_str!("../docs/rolling-features.md")]
 mod rolling_features {}
+#[doc = include_str!("../docs/training.md")]
+mod training {}
 #[doc = include_str!("../docs/collections.md")]
 mod collections {}
 #[doc = include_str!("../docs/testing.md")]

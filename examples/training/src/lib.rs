@@ -1,0 +1,152 @@
+//! One definition of features, for a training set and for live scores. `docs/training.md` explains the steps.
+use std::{collections::BTreeMap, time::Duration};
+
+use millstream::prelude::*;
+use millstream_files::Timestamp;
+use serde::{Deserialize, Serialize};
+
+pub mod history;
+pub mod steps;
+
+/// A payment without a chargeback after this time counts as genuine.
+pub const LABEL_DELAY: Duration = Duration::from_secs(7 * 86_400);
+
+/// A record of the topic `payments`, whose key is the card.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct Payment {
+    pub id: i64,
+    pub at: Timestamp,
+    pub card: i64,
+    pub terminal: i64,
+    pub amount: f64,
+}
+
+/// A record of the topic `chargebacks`, whose key is the payment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Chargeback {
+    /// The ID of the payment.
+    pub payment: i64,
+    /// Its terminal.
+    pub terminal: i64,
+    /// When the fraud was reported. The time of the payment would leak the label into earlier features.
+    pub known_at: Timestamp,
+}
+
+/// A payment with what was known when it was made.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the names say it")]
+pub struct Row {
+    pub id: i64,
+    pub at: Timestamp,
+    /// The label, once it is attached.
+    pub fraud: Option<bool>,
+    #[serde(flatten)]
+    pub features: FeatureColumns,
+}
+
+/// What happens at a terminal.
+#[derive(Serialize, Deserialize)]
+enum Event {
+    Payment(Row),
+    Chargeback,
+}
+
+millstream::json_serde!(Payment, Chargeback, Row, Event);
+
+/// Returns the rows and the chargebacks, both keyed by payment.
+fn features(builder: &StreamsBuilder) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
+    builder.event_time(EventTime::ordered());
+    let chargebacks = Consumed::<i64, Chargeback>::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
+    let payments = Consumed::<i64, Payment>::topic("payments").event_time(|p: &Payment| p.at.0);
+    let (chargebacks, payments) = (builder.stream(chargebacks), builder.stream(payments));
+
+    let mut card = Rolling::<Payment>::named("card");
+    card.count("payments", [days(1), days(14)]);
+    card.last("amount", 2, [days(14)], |p| p.amount);
+    card.quantile("median", 0.5, [days(14)], |p| p.amount);
+    card.std_dev("spread", [days(14)], |p| p.amount);
+    card.since_previous("gap", [days(14)], |_| true);
+    let payments = payments.group_by_key().rolling(card, |p, r| {
+        let (id, at, fraud, features) = (p.id, p.at, None, r.columns());
+        (
+            p.terminal,
+            Row {
+                id,
+                at,
+                fraud,
+                features,
+            },
+        )
+    });
+
+    let mut terminal = Rolling::<Event>::named("terminal");
+    terminal.count_if("chargebacks", [days(3), days(14)], |e| matches!(e, Event::Chargeback));
+    let payments = payments.map(|_, (terminal, row)| (*terminal, Event::Payment(row.clone())));
+    let events = chargebacks.map(|_, c| (c.terminal, Event::Chargeback)).merge(&payments);
+    let rows = events.group_by_key().rolling(terminal, |event, r| match event {
+        Event::Payment(row) => Some(Row {
+            features: row.features.clone().and(r),
+            ..*row
+        }),
+        Event::Chargeback => None,
+    });
+    (
+        rows.filter_map(|_, row| row.clone().map(|row| (row.id, row))),
+        chargebacks,
+    )
+}
+
+/// Writes each payment's row with its label to `training-set`.
+///
+/// # Errors
+/// If the topology is invalid.
+pub fn training() -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::new();
+    let (rows, chargebacks) = features(&builder);
+    let label = |row: &Row, chargeback: Option<&Chargeback>| Row {
+        fraud: Some(chargeback.is_some()),
+        ..row.clone()
+    };
+    let windows = JoinWindows::of(Duration::ZERO).after(LABEL_DELAY);
+    rows.left_join_stream(&chargebacks, label, windows).to("training-set");
+    builder.build()
+}
+
+/// A logistic regression, as `train.py` writes it.
+#[derive(Clone, Deserialize)]
+pub struct Model {
+    intercept: f64,
+    weights: BTreeMap<String, f64>,
+}
+
+impl Model {
+    /// Returns the probability of fraud. A null counts as 0, as in training.
+    pub fn score(&self, features: &FeatureColumns) -> f64 {
+        let terms = self
+            .weights
+            .iter()
+            .map(|(name, weight)| weight * features.get(name).unwrap_or(0.0));
+        1.0 / (1.0 + (-self.intercept - terms.sum::<f64>()).exp())
+    }
+}
+
+/// Writes each payment's score to `scores`. Payments before `from` only fill the features.
+///
+/// # Errors
+/// If the model needs a column that the features lack.
+pub fn scoring(model: Model, from: Timestamp) -> Result<Topology, BoxError> {
+    let (builder, needed) = (StreamsBuilder::new(), Vec::from_iter(model.weights.keys().cloned()));
+    let (rows, _) = features(&builder);
+    rows.filter(move |_, row| row.at >= from)
+        .map_values(move |row| model.score(&row.features))
+        .to("scores");
+    let topology = builder.build()?;
+    let columns = topology.feature_columns();
+    match needed.iter().find(|name| columns.get(name).is_none()) {
+        Some(name) => {
+            Err(format!("the model needs the column `{name}`, which is not a feature; train it again").into())
+        }
+        None => Ok(topology),
+    }
+}
