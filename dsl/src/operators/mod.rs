@@ -65,5 +65,5 @@ pub(crate) use repartition::{RepartitionParts, burn_names, repartition, repartit
 pub use requests::Replies;
 #[doc(hidden)]
 pub use requests::headers as request_headers;
-pub use rolling::{Feature, Features, Rolling};
+pub use rolling::{Feature, FeatureColumns, Features, Rolling};
 pub use split::Branches;

@@ -5,19 +5,25 @@
 //! value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every prefix of
 //! the changelog is a usable state.
 mod catalog;
+mod columns;
 mod definition;
 mod distinct;
 mod evaluate;
 mod expiry;
 mod features;
+mod histogram;
 mod history;
 mod layout;
 mod log;
 mod operator;
 mod partial;
 mod query;
+mod recent;
 mod rows;
+mod statistics;
 mod sweep;
+mod update;
 
+pub use columns::FeatureColumns;
 pub use definition::Rolling;
 pub use features::{Feature, Features};

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod bad_input;
 mod collections;
+mod columns;
 mod features;
+mod statistics;
 mod top_n;
 
 use std::collections::BTreeMap;
