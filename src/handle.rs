@@ -120,9 +120,14 @@ impl StreamsHandle {
         self.liveness_failure()
     }
 
-    /// Returns whether every thread is processing its tasks; `false` during restoration.
+    /// Returns whether every thread is processing its tasks; `false` during restoration, and until the application has
+    /// processed its [history](crate::KafkaStreamsBuilder::history).
     pub fn is_ready(&self) -> bool {
-        self.state() == State::Running
+        self.state() == State::Running && !self.awaits_history()
+    }
+
+    pub(crate) fn awaits_history(&self) -> bool {
+        self.0.get().is_some_and(|running| running.state.awaits_history())
     }
 
     /// Returns `true` from the first time the instance [is ready](Self::is_ready) until it begins to stop, including while
@@ -201,9 +206,10 @@ impl StreamsHandle {
             if self.state().is_final() {
                 return Err(Error::new(ErrorKind::IllegalState, "the application has been closed"));
             }
-            let progress = self.running()?.progress.clone();
+            // Before the lag, which must include what the tasks emit on their way to the cut-over.
+            let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
-            let left = remaining.records;
+            let left = remaining.records.max(awaits_history.into());
             target = target.or(remaining.seen.filter(|_| left == 0));
             if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
                 self.until_seen().await?;

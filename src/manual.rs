@@ -31,6 +31,8 @@ mod metrics {}
 mod event_time {}
 #[doc = include_str!("../docs/ordered-repartition.md")]
 mod ordered_repartition {}
+#[doc = include_str!("../docs/warm-start.md")]
+mod warm_start {}
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../docs/security.md")]

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     failure::Result,
-    internal_topics::{is_changelog, is_internal},
+    internal_topics::{is_changelog, is_history, is_internal},
     lag::{json_of_partitions, sums},
     operator::{Application, LIMIT, Operator, Position},
     terminal::{Terminal, row, table},
@@ -31,8 +31,12 @@ fn look(operator: &mut Operator, name: &str) -> Result<Found> {
     let application = operator.existing(name)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {
-        let is_own = is_internal(name, &topic) && !is_changelog(&topic);
-        roles.insert(topic, if is_own { "repartition" } else { "input" });
+        let role = match is_internal(name, &topic) && !is_changelog(&topic) {
+            true if is_history(name, &topic) => "history",
+            true => "repartition",
+            false => "input",
+        };
+        roles.insert(topic, role);
     }
     for subtopology in subtopologies(&application) {
         let changelogs = subtopology.state_changelog_topics.iter();

@@ -1,11 +1,17 @@
 //! Recognizes the internal topics of an application by their names.
-use millstream::dsl::topology::manifest;
+use millstream::dsl::topology::{HistoryPlan, manifest};
 
-/// Whether the name is that of a changelog, repartition, foreign-key subscription or manifest topic of the application.
+/// Whether the name is that of a changelog, repartition, foreign-key subscription, history, positions or manifest topic of the application.
 pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
     let name = topic.strip_prefix(application).filter(|name| name.starts_with('-'));
     topic == manifest::topic(application)
+        || topic == HistoryPlan::positions_topic(application)
+        || is_history(application, topic)
         || name.is_some_and(|name| is_changelog(name) || name.ends_with("-repartition") || is_subscription(name))
+}
+
+pub(crate) fn is_history(application: &str, topic: &str) -> bool {
+    topic.starts_with(&HistoryPlan::prefix(application))
 }
 
 pub(crate) fn is_changelog(topic: &str) -> bool {

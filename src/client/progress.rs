@@ -74,6 +74,10 @@ impl Progress {
             let sources = subtopology.sources.iter().zip(&subtopology.resets);
             for (source, reset) in sources.filter(|(source, _)| !source.is_pattern()) {
                 topics.insert(source.full_name(application_id), subtopology.id);
+                let history = topology
+                    .history_plan()
+                    .topic_of(application_id, &source.full_name(application_id));
+                topics.extend(history.map(|topic| (topic, subtopology.id)));
                 resets.insert(source.full_name(application_id), *reset);
             }
             outputs.extend(subtopology.sinks.iter().map(|sink| sink.full_name(application_id)));

@@ -32,6 +32,9 @@ pub(super) async fn serving(State(shared): State<Shared>) -> Response {
 fn readiness(shared: &Shared, is_ready: bool) -> Response {
     match is_ready {
         true => "ready\n".into_response(),
+        false if shared.handle.state() == crate::State::Running => {
+            (StatusCode::SERVICE_UNAVAILABLE, "not ready: processing history\n").into_response()
+        }
         false => (
             StatusCode::SERVICE_UNAVAILABLE,
             format!("not ready: {}\n", shared.handle.state()),

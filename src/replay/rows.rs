@@ -66,7 +66,7 @@ pub trait Input: Send + 'static {
     ///
     /// # Errors
     /// See [`InputError`].
-    fn next_row(&mut self) -> Result<Option<Row<Self::Key, Self::Value>>, InputError>;
+    fn next_row(&mut self) -> std::result::Result<Option<Row<Self::Key, Self::Value>>, InputError>;
 
     /// Describes where the last row came from, such as `payments.csv, line 7`.
     fn position(&self) -> String;

@@ -5,7 +5,7 @@
 //! the instances nor on the age of the data, and a partition that cannot be read is never mistaken for an idle one.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicI64, Ordering::Relaxed},
@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Next, assembly::Blueprint};
+use super::{Next, assembly::Blueprint, state_machine::StateMachine};
 use crate::{
     clock::{Now, before},
     cluster::{
@@ -22,7 +22,7 @@ use crate::{
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind, Result},
     log_throttle,
-    task::order::{Horizon, time_seen},
+    task::order::{HistoryPhase, Horizon, time_seen},
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -62,6 +62,7 @@ pub(crate) struct HorizonTracker {
     topology: Topology,
     application_id: String,
     shared: Arc<SharedHorizon>,
+    state: Arc<StateMachine>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
     /// The bounds of the repartition topics from before ordering was enabled, until they have been checked.
@@ -96,10 +97,12 @@ impl HorizonTracker {
             return Err(Error::new(ErrorKind::Configuration, message)
                 .advised("enable ordering after the last Kafka Streams instance has left"));
         }
+        b.state.set_awaits_history(b.topology.history_plan().cut_over.is_some());
         Ok(Some(Self {
             topology: b.topology.clone(),
             application_id: b.config.application_id.clone(),
             shared,
+            state: b.state.clone(),
             group: b
                 .cluster
                 .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
@@ -162,6 +165,7 @@ impl HorizonTracker {
                         .filter_map(|o| time_seen(&o.metadata))
                         .for_each(|time| self.shared.see(time));
                     self.warn_of_former_topics(&offsets);
+                    self.follow_warm_start(&offsets);
                 }
                 Ok(_) => {}
                 Err(error) => warn(&error),
@@ -174,6 +178,26 @@ impl HorizonTracker {
                 partitions: self.partitions.iter().chain(former).cloned().collect(),
                 require_stable: false,
             });
+        }
+    }
+
+    /// Whether it must run even if the instance has no task.
+    pub(super) fn awaits_history(&self) -> bool {
+        self.state.awaits_history()
+    }
+
+    /// The instance becomes ready when all tasks of the application are done, because a query may need any of them.
+    fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
+        if !self.awaits_history() {
+            return;
+        }
+        let done = committed
+            .iter()
+            .filter(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done));
+        let done: BTreeSet<_> = done.map(|o| &o.partition).collect();
+        if !self.partitions.is_empty() && self.partitions.iter().all(|partition| done.contains(partition)) {
+            tracing::info!("the history has been processed");
+            self.state.set_awaits_history(false);
         }
     }
 

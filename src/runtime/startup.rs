@@ -11,6 +11,7 @@ use std::{
 use super::{
     control::takeover::{members_named, remove_member},
     deployment::{Deployment, Operator},
+    history::WarmStart,
     wake::ThreadWaker,
 };
 use crate::{
@@ -140,6 +141,27 @@ impl Startup<'_> {
                 }
             }
             deployment.step(Operator { groups, admin }, now)
+        })
+    }
+
+    /// Loads the history, or waits until another instance has.
+    pub(crate) fn load(
+        &self,
+        mut warm_start: WarmStart,
+        cluster: &dyn Cluster,
+        admin: &mut dyn Admin,
+        id: &str,
+    ) -> Result<()> {
+        if warm_start.is_done() {
+            return Ok(());
+        }
+        let Some(mut groups) = cluster.group_admin(&format!("{id}-start"))? else {
+            let message = "history_before needs a cluster that implements Cluster::group_admin";
+            return Err(Error::new(ErrorKind::Configuration, message));
+        };
+        self.repeat(|now| {
+            let groups = groups.as_mut();
+            warm_start.step(Operator { groups, admin }, now)
         })
     }
 }

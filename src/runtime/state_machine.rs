@@ -83,6 +83,8 @@ struct Inner {
     threads: Vec<ThreadState>,
     /// Whether the global stores are loaded.
     globals_ready: bool,
+    /// Whether a warm start is not known to be complete.
+    awaits_history: bool,
     has_run: bool,
     listeners: Vec<UnboundedSender<State>>,
     error: Option<Error>,
@@ -107,6 +109,7 @@ impl StateMachine {
                 state: State::Created,
                 threads: vec![ThreadState::Starting; threads],
                 globals_ready: false,
+                awaits_history: false,
                 has_run: false,
                 listeners: Vec::new(),
                 error: None,
@@ -169,7 +172,7 @@ impl StateMachine {
 
     pub(crate) fn is_serving(&self) -> bool {
         let inner = self.lock();
-        inner.has_run && matches!(inner.state, State::Running | State::Rebalancing)
+        inner.has_run && !inner.awaits_history && matches!(inner.state, State::Running | State::Rebalancing)
     }
 
     /// Returns the longest stall. Threads that have ended are not expected to make progress.
@@ -227,6 +230,14 @@ impl StateMachine {
 
     pub(crate) fn are_globals_ready(&self) -> bool {
         self.lock().globals_ready
+    }
+
+    pub(crate) fn set_awaits_history(&self, awaits: bool) {
+        self.lock().awaits_history = awaits;
+    }
+
+    pub(crate) fn awaits_history(&self) -> bool {
+        self.lock().awaits_history
     }
 
     pub(crate) fn listen(&self) -> UnboundedReceiver<State> {

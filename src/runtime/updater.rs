@@ -15,6 +15,7 @@ use std::{
 use super::{
     Next,
     globals::Globals,
+    history::HistoryInputs,
     horizon::{HorizonTracker, SharedHorizon},
     identity::{Identified, Survey},
     patterns::Patterns,
@@ -234,7 +235,11 @@ impl StateUpdater {
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
-        if let Some(horizon) = parts.horizon.as_mut().filter(|_| self.opened) {
+        if let Some(horizon) = parts
+            .horizon
+            .as_mut()
+            .filter(|horizon| self.opened || horizon.awaits_history())
+        {
             next = sooner(next, horizon.step(parts.admin.as_mut(), now));
         }
         next = sooner(next, parts.upkeep.step(parts.admin.as_mut(), self.opened, now.elapsed));
@@ -372,6 +377,7 @@ impl StateUpdater {
             ));
         };
         let mut inputs = self.inputs(subtopology, request, wall_ms)?;
+        let history = HistoryInputs::add(&mut self.parts, request, &mut inputs, wall_ms)?;
         let mut tables = self.parts.source_tables(subtopology, task, &request.committed)?;
         let mut changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
         let survey = Survey::take(&mut self.parts, request, subtopology, &inputs, &changelogs)?;
@@ -401,7 +407,9 @@ impl StateUpdater {
         if retain(&mut database, &request.retained, &changelogs)? {
             standby = None;
         }
-        let identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+        let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+        history.apply(&mut inputs);
+        identified.history_ends = history.ends;
         for table in &mut tables {
             // No record of a recreated topic has been processed.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);

@@ -34,8 +34,9 @@ use crate::{
 };
 
 impl KafkaStreamsBuilder {
-    /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores, which
-    /// takes time proportional to their size, and joined the group. An invalid setup fails within 30 s. Requires a
+    /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores and
+    /// its [history](Self::history), which takes time proportional to their size, and joined the group.
+    /// An invalid setup fails within 30 s. Requires a
     /// tokio runtime with time enabled.
     ///
     /// # Errors
@@ -93,10 +94,10 @@ impl KafkaStreamsBuilder {
         cancelled: &AtomicBool,
     ) -> Result<KafkaStreams> {
         let config = Arc::new(self.config);
+        let warm_start = self.histories.prepare(&topology, &config, &cluster)?;
         let engine = state_of(&config, &topology)?;
-        let process_id = engine.process_id().to_owned();
+        let (process_id, clock) = (engine.process_id().to_owned(), Clock::new());
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
-        let clock = Clock::new();
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
         if !patterns.is_empty() && !config.group.is_classic() {
             return Err(startup::patterns_unsupported());
@@ -108,6 +109,7 @@ impl KafkaStreamsBuilder {
         output_topics::request(&topology, admin.as_mut());
         let mut deployment = Deployment::new(&topology, &config, cluster.clone());
         steps.deploy(&mut deployment, cluster.as_ref(), admin.as_mut(), &config)?;
+        steps.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
         state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), &topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(

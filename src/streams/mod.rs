@@ -1,6 +1,7 @@
 //! The running application: [`KafkaStreams`] and its builder.
 
 mod finish;
+mod history;
 mod launch;
 mod run;
 
@@ -90,6 +91,7 @@ impl KafkaStreams {
         KafkaStreamsBuilder {
             config,
             on_error: Arc::new(|_| UncaughtAction::default()),
+            histories: history::Inputs::default(),
             handle: StreamsHandle::default(),
         }
     }
@@ -288,6 +290,7 @@ async fn stop_signal() -> &'static str {
 pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
     on_error: ErrorHandler,
+    histories: history::Inputs,
     handle: StreamsHandle,
 }
 

@@ -23,6 +23,7 @@ use crate::{
         assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
         deployment::{Deployment, Operator},
         globals::GlobalRunner,
+        history::WarmStart,
         patterns::Patterns,
         startup::StartupCheck,
         state_machine::StateMachine,
@@ -33,6 +34,9 @@ use crate::{
 
 /// Wall clock at the beginning of every simulation, in milliseconds.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
+
+/// The least time that a step of loading history takes.
+const LOAD_STEP: Duration = Duration::from_millis(20);
 
 pub(super) struct Instance {
     pub(super) index: usize,
@@ -62,6 +66,7 @@ pub(super) enum Life {
     Starting {
         check: Box<StartupCheck>,
         deployment: Box<Deployment>,
+        warm_start: WarmStart,
         admin: Box<dyn Admin>,
         due_us: u64,
         started_us: u64,
@@ -131,7 +136,9 @@ impl Instance {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        matches!(&self.life, Life::Up(m) if m.assembly.b.state.state() == State::Running)
+        let Life::Up(machines) = &self.life else { return false };
+        let state = &machines.assembly.b.state;
+        state.state() == State::Running && !state.awaits_history()
     }
 
     /// Returns whether it has opened the stores of an active task.
@@ -202,13 +209,15 @@ impl Instance {
         if !plan.faults.losses && !config.exactly_once() {
             lock(&self.world).lose_writes(self.index);
         }
+        let cluster: Arc<dyn Cluster> = Arc::new(self.cluster.clone());
         self.life = Life::Starting {
+            warm_start: super::history::warm_start(plan, &self.topology, &cluster, &self.world)?,
             check: Box::new(StartupCheck::new(
                 &self.topology,
                 config.startup_timeout,
                 config.missing_topic_timeout,
             )?),
-            deployment: Box::new(Deployment::new(&self.topology, config, Arc::new(self.cluster.clone()))),
+            deployment: Box::new(Deployment::new(&self.topology, config, cluster)),
             admin: self.cluster.admin("start")?,
             due_us: now_us,
             started_us: now_us,
@@ -224,6 +233,7 @@ impl Instance {
         let Life::Starting {
             check,
             deployment,
+            warm_start,
             admin,
             due_us,
             ..
@@ -238,6 +248,12 @@ impl Instance {
                 admin: admin.as_mut(),
             };
             pause = deployment.step(operator, now)?;
+            if pause.is_none() {
+                let (groups, admin) = (groups.as_mut(), admin.as_mut());
+                pause = warm_start
+                    .step(Operator { groups, admin }, now)?
+                    .map(|pause| pause.max(LOAD_STEP));
+            }
         }
         if let Some(pause) = pause {
             *due_us = now_us + u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);

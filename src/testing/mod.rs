@@ -41,6 +41,7 @@ mod checks;
 mod client_bugs;
 mod faults;
 mod feed;
+mod history;
 mod instance;
 mod network;
 mod observation;

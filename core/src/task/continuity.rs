@@ -315,6 +315,11 @@ impl Task {
             return Ok(());
         };
         let is_deleted = position < first;
+        if is_deleted && input.cut_over.is_some_and(|time| input.partition_time < time) {
+            // Opening finds out whether the history covers the deleted records.
+            self.logs.wants_reopening = true;
+            return Ok(());
+        }
         let message = match is_deleted {
             true => format!(
                 "the offsets {position} to {} were deleted before they were processed (OFFSET_OUT_OF_RANGE)",

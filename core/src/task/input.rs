@@ -69,6 +69,12 @@ pub(super) struct Input {
     pub(super) log: SourceLog,
     pub(super) pacing: super::interleave::Pacing,
     pub(super) order: InputOrder,
+    /// Whether it holds the history of another input.
+    pub(super) is_history: bool,
+    /// The event time from which its records count, if it has history.
+    pub(super) cut_over: Option<i64>,
+    /// It is not fetched until its history has been processed.
+    pub(super) awaits_history: bool,
     /// Whether to commit the offset even if it has not moved.
     pub(super) recommit: bool,
     /// The offset and metadata of the commit in flight. They become `committed` on success.
@@ -111,6 +117,9 @@ impl Input {
             log: SourceLog::default(),
             pacing: super::interleave::Pacing::default(),
             order: InputOrder::Unordered,
+            is_history: false,
+            cut_over: None,
+            awaits_history: false,
             recommit: false,
             attempted: None,
             end: None,

@@ -23,7 +23,10 @@ impl Task {
             .iter()
             .enumerate()
             .filter(|(_, i)| i.processed_to().is_some());
-        let present = positioned.clone().filter(|(_, input)| input.absence.is_none());
+        // A later version may not read the history topic.
+        let present = positioned
+            .clone()
+            .filter(|(_, input)| input.absence.is_none() && !input.is_history);
         // The operators and the changelogs go with different inputs, so that neither offset grows too large.
         let carrier = |preferred: Option<(usize, &Input)>| preferred.or(positioned.clone().next()).map(|(n, _)| n);
         let carriers = (carrier(present.clone().next()), carrier(present.clone().next_back()));
@@ -63,6 +66,7 @@ impl Task {
             table: input.table,
             work,
             keys_checked: self.keys_checked,
+            history_phase: self.history_phase,
             move_phase: self.move_phase(),
             move_limit: input.limit.filter(|_| self.move_phase() == Some(MovePhase::Drain)),
             ..OffsetMetadata::default()

@@ -10,7 +10,7 @@ use super::{
     logged::LoggedStore,
     metadata::Operators,
     moving::{MovePhase, Moving},
-    order::{TaskOrder, buffer_failed},
+    order::{HistoryPhase, TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
 };
@@ -64,6 +64,8 @@ pub struct Task {
     pub(super) order: Option<Box<TaskOrder>>,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
+    /// Committed with the offsets, also after `history_before` has been removed, in case it returns.
+    pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: Moving,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
@@ -116,6 +118,7 @@ impl Task {
             graph: parts.graph,
             moving: Moving::resume(phase, &mut inputs),
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
+            history_phase: inputs.iter().filter_map(|input| input.metadata().history_phase).max(),
             inputs,
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
@@ -168,7 +171,7 @@ impl Task {
     pub fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
-            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit())
+            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit() && !i.awaits_history)
             .map(|i| &i.partition)
     }
 

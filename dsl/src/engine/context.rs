@@ -41,6 +41,8 @@ pub struct TaskContext {
     pub(crate) warnings: super::warnings::Warnings,
     /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
     pub(crate) restores_until: Cell<Option<i64>>,
+    /// Set until the task has passed the cut-over of a warm start.
+    pub(super) output_from: Cell<Option<i64>>,
     pub(crate) effects: Effects,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
@@ -137,6 +139,7 @@ impl TaskContext {
             deadlines: super::deadlines::Deadlines::default(),
             warnings: super::warnings::Warnings::default(),
             restores_until: Cell::new(None),
+            output_from: Cell::new(None),
             effects: Effects::default(),
             poll: super::poll::PollState::default(),
             defers_deletions: Cell::new(false),

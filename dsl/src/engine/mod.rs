@@ -19,6 +19,7 @@ pub(crate) mod grace;
 pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
+pub(crate) mod history;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;

@@ -140,11 +140,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     fn add_for_each(&self, function: impl Fn(&K, &V) -> Result<(), BoxError> + Send + Sync + 'static, named: &Named) {
         let function = Arc::new(function);
         let nothing: Derived<(), ()> = Self::new_both();
-        self.chain(self.next_name(named, "KSTREAM-FOREACH-"), nothing, move |scope, _| {
-            ForEach {
-                name: scope.name().clone(),
-                function: function.clone(),
-            }
+        let name = self.next_name(named, "KSTREAM-FOREACH-");
+        self.builder.borrow_mut().history.terminals.insert(name.clone());
+        self.chain(name, nothing, move |scope, _| ForEach {
+            name: scope.name().clone(),
+            function: function.clone(),
         });
     }
 }

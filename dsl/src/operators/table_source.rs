@@ -307,8 +307,9 @@ impl StreamsBuilder {
             versioned: materialized.is_versioned(),
             send_old: Cell::new(false),
         });
-        // A restore from the source topic could not tell which records were ahead of the clock, or have expired.
-        let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none();
+        // A restore from the source topic could not tell which records were ahead of the clock, or have expired,
+        // and would lack the history.
+        let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
         if !matches!(&topics, SourceTopics::Names(names) if names.len() == 1) {
             builder.violation(&name, "a table must be read from one topic");

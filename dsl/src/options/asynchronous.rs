@@ -59,6 +59,7 @@ pub(crate) struct Settings {
     backoff: Duration,
     pub(crate) order: CallOrder,
     pub(crate) allows_reordering: bool,
+    pub(crate) takes_history: bool,
     pub(crate) hold: (usize, usize),
     pub(crate) batch: Option<(usize, Duration)>,
 }
@@ -99,6 +100,7 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
             backoff: Duration::from_millis(100),
             order: CallOrder::Input,
             allows_reordering: false,
+            takes_history: false,
             hold: (16_384, 16 << 20),
             batch: None,
         };
@@ -143,6 +145,13 @@ impl<K: 'static, V: 'static, W> Async<K, V, W> {
     /// where its result may then be late. By default, `build` rejects such a topology.
     pub fn allow_reordering(mut self) -> Self {
         self.settings.allows_reordering = true;
+        self
+    }
+
+    /// Also makes calls for the history of a [warm start](crate::stream::Consumed::history_before). Default: such records
+    /// are skipped, and do not reach the operators downstream.
+    pub fn with_history(mut self) -> Self {
+        self.settings.takes_history = true;
         self
     }
 

@@ -102,6 +102,7 @@ impl StreamsBuilder {
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,
+            cut_over: consumed.cut_over,
             types,
         });
         KStream {

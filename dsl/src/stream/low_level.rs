@@ -287,6 +287,7 @@ impl TopologyBuilder {
         let key = self.serdes.resolve_serde(&name, produced.key.as_ref(), None);
         let value = self.serdes.resolve_serde(&name, produced.value.as_ref(), None);
         let (Some(key), Some(value)) = (key, value) else { return };
+        self.serdes.opt_in(&name, produced.takes_history);
         let options = SinkOptions {
             key,
             value,
@@ -514,6 +515,7 @@ impl TopologyBuilder {
     pub fn build(mut self) -> Result<Topology, BuildError> {
         let mut violations = self.serdes.all_violations(&self.writer);
         if violations.is_empty() {
+            self.writer.history = self.serdes.history.clone();
             return self.writer.finish();
         }
         violations.append(&mut self.writer.violations);

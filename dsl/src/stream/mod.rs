@@ -1,5 +1,6 @@
 //! Record streams and topology builders. A stream is a cheap handle to a node of the logical graph.
 mod builder;
+mod history;
 mod low_level;
 mod max_ahead;
 mod options;
@@ -17,6 +18,8 @@ use crate::{
 
 pub(crate) use crate::engine::factory::factory;
 pub use builder::StreamsBuilder;
+#[doc(hidden)]
+pub use history::HistoryFormat;
 pub use low_level::TopologyBuilder;
 pub use options::{Consumed, Named, Produced, Repartitioned};
 pub use sink::{Outgoing, Partitioner};

@@ -80,6 +80,7 @@ pub struct Consumed<K, V> {
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
     pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(crate) cut_over: Option<i64>,
     pub(super) is_global: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
@@ -96,6 +97,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             value: None,
             extractor: TimestampExtractor::default(),
             max_ahead: None,
+            cut_over: None,
             is_global: false,
             reset: None,
             name: Named::default(),
@@ -258,7 +260,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         if let (Some(key), SourceTopics::Names(topics)) = (&key, &self.topics) {
             topics.iter().for_each(|topic| key.reads_keys_of(topic));
         }
-        (key, builder.resolve_serde(name, self.value.as_ref(), None))
+        let value = builder.resolve_serde(name, self.value.as_ref(), None);
+        self.declare_history(name, key.clone().zip(value.clone()), builder);
+        (key, value)
     }
 }
 impl<K: DefaultSerde, V: DefaultSerde> From<&str> for Consumed<K, V> {
@@ -300,6 +304,7 @@ pub struct Produced<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
+    pub(crate) takes_history: bool,
     pub(crate) name: Named,
 }
 impl<K: 'static, V: 'static> Produced<K, V> {
@@ -323,6 +328,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
             key: None,
             value: None,
             partitioner: None,
+            takes_history: false,
             name: Named::default(),
         }
     }

@@ -10,6 +10,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
         event_time: builder.event_time,
+        history: builder.history.clone(),
         wrapper: builder.wrapper.clone(),
         stand_ins: builder.stand_ins.clone(),
         keyed_operators: builder.keyed_operators.clone(),
@@ -52,6 +53,8 @@ fn merge_sources(builder: &mut Builder) {
             builder.violation(&name, "another stream of its topics has a different offset reset");
         } else if first.max_ahead != source.max_ahead {
             builder.violation(&name, "another stream of its topics has a different max_ahead");
+        } else if first.cut_over != source.cut_over {
+            builder.violation(&name, "another stream of its topics has a different history_before");
         } else if first.types != source.types {
             builder.violation(&name, "another stream of its topics has different types");
         } else {

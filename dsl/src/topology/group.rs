@@ -38,6 +38,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),
             order_plan,
+            history: writer.history.clone(),
             clocks,
             keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,

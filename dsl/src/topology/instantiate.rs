@@ -9,6 +9,7 @@ use crate::engine::{
     backfill::Backfill,
     factory::{Hooks, ReachableStore},
     graph::Entry,
+    history::SkipHistory,
 };
 
 use super::{
@@ -170,6 +171,9 @@ fn operator(
     if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
         context.wrap(&node.name, around.clone());
         port = port.wrapped(&node.name, around);
+    }
+    if data.history.skipping.contains(&node.name) {
+        port = port.wrapped(&node.name, Rc::new(SkipHistory));
     }
     if let Some(switch) = scope.switch() {
         port = port.wrapped(&node.name, switch);

@@ -20,6 +20,7 @@ pub(crate) struct StreamSource {
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,
+    pub(crate) cut_over: Option<i64>,
     pub(crate) types: &'static str,
 }
 
@@ -48,6 +49,7 @@ pub(crate) struct Builder {
     violations: Vec<(Violation, CallSite)>,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
+    pub(crate) history: super::HistoryPlan,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
     pub(super) serdes: Serdes,
     /// A `JoinTopic` for each stream that was joined by a new key.
@@ -71,6 +73,7 @@ impl Default for Builder {
             violations: Vec::new(),
             config: TopologyConfig::default(),
             event_time: super::EventTime::default(),
+            history: super::HistoryPlan::default(),
             wrapper: None,
             serdes: Serdes::default(),
             join_topics: HashMap::new(),

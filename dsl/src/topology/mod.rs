@@ -16,6 +16,7 @@ mod fingerprint;
 pub(crate) mod global_joins;
 mod graph_node;
 mod group;
+mod history;
 mod holding;
 mod instantiate;
 mod internal;
@@ -52,6 +53,8 @@ pub(crate) use deadlines::Ttl;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
+#[doc(hidden)]
+pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 #[doc(hidden)]
 pub use keyed_inputs::KeyedInputs;
@@ -110,6 +113,7 @@ pub(crate) struct TopologyData {
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
+    pub(crate) history: HistoryPlan,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,

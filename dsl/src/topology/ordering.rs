@@ -109,15 +109,15 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
 
 /// A record cache forwards the last update of a key at each commit, so commits would decide what downstream operators see.
 fn disable_caches(writer: &mut TopologyWriter) {
-    let nodes = &writer.nodes;
+    let (nodes, history) = (&writer.nodes, &writer.history);
     for store in &mut writer.stores {
         let Some(owner) = users(nodes, &store.spec.name).next() else {
             continue;
         };
         let below = reachable(owner, |n| nodes[n].children.clone());
-        store.spec.caching &= below
-            .iter()
-            .all(|n| nodes[*n].stores.is_empty() && internal_sink(&nodes[*n]).is_none());
+        store.spec.caching &= below.iter().map(|n| &nodes[*n]).all(|node| {
+            node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
+        });
         let emits_updates = store.retracts && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
         let only_writes = |node: &Node| match &node.kind {
             NodeKind::Sink { .. } => !node.is_dynamic_sink(),
@@ -181,7 +181,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
     if !writer.event_time.ordered {
         return plan;
     }
-    let sources = sources(&writer.nodes, subtopologies, &super::clocks::with_due_work(writer));
+    let sources = sources(writer, subtopologies);
     let labels = lane_labels(&sources, &mut writer.warnings);
     let mut lane_of = BTreeMap::new();
     for (source, label) in sources.iter().zip(&labels) {
@@ -224,10 +224,12 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
 }
 
 /// Leaves out sub-topologies that have nothing to order.
-fn sources(nodes: &[Node], subtopologies: &[Subtopology], due: &BTreeSet<usize>) -> Vec<Source> {
+fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
+    let (nodes, due) = (&writer.nodes, super::clocks::with_due_work(writer));
     let takes_part = |s: &&Subtopology| {
         s.sources.len() > 1
             || s.sources.iter().chain(&s.sinks).any(is_internal)
+            || s.sources.iter().any(|topic| writer.history.covers(topic))
             || s.nodes.iter().any(|n| due.contains(n))
     };
     let source = |(index, node): (usize, &Node)| {

@@ -35,6 +35,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) keyed_operators: Vec<Arc<str>>,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
+    pub(crate) history: super::HistoryPlan,
     pub(crate) violations: Vec<Violation>,
     /// Where the user defined the logical node that is being written.
     pub(super) site: Option<CallSite>,
@@ -396,6 +397,7 @@ impl TopologyWriter {
         if self.config.require_explicit_names {
             self.check_explicit_names();
         }
+        super::history::plan(&mut self);
         super::ordering::prepare(&mut self);
         if self.violations.is_empty() && !self.nodes.iter().any(|n| matches!(n.kind, NodeKind::Source { .. })) {
             self.violation(&"topology".into(), "it reads no topic: add a stream or a table");

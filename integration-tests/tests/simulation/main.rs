@@ -294,6 +294,11 @@ fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
 }
 
 #[test]
+fn warm_starts_equal_one_uninterrupted_run() {
+    combinations_pass(Mode::History, 30);
+}
+
+#[test]
 fn operators_equal_their_models() {
     // In these seeds of `rolling`, an instance restarts while its at-least-once writes are in flight.
     let late_writes = [5_106, 5_764];

@@ -192,16 +192,24 @@ fn is_temporary(error: &cluster::ClusterError) -> bool {
 }
 
 fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster::Result<()> {
-    // An administrator may have created it for a principal that cannot.
-    if !admin.partition_counts(&[name.to_owned()], REQUEST_LIMIT)?.is_empty() {
-        return Ok(());
-    }
     let topic = TopicInfo {
         name: name.to_owned(),
         partitions: 1,
         replication_factor: config.replication_factor.unwrap_or(-1),
         configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
     };
+    create_topic(admin, topic)
+}
+
+/// Creates a topic unless it exists.
+pub(in crate::runtime) fn create_topic(admin: &mut dyn Admin, topic: TopicInfo) -> cluster::Result<()> {
+    // An administrator may have created it for a principal that cannot.
+    if !admin
+        .partition_counts(std::slice::from_ref(&topic.name), REQUEST_LIMIT)?
+        .is_empty()
+    {
+        return Ok(());
+    }
     match admin.create_topics(&[topic], REQUEST_LIMIT) {
         Err(error) if error.code == TOPIC_ALREADY_EXISTS => Ok(()),
         created => created,

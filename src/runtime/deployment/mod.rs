@@ -12,10 +12,13 @@ mod scan;
 use std::{sync::Arc, time::Duration};
 
 pub(crate) use manifests::ManifestWriter;
+pub(super) use manifests::create_topic;
 use manifests::{ManifestReader, Stored};
 pub(crate) use operator::Operator;
-use operator::REQUEST_LIMIT;
+pub(super) use operator::REQUEST_LIMIT;
 use review::Review;
+pub(super) use review::has_processed;
+pub(super) use scan::{Scan, retry_if_missing};
 
 use super::topology;
 use crate::cluster::codes::*;
@@ -47,7 +50,7 @@ const FORBIDDEN: [i32; 3] = [
 ];
 
 /// The failure of one attempt.
-enum Failure {
+pub(super) enum Failure {
     /// Retry until the start-up timeout, then report this error.
     Retriable(Error),
     /// Like `Retriable`, while a client awaits a response.
@@ -66,7 +69,7 @@ impl From<ClusterError> for Failure {
     }
 }
 
-type Attempt<T = ()> = std::result::Result<T, Failure>;
+pub(super) type Attempt<T = ()> = std::result::Result<T, Failure>;
 
 /// A failed stage is repeated, and starts by reading the cluster's current state.
 enum Stage {

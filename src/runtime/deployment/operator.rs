@@ -6,7 +6,7 @@ use crate::cluster::{
     Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
 };
 
-pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+pub(in crate::runtime) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Admin access to the cluster, without group membership.
 pub(crate) struct Operator<'a> {
@@ -16,7 +16,7 @@ pub(crate) struct Operator<'a> {
 
 impl Operator<'_> {
     /// Returns the start and end offsets of each partition, or nothing if the topic does not exist.
-    pub(super) fn bounds(&mut self, topic: &str) -> Result<Vec<(TopicPartition, (i64, i64))>> {
+    pub(in crate::runtime) fn bounds(&mut self, topic: &str) -> Result<Vec<(TopicPartition, (i64, i64))>> {
         let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_LIMIT)?;
         if partitions.is_empty() {
             return Ok(Vec::new());
@@ -40,7 +40,7 @@ impl Operator<'_> {
 
     /// Returns a group's committed offsets, sorted. Those of deleted topics are omitted, because they cannot be
     /// committed again.
-    pub(super) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
+    pub(in crate::runtime) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let mut offsets = self.groups.committed(group, REQUEST_LIMIT)?;
         offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
         let mut topics: Vec<String> = offsets.iter().map(|o| o.partition.topic.to_string()).collect();

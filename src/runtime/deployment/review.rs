@@ -20,12 +20,13 @@ use crate::{
     config::{StreamsConfig, TopologyChanges},
     dsl::{
         engine::{RawRecord, Topology},
+        topology::HistoryPlan,
         topology::manifest::{self, Change, Changelog, Manifest, Retired, Risk, Store, Verdict, compare},
     },
     error::{Error, ErrorKind},
     task::{
-        Pending, held_records,
-        order::{is_marker, processed_below},
+        CommittedMetadata, Pending, held_records,
+        order::{HistoryPhase, is_marker, processed_below},
         partition_of,
     },
 };
@@ -93,6 +94,7 @@ impl Review {
                 format!("{NEVER}: {all}"),
             )));
         }
+        self.check_removed_history(operator)?;
         while let Some(change) = self.changes.get(self.examined).cloned() {
             if let Verdict::Rejected { risk, loss, remedy } = &change.verdict {
                 let found = match policy {
@@ -113,10 +115,12 @@ impl Review {
             let error = Error::new(ErrorKind::TopologyChanged, message).advised(
                 "apply the remedy, or accept the loss with topology_changes(TopologyChanges::Always) for one deployment",
             );
-            return Err(Failure::Fatal(match self.old.repartition_topics.contains(name) {
-                true => error,
-                false => error.store(name.as_str()),
-            }));
+            return Err(Failure::Fatal(
+                match self.old.repartition_topics.contains(name) || self.new.history.contains_key(name) {
+                    true => error,
+                    false => error.store(name.as_str()),
+                },
+            ));
         }
         let record = self.record(operator, has_other_topics)?;
         // Without a manifest, most differences are only details that the group does not know.
@@ -134,8 +138,60 @@ impl Review {
         Ok(record)
     }
 
+    /// The removal is compatible, but only the previous version can complete a warm start that has begun.
+    fn check_removed_history(&mut self, operator: &mut Operator<'_>) -> Attempt {
+        let removed = self
+            .old
+            .history
+            .keys()
+            .find(|topic| !self.new.history.contains_key(*topic));
+        let Some(topic) = removed
+            .filter(|_| self.config.topology_changes != TopologyChanges::Always)
+            .cloned()
+        else {
+            return Ok(());
+        };
+        let history = HistoryPlan::prefix(&self.config.application_id) + &topic;
+        let (inputs, offsets) = (all_inputs(&self.description), self.offsets(operator)?);
+        let mut own = offsets
+            .iter()
+            .filter(|o| inputs.iter().any(|input| *input == *o.partition.topic));
+        let has_begun = has_processed(offsets) && offsets.iter().any(|o| *o.partition.topic == history);
+        if !has_begun || own.all(|o| HistoryPhase::of_offset(&o.metadata) == Some(HistoryPhase::Done)) {
+            return Ok(());
+        }
+        let message = format!(
+            "the deployment is rejected: the topic {topic} has no history any more, but the warm start is not complete, so \
+             records would be lost or counted twice"
+        );
+        let error = Error::new(ErrorKind::TopologyChanged, message);
+        Err(Failure::Fatal(error.advised(
+            "run the previous version until it is ready, or run `millstream reset`",
+        )))
+    }
+
+    /// Describes what a new history or cut-over of a source topic would contradict.
+    fn find_history(&mut self, operator: &mut Operator<'_>, source: &str, risk: Risk) -> Attempt<Option<String>> {
+        let topic = HistoryPlan::prefix(&self.config.application_id) + source;
+        let is_loaded = operator.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
+        let is_known = matches!(self.stored, Stored::Manifest(_));
+        let offsets = self.offsets(operator)?;
+        // After a rollback of its removal, or if the manifest is missing. The loader compares the cut-over.
+        if risk == Risk::ProcessedInput && offsets.iter().any(|o| *o.partition.topic == topic) {
+            return Ok(None);
+        }
+        Ok(if has_processed(offsets) {
+            Some("the application has processed input".to_owned())
+        } else if risk == Risk::LoadedHistory && is_loaded {
+            Some(format!("{topic} is not empty"))
+        } else {
+            (is_known && self.members(operator)? > 0).then(|| "the other version is running".to_owned())
+        })
+    }
+
     fn record(&mut self, operator: &mut Operator<'_>, has_other_topics: bool) -> Attempt<Option<Record>> {
-        let is_stateless = self.new.internal_topics().is_empty() && self.new.stores.is_empty();
+        let is_stateless =
+            self.new.internal_topics().is_empty() && self.new.stores.is_empty() && self.new.history.is_empty();
         let may_be_rejected = match &self.stored {
             Stored::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
             Stored::Manifest(_) => has_other_topics,
@@ -188,6 +244,9 @@ impl Review {
         if risk == Risk::UnreadRecords {
             return Ok(counted(self.unread_records(operator, name)?, "or more records"));
         }
+        if matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory) {
+            return self.find_history(operator, name, risk);
+        }
         let retired = self.old.retired.get(name).cloned();
         let Some(store) = self
             .old
@@ -228,7 +287,7 @@ impl Review {
                     &format!("sampled rows of {topic} belong to another of {partitions} partitions"),
                 )
             }
-            Risk::Rows | Risk::OpenWindows | Risk::UnreadRecords => None,
+            Risk::Rows | Risk::OpenWindows | Risk::UnreadRecords | Risk::ProcessedInput | Risk::LoadedHistory => None,
         })
     }
 
@@ -379,6 +438,11 @@ fn include_group(manifest: &mut Manifest, group: Option<&GroupDescription>, appl
             manifest.include(name, changelog, !repartitioned.is_empty());
         }
     }
+}
+
+/// Whether a task has committed more than its start positions.
+pub(in crate::runtime) fn has_processed(offsets: &[OffsetToCommit]) -> bool {
+    (offsets.iter()).any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0)
 }
 
 fn has_rows(operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {

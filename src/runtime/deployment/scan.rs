@@ -16,16 +16,16 @@ const BATCH_RECORDS: usize = 1_000;
 /// Limits a step, so that start-up can be cancelled.
 const BATCHES_PER_STEP: usize = 100;
 
-pub(super) type Ranges = Vec<(TopicPartition, Range<i64>)>;
+pub(in crate::runtime) type Ranges = Vec<(TopicPartition, Range<i64>)>;
 
 /// Reads the committed records of one partition after another. After a [`Failure::Retriable`], start a new scan.
-pub(super) struct Scan {
+pub(in crate::runtime) struct Scan {
     consumer: Option<Box<dyn Consumer>>,
     ranges: Ranges,
 }
 
 impl Scan {
-    pub(super) fn new(cluster: &dyn Cluster, application_id: &str, mut ranges: Ranges) -> Attempt<Self> {
+    pub(in crate::runtime) fn new(cluster: &dyn Cluster, application_id: &str, mut ranges: Ranges) -> Attempt<Self> {
         ranges.retain(|(_, range)| !range.is_empty());
         let config = ConsumerConfig {
             client_id: format!("{application_id}-start"),
@@ -37,22 +37,22 @@ impl Scan {
             for (partition, range) in &ranges {
                 consumer
                     .assign(partition, StartOffset::At(range.start))
-                    .map_err(failure)?;
+                    .map_err(retry_if_missing)?;
             }
         }
         Ok(Self { consumer, ranges })
     }
 
     /// Succeeds once all records have been visited, or `visit` has returned false.
-    pub(super) fn poll(&mut self, mut visit: impl FnMut(i32, RawRecord<'_>) -> bool) -> Attempt {
+    pub(in crate::runtime) fn poll(&mut self, mut visit: impl FnMut(i32, RawRecord<'_>) -> bool) -> Attempt {
         let mut has_advanced = false;
         for _ in 0..BATCHES_PER_STEP {
             let (Some(consumer), Some((partition, range))) = (&mut self.consumer, self.ranges.last_mut()) else {
                 return Ok(());
             };
-            consumer.serve().map_err(failure)?;
+            consumer.serve().map_err(retry_if_missing)?;
             let before = range.start;
-            match consumer.fetch(partition, BATCH_RECORDS).map_err(failure)? {
+            match consumer.fetch(partition, BATCH_RECORDS).map_err(retry_if_missing)? {
                 Fetched::Records(batch) => {
                     for record in (0..batch.len()).map(|n| batch.get(n)) {
                         range.start = record.offset + 1;
@@ -83,8 +83,8 @@ impl Scan {
     }
 }
 
-/// Records and topics can be deleted during a scan.
-fn failure(error: ClusterError) -> Failure {
+/// Records and topics can be deleted during a scan, and brokers learn of a new topic one by one.
+pub(in crate::runtime) fn retry_if_missing(error: ClusterError) -> Failure {
     match error.is_unknown_topic() || error.class == ErrorClass::Corrupted {
         true => error.of_class(ErrorClass::Retry).into(),
         false => error.into(),

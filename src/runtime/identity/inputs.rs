@@ -92,6 +92,8 @@ impl Survey<'_> {
             epoch: committed.and_then(|lineage| Some((lineage.position(topic)?.offset, lineage.leader_epoch?))),
             kind: match self.subtopology.sources.get(index) {
                 Some(TopicRef::Internal(_)) => SourceKind::Repartition,
+                // A history topic is also written by the application alone, and purged.
+                Some(TopicRef::External(source)) if source != topic => SourceKind::Repartition,
                 _ if changelogs.iter().any(|c| c.partition == input.partition) => SourceKind::Table,
                 _ => SourceKind::Plain,
             },

@@ -54,6 +54,8 @@ pub(crate) struct Identified {
     pub(super) starts: Vec<OffsetToCommit>,
     /// Inputs whose committed offset has no topic ID, although the topic has one.
     pub(super) unconfirmed: Vec<TopicPartition>,
+    /// The high watermarks of its history partitions and their source partitions.
+    pub(super) history_ends: BTreeMap<TopicPartition, i64>,
     /// Local state was discarded.
     pub(super) is_wiped: bool,
 }
@@ -163,6 +165,7 @@ impl<'a> Survey<'a> {
             starts: self.starts(inputs, &sources, opened.clone()),
             sources,
             is_wiped,
+            history_ends: BTreeMap::new(),
             logs: TaskLogs {
                 opened,
                 ordered_ends: self.ordered_ends.clone(),

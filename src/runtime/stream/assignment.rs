@@ -14,6 +14,7 @@ use crate::{
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
     runtime::{
+        history::history_partitions,
         link::ToThread,
         source_tables::in_source,
         updater::{Command, OpenRequest, Opened, OpenedTask},
@@ -253,6 +254,10 @@ impl StreamThread {
                 topic: topic.full_name(&self.cx.config.application_id).into(),
                 partition: task.partition,
             }));
+            if let Some(part) = self.subtopology(*task) {
+                let id = &self.cx.config.application_id;
+                partitions.extend(history_partitions(&self.cx.topology, id, (part, task.partition)));
+            }
         }
         let request = GroupRequest::FetchOffsets {
             // A classic group does not validate the member on an offset fetch.
@@ -443,6 +448,7 @@ impl StreamThread {
         super::time::start(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.ordering.spill.clone(), now.wall_ms);
+        task.start_history(&self.cx.topology, &opened.identified.history_ends);
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
         }

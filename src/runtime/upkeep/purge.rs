@@ -1,4 +1,4 @@
-//! Deletes processed records from repartition topics, which have unlimited retention and would fill the brokers' disks.
+//! Deletes processed records from repartition and history topics, which have unlimited retention and would fill the brokers' disks.
 //!
 //! It purges only the topology's own topics, and only up to offsets that this instance has committed.
 
@@ -30,7 +30,10 @@ pub(crate) struct Processed {
 impl Processed {
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Self {
         Self {
-            topics: repartition_topics(topology, application_id).map(Arc::from).collect(),
+            topics: repartition_topics(topology, application_id)
+                .chain(topology.history_plan().history_topics(application_id))
+                .map(Arc::from)
+                .collect(),
             committed: Mutex::default(),
         }
     }

@@ -86,7 +86,9 @@ impl Checker {
             },
             application_id: plan.config.application_id.clone(),
             world: world.clone(),
-            repartitions: repartition_topics(&plan.topology, &plan.config.application_id).collect(),
+            repartitions: repartition_topics(&plan.topology, &plan.config.application_id)
+                .chain(plan.topology.history_plan().history_topics(&plan.config.application_id))
+                .collect(),
             purged: BTreeMap::new(),
             seen: -1,
             due: BTreeMap::new(),

@@ -10,7 +10,10 @@ use super::{
     names::{self, earlier},
     packed,
 };
-use crate::task::{Lineage, MovePhase, Pending, TableMarker, order::Checkpoint};
+use crate::task::{
+    Lineage, MovePhase, Pending, TableMarker,
+    order::{Checkpoint, HistoryPhase},
+};
 
 /// Optional content is stored only while the text stays within this length. All offsets of a commit are written as one
 /// record batch, which brokers limit to 1 MiB.
@@ -60,6 +63,7 @@ impl OffsetMetadata {
             }
             names::KEYS_CHECKED => self.keys_checked = true,
             names::MOVE_PHASE => self.move_phase = MovePhase::ALL.into_iter().find(|phase| *phase as i64 == value),
+            names::HISTORY => self.history_phase = HistoryPhase::ALL.into_iter().find(|phase| *phase as i64 == value),
             names::MOVE_LIMIT => self.move_limit = Some(value),
             names::SEEN => self.seen = Some(value),
             names::STAMPED => self.stamped = Some(value),
@@ -141,6 +145,7 @@ impl OffsetMetadata {
             (names::KEYS_CHECKED, self.keys_checked.then_some(1)),
             (names::MOVE_PHASE, self.move_phase.map(|phase| phase as i64)),
             (names::MOVE_LIMIT, self.move_limit),
+            (names::HISTORY, self.history_phase.map(|phase| phase as i64)),
             (names::SEEN, self.seen),
             (names::STAMPED, self.stamped),
             (names::HELD, work.held.map(held)),

@@ -16,7 +16,10 @@ mod vectors;
 pub(super) use clocks::Clocks;
 pub use envelope::CommittedMetadata;
 
-use super::{Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker, order::Checkpoint};
+use super::{
+    Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
+    order::{Checkpoint, HistoryPhase},
+};
 use crate::dsl::engine::TaskGraph;
 
 /// The most bytes of unknown entries that a task commits again.
@@ -39,6 +42,7 @@ pub(super) struct OffsetMetadata {
     pub(super) work: Work,
     /// Whether all stored keys of the task are known to have the current encoding.
     pub(super) keys_checked: bool,
+    pub(super) history_phase: Option<HistoryPhase>,
     pub(super) move_phase: Option<MovePhase>,
     /// The offset at which the records of the partition start to have the partitioning that rows move to.
     pub(super) move_limit: Option<i64>,

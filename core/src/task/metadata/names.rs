@@ -23,6 +23,7 @@ pub(super) const MERGE: &str = "millstream-merge/";
 pub(super) const HELD: &str = "#held";
 /// The value is `open stage << 1 | is due`.
 pub(super) const PENDING: &str = "#pending";
+pub(super) const HISTORY: &str = "#warm";
 pub(super) const DUE: &str = "#due";
 pub(super) const REWOUND: &str = "#went-back";
 pub(super) const STREAM_TIME: &str = "#time";

@@ -99,6 +99,7 @@ prop_compose! {
         OffsetMetadata {
             partition_time,
             lineage,
+            history_phase: crate::task::order::HistoryPhase::ALL.get(phase % 3).copied(),
             table: table.map(|(in_source, switched)| TableMarker { in_source, switched }),
             seen,
             stamped,

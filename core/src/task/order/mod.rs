@@ -2,6 +2,7 @@
 
 mod blocked;
 mod checkpoint;
+mod history;
 mod input;
 mod lane;
 mod merge;
@@ -20,6 +21,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 pub use blocked::BlockedTask;
 pub(super) use checkpoint::Checkpoint;
 pub use checkpoint::{has_checkpoint, processed_below, time_seen};
+pub use history::HistoryPhase;
 pub(super) use input::InputOrder;
 pub use queue::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub use stamp::is_marker;
@@ -62,6 +64,7 @@ pub(super) struct TaskOrder {
     published: i64,
     /// The wall-clock time, if `rewind_stream_time` is set.
     distrusted_after: Option<i64>,
+    warm_start: Option<history::WarmStart>,
 }
 
 impl TaskOrder {
@@ -145,6 +148,7 @@ impl Task {
             collector: collector.clone(),
             published: -1,
             distrusted_after: self.time.is_rewound().then_some(wall_ms),
+            warm_start: None,
         }));
     }
 

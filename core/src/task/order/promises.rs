@@ -92,7 +92,7 @@ impl Task {
                     .update(|(_, stamp)| (lane.number, stamp.max(earliest)));
             }
         }
-        Ok(is_ready)
+        Ok(self.follow_history() || is_ready)
     }
 
     /// Seeks back to the position of each input that was scanned ahead and has drained its buffer, or was searched.

@@ -69,6 +69,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         } = options;
         let (mut builder, name) = (self.builder.borrow_mut(), settings.name.clone());
         builder.check_name(&name);
+        builder.opt_in(&name, settings.takes_history);
         let is_ignored = settings.batch.is_some() && !kind.is_batched;
         if let Some(problem) = settings
             .problem()

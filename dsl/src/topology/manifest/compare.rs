@@ -9,7 +9,7 @@ const FINISH: &str = "stop the input and call KafkaStreams::finish in the previo
 /// One difference between two versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The store or repartition topic.
+    /// The store or topic.
     pub name: String,
     /// A sentence with the operator, and the old and new value.
     pub what: String,
@@ -46,6 +46,10 @@ pub enum Risk {
     MisplacedKeys,
     /// Records of a repartition topic above its committed offsets.
     UnreadRecords,
+    /// Input that has been processed without the history of a source topic.
+    ProcessedInput,
+    /// Records in the history topic of a source topic, or any processed input.
+    LoadedHistory,
 }
 
 impl Verdict {
@@ -108,7 +112,45 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     for topic in new.repartition_topics.difference(&old.repartition_topics) {
         add(topic, vec![(format!("the topic {topic} is new"), Verdict::Compatible)]);
     }
+    for topic in BTreeSet::from_iter(old.history.keys().chain(new.history.keys())) {
+        add(topic, Vec::from_iter(history_change(topic, old, new)));
+    }
+    for (name, before) in &old.stores {
+        let has_history = before.inputs.iter().any(|topic| old.history.contains_key(topic));
+        let loses_changelog = new.stores.get(name).is_some_and(|store| store.changelog.is_none());
+        if has_history && before.changelog.is_some() && loses_changelog {
+            let remedy = "keep its logging on, and reuse_table_source_topics off";
+            let verdict = rejected(Risk::Rows, "the rows from its history could not be restored", remedy);
+            add(name, vec![(format!("the store {name} loses its changelog"), verdict)]);
+        }
+    }
     changes
+}
+
+fn history_change(topic: &str, old: &Manifest, new: &Manifest) -> Option<(String, Verdict)> {
+    Some(match (old.history.get(topic), new.history.get(topic)) {
+        (None, Some(_)) => (
+            format!("history is added to the topic {topic}"),
+            rejected(
+                Risk::ProcessedInput,
+                "it would follow newer records, and repeat some",
+                "use a new application ID, or rebuild the state with `millstream reset`",
+            ),
+        ),
+        (Some(was), Some(is)) if was != is => (
+            format!("the cut-over of the topic {topic} was {was} and is {is}"),
+            rejected(
+                Risk::LoadedHistory,
+                "the records in between would be lost or counted twice",
+                "keep the value, remove history_before, or load the history again after `millstream reset`",
+            ),
+        ),
+        (Some(_), None) => (
+            format!("the topic {topic} has no history any more"),
+            Verdict::Compatible,
+        ),
+        _ => return None,
+    })
 }
 
 fn rejected(risk: Risk, loss: impl Into<String>, remedy: impl Into<String>) -> Verdict {

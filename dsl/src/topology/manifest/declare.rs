@@ -37,6 +37,8 @@ impl Topology {
                 }
             }
         }
+        let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
+        manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
         manifest
     }
 }

@@ -30,6 +30,9 @@ pub struct Manifest {
     pub generation: u64,
     pub stores: BTreeMap<String, Store>,
     pub repartition_topics: BTreeSet<String>,
+    /// The cut-over of each source topic that has history.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub history: BTreeMap<String, i64>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
@@ -121,7 +124,9 @@ impl Manifest {
 
     /// Whether both describe the same stores and topics.
     pub fn agrees_with(&self, other: &Self) -> bool {
-        self.stores == other.stores && self.repartition_topics == other.repartition_topics
+        self.stores == other.stores
+            && self.repartition_topics == other.repartition_topics
+            && self.history == other.history
     }
 
     /// Returns the changelogs and repartition topics in use.

@@ -40,7 +40,10 @@ impl Case<'_> {
     /// Also returns the number of results that were compared. The error starts with the trace if one is kept.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = Draw::new(self.seed ^ (self.arrival as u64 + 1) << 32);
-        let origin = if self.arrival == Arrival::Live {
+        let origin = if self.plan.warm_start.is_some() {
+            // The cut-over must be in the past, also for a clock that jumps back.
+            NOW_MS - 2 * HOUR_MS
+        } else if self.arrival == Arrival::Live {
             NOW_MS
         } else {
             NOW_MS - HOUR_MS
@@ -111,7 +114,8 @@ impl Case<'_> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
-        let lasting_ms = pick(draw, &[400, 800, 1_500]);
+        // The faults must outlast a load and its takeover.
+        let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
         let (config, topology) = (
             in_group(self.config(draw), protocol, standbys),
             build::topology(plan, origin)?,
@@ -149,6 +153,13 @@ impl Case<'_> {
             };
             let is_slow = self.arrival == Arrival::Live && *partition == slow_partition;
             let written = millis(written_ms + if is_slow { MAX_DELAY_MS.unsigned_abs() - 10 } else { 0 });
+            let written = match &plan.warm_start {
+                Some(_) if plan.closes_when_idle => Duration::ZERO,
+                Some(start) => start
+                    .written_ms((*time, record), draw, lasting_ms)
+                    .map_or(written, millis),
+                None => written,
+            };
             let node = &plan.nodes[record.source];
             let value = match node.op {
                 Op::SourceTable { .. } => node.algebra.row(record.key, record.value),

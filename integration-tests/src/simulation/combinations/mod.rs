@@ -8,6 +8,7 @@ mod draw;
 mod functions;
 mod model;
 mod plan;
+mod warm_start;
 
 use std::ops::Range;
 
@@ -24,6 +25,9 @@ use plan::{CLOSING_KEY, Plan, Promise};
 pub const FIRST_SEED: u64 = 3 * CLASSIC_SEEDS;
 const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
 
+/// The upper half of the back-fill seeds.
+const HISTORY_SEEDS: Range<u64> = FIRST_SEED + 7 * SEEDS_PER_MODE / 2..FIRST_SEED + 4 * SEEDS_PER_MODE;
+
 /// Only events that every mode has: without fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
@@ -38,22 +42,36 @@ pub enum Mode {
     Unordered,
     /// Exactly-once, with table operators that a deployment adds: the final table is the model's.
     Backfill,
+    /// A warm start at a random time: the results are those of one uninterrupted run.
+    History,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 4] = [Self::Ordered, Self::AtLeastOnce, Self::Unordered, Self::Backfill];
+    pub const ALL: [Self; 5] = [
+        Self::Ordered,
+        Self::AtLeastOnce,
+        Self::Unordered,
+        Self::Backfill,
+        Self::History,
+    ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
-        Self::ALL
+        if HISTORY_SEEDS.contains(&seed) {
+            return Some(Self::History);
+        }
+        Self::ALL[..4]
             .get((seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE) as usize)
             .copied()
     }
 
     /// Returns the start of its range of seeds.
     pub fn first_seed(self) -> u64 {
-        FIRST_SEED + self as u64 * SEEDS_PER_MODE
+        match self {
+            Self::History => HISTORY_SEEDS.start,
+            _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
+        }
     }
 
     /// Returns the injected bugs that its seeds must detect.
@@ -71,6 +89,7 @@ impl Mode {
                 "HeldInputNotStored",
             ],
             Self::AtLeastOnce | Self::Backfill => &[],
+            Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
     }
@@ -88,6 +107,7 @@ impl Mode {
             Self::AtLeastOnce => "at-least-once combinations",
             Self::Unordered => "unordered combinations",
             Self::Backfill => "back-filled combinations",
+            Self::History => "warm-started combinations",
         }
     }
 }
@@ -103,7 +123,7 @@ impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
         let promise = match Mode::of(seed)? {
-            Mode::Ordered => Promise::Ordered,
+            Mode::Ordered | Mode::History => Promise::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
@@ -111,7 +131,10 @@ impl Combination {
         };
         // The first draws of neighbouring seeds are correlated.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
-        let (plan, results) = draw::plan(&mut draw, promise);
+        let (plan, results) = match Mode::of(seed)? {
+            Mode::History => warm_start::plan(&mut draw),
+            _ => draw::plan(&mut draw, promise),
+        };
         Some(Self { seed, plan, results })
     }
 

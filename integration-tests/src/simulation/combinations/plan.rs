@@ -219,6 +219,7 @@ pub(super) struct Plan {
     pub(super) nodes: Vec<Node>,
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
     pub(super) earlier_nodes: Option<usize>,
+    pub(super) warm_start: Option<super::warm_start::WarmStart>,
     /// In offset order.
     pub(super) input: Vec<Input>,
 }
@@ -274,6 +275,9 @@ impl fmt::Display for Plan {
             "{:?}, ordered: {}, close_when_idle: {}, caches: {}, table to topic: {}, partitions: {}",
             self.promise, self.ordered, self.closes_when_idle, self.caches, self.table_to_topic, self.partitions
         )?;
+        self.warm_start
+            .iter()
+            .try_for_each(|start| writeln!(f, "  {start:?}"))?;
         for (n, node) in self.nodes.iter().enumerate() {
             if self.earlier_nodes == Some(n) {
                 writeln!(f, "  added by a deployment:")?;

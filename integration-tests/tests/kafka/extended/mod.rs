@@ -11,4 +11,5 @@ mod page;
 mod providers;
 mod schema_registry;
 mod sqlite_windows;
+mod warm_start;
 mod web_ui;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 
 use super::functions::{Algebra, DELETED};
-use super::plan::{Join, JoinType, Key, Node, OUTPUT, Op, Plan, late_topic, source_topic};
+use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic};
 
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
@@ -96,16 +96,16 @@ pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result
 pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
     let (builder, built) = define(plan, plan.nodes.len(), origin)?;
     match built.last().ok_or("the plan is empty")? {
-        Built::Stream(stream) => stream.to(OUTPUT),
-        Built::Table(table) if plan.table_to_topic => table.to_stream().to(OUTPUT),
+        Built::Stream(stream) => stream.to(plan.produced()),
+        Built::Table(table) if plan.table_to_topic => table.to_stream().to(plan.produced()),
         Built::Table(table) => table
             .to_stream()
             .map_values(|value| value.unwrap_or(DELETED))
-            .to(OUTPUT),
+            .to(plan.produced()),
         Built::Windowed(table) => table
             .to_stream()
             .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
-            .to(OUTPUT),
+            .to(plan.produced()),
     }
     builder.build().map_err(|error| error.to_string())
 }
@@ -154,10 +154,10 @@ impl Site<'_> {
     }
 
     fn add(&self) -> Option<Built> {
-        let (algebra, topic) = (self.algebra, source_topic(self.built.len()));
+        let (algebra, topic) = (self.algebra, self.plan.consumed(self.built.len(), self.origin));
         let stream = match self.node.op {
-            Op::Source { .. } => self.builder.stream(topic.as_str()),
-            Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic.as_str(), self.store()))),
+            Op::Source { .. } => self.builder.stream(topic),
+            Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic, self.store()))),
             Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),
             Op::FlatMap => self
                 .stream(0)?

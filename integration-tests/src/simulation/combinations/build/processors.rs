@@ -103,6 +103,7 @@ impl Site<'_> {
     fn call_options<W: 'static>(&self, capacity: usize) -> Async<i64, i64, W> {
         let options = Async::named(self.name())
             .order(CallOrder::Input)
+            .with_history()
             .hold(capacity, 1 << 20);
         options.timeout(millis(200)).retries(100).backoff(millis(1))
     }

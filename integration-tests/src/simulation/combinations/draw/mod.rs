@@ -87,6 +87,7 @@ impl<'a> Generator<'a> {
             },
             nodes: Vec::new(),
             earlier_nodes: None,
+            warm_start: None,
             input: Vec::new(),
         };
         Self { draw, plan, depth: 0 }

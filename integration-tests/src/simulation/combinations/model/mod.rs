@@ -252,11 +252,13 @@ impl Model<'_> {
 
     fn late(&mut self, n: usize, record: Record) {
         self.results.missed += 1;
-        self.results.late.push((n, record));
+        if self.plan.writes(self.clock, false) {
+            self.results.late.push((n, record));
+        }
     }
 
     fn forward(&mut self, n: usize, record: Record) {
-        if n + 1 == self.states.len() {
+        if n + 1 == self.states.len() && self.plan.writes(self.clock, true) {
             self.results.output.push(record);
         }
         for child in 0..self.children[n].len() {

@@ -1,0 +1,149 @@
+//! A task's part in a warm start: each source partition takes over from its history, and the task passes the cut-over.
+//!
+//! A history partition is one more input of its source's lane, with stamps before the cut-over. The stamps of the source
+//! partition start at the cut-over, so the clock of every task gets there even if no live record follows.
+
+use std::collections::BTreeMap;
+
+use super::{InputOrder, stamp::Stamp};
+use crate::{
+    cluster::TopicPartition,
+    dsl::engine::Topology,
+    task::{Task, metadata::OffsetMetadata},
+};
+
+/// How far a task is past the cut-over. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HistoryPhase {
+    /// It has processed all history, but its source partitions may still repeat some.
+    Overlap = 1,
+    /// It no longer depends on `history_before`.
+    Done = 2,
+}
+
+impl HistoryPhase {
+    pub(in crate::task) const ALL: [Self; 2] = [Self::Overlap, Self::Done];
+
+    /// Reads the phase from offset metadata. None: the task has not passed a cut-over.
+    pub fn of_offset(metadata: &str) -> Option<Self> {
+        OffsetMetadata::decode(metadata).history_phase
+    }
+}
+
+/// An index into the task's inputs, and the end offset of that partition when the task was opened.
+type Bounded = (usize, i64);
+
+/// The warm start of a task that is not done.
+pub(super) struct WarmStart {
+    cut_over: i64,
+    /// The source partitions that have history.
+    live: Vec<Bounded>,
+    /// The source partitions that still wait, each with its history if there is a partition for it.
+    waiting: Vec<(Bounded, Option<Bounded>)>,
+}
+
+impl Task {
+    /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the high
+    /// watermarks of both.
+    pub fn start_history(&mut self, topology: &Topology, ends: &BTreeMap<TopicPartition, i64>) {
+        let plan = topology.history_plan();
+        let (Some(order), Some(cut_over)) = (&mut self.order, plan.cut_over) else {
+            return;
+        };
+        let bounded = |n: usize| Some((n, *ends.get(&self.inputs[n].partition)?));
+        let (live, histories): (Vec<Bounded>, Vec<Bounded>) = (0..self.inputs.len())
+            .filter_map(bounded)
+            .partition(|(n, _)| plan.topics.contains(&self.inputs[*n].partition.topic));
+        let mut waiting = Vec::new();
+        for &(n, end) in &live {
+            let is_own = |(other, _): &Bounded| self.inputs[*other].source == self.inputs[n].source;
+            let history = histories.iter().copied().find(is_own);
+            let lane = order.lanes.iter_mut().find(|lane| lane.inputs.contains(&n));
+            if let Some((lane, (history, _))) = lane.zip(history) {
+                lane.inputs.push(history);
+                self.inputs[history].is_history = true;
+            }
+            let input = &mut self.inputs[n];
+            (input.cut_over, input.awaits_history) = (Some(cut_over), true);
+            if let InputOrder::Source(source) = &mut input.order {
+                (source.time, source.seen) = (source.time.max(cut_over), source.seen.max(cut_over));
+            }
+            waiting.push(((n, end), history));
+        }
+        order.warm_start = Some(WarmStart {
+            cut_over,
+            live,
+            waiting,
+        });
+        self.graph
+            .skip_output_before(self.history_phase.is_none().then_some(cut_over));
+        self.take_over_from_history();
+    }
+
+    /// Runs after the promises have been updated. Returns whether an input has taken over from its history.
+    pub(super) fn follow_history(&mut self) -> bool {
+        let Some(order) = &mut self.order else { return false };
+        let Some(warm_start) = &order.warm_start else {
+            return false;
+        };
+        if !warm_start.waiting.is_empty() {
+            return self.take_over_from_history();
+        }
+        let held = self.graph.held_stamp().map(|(stamp, _)| Stamp(stamp));
+        let emitting = self
+            .graph
+            .is_emitting()
+            .then(|| order.collector.stamper.current.get().1);
+        let mut stamps = order.lanes.iter().map(|lane| lane.promise).chain(held).chain(emitting);
+        let has_passed = stamps.all(|stamp| stamp.time() >= warm_start.cut_over);
+        let is_past_overlap = |(n, end): &Bounded| self.inputs[*n].position >= Some(*end);
+        let phase = has_passed.then(|| match warm_start.live.iter().all(is_past_overlap) {
+            true => HistoryPhase::Done,
+            false => HistoryPhase::Overlap,
+        });
+        if phase.max(self.history_phase) == Some(HistoryPhase::Done) {
+            order.warm_start = None;
+        }
+        if phase > self.history_phase {
+            // From now on the stamp does not matter. It is unknown after a restart, and stale for output without a record.
+            self.graph.skip_output_before(None);
+            self.history_phase = phase;
+            (self.dirty, self.logs.wants_commit) = (true, true);
+        }
+        false
+    }
+
+    /// Ends each history that is committed to its end. Under at-least-once, a crash could otherwise repeat some of it
+    /// after the readers have passed the cut-over.
+    fn take_over_from_history(&mut self) -> bool {
+        let Some(order) = &mut self.order else { return false };
+        let Some(warm_start) = &mut order.warm_start else {
+            return false;
+        };
+        let before = warm_start.waiting.len();
+        warm_start.waiting.retain(|&((live, live_end), history)| {
+            if let Some((n, end)) = history {
+                let input = &self.inputs[n];
+                if input.committed.as_ref().is_none_or(|(offset, _)| *offset < end) {
+                    self.logs.wants_commit |= input.position >= Some(end);
+                    return true;
+                }
+                let time = input.partition_time;
+                self.inputs[live].partition_time = self.inputs[live].partition_time.max(time);
+                for lane in &mut order.lanes {
+                    lane.inputs.retain(|other| *other != n);
+                }
+            }
+            let input = &mut self.inputs[live];
+            input.awaits_history = false;
+            self.graph
+                .skip_input_before(input.source, warm_start.cut_over, live_end);
+            if self.history_phase.is_none() {
+                // The offsets of the history have been used for the IDs of async calls.
+                self.graph.restart_log(&input.partition.topic, Some(0));
+            }
+            false
+        });
+        warm_start.waiting.len() < before
+    }
+}

@@ -1,0 +1,107 @@
+//! The two filters of a warm start: history causes no output, and a source topic does not repeat it.
+//!
+//! The runtime switches both on. Any other owner of a graph therefore ignores `history_before`.
+use std::{cell::RefCell, rc::Rc};
+
+use millstream_state::Headers;
+
+use super::{
+    Around, DropReason, ProcessError, ProcessResult, RawRecord, SourceIndex, SourcePort, TaskContext, TaskGraph,
+    Upcoming, WrappedRecord, mutants::is_injected, warnings::Throttle,
+};
+
+/// Wraps an operator that skips history.
+///
+/// The stamp decides, not the timestamp: a window that closes after the cut-over is live output, however old its records.
+pub(crate) struct SkipHistory;
+
+impl Around for SkipHistory {
+    fn around(
+        &self,
+        cx: &TaskContext,
+        record: &WrappedRecord<'_>,
+        process: &mut dyn FnMut() -> ProcessResult,
+    ) -> ProcessResult {
+        let is_before = |cut_over: i64| match is_injected("HistorySkippedByTimestamp") {
+            true => record.timestamp < cut_over,
+            false => cx.collector().stamp(false).0 >> 64 < u128::from(cut_over.unsigned_abs()),
+        };
+        match cx.output_from.get().is_some_and(is_before) {
+            true => Ok(()),
+            false => process(),
+        }
+    }
+}
+
+/// The entry of a source topic whose history has been processed.
+struct AfterHistory {
+    inner: Rc<dyn SourcePort>,
+    cut_over: i64,
+    /// Records from this offset on were written after the history was loaded.
+    end: i64,
+    late: RefCell<Throttle>,
+}
+
+impl SourcePort for AfterHistory {
+    fn extract_timestamp(
+        &self,
+        cx: &TaskContext,
+        raw: &RawRecord<'_>,
+        partition_time: i64,
+    ) -> Result<i64, Box<ProcessError>> {
+        self.inner.extract_timestamp(cx, raw, partition_time)
+    }
+
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.inner.expect(next)
+    }
+
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        self.inner.reencoded_key(cx, raw)
+    }
+
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.inner.can_read(cx, raw)
+    }
+
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        if !(0..self.cut_over).contains(&timestamp) || is_injected("OverlapProcessedTwice") {
+            return self.inner.process(cx, raw, timestamp, headers);
+        }
+        if raw.offset < self.end {
+            return Ok(());
+        }
+        cx.count_dropped_as(DropReason::Late);
+        if let Some(count) = self.late.borrow_mut().add(cx.wall_clock_ms()) {
+            tracing::warn!(
+                topic = raw.topic,
+                partition = cx.partition(),
+                offset = raw.offset,
+                count,
+                "records from before the cut-over were written after the history was loaded, and are dropped; if the history \
+                 lacks them, reset the application and choose an earlier cut-over"
+            );
+        }
+        Ok(())
+    }
+}
+
+#[doc(hidden)]
+impl TaskGraph {
+    /// Makes the operators that skip history do so for stamps before this time. `None` lets everything pass.
+    pub fn skip_output_before(&self, cut_over: Option<i64>) {
+        self.context.output_from.set(cut_over);
+    }
+
+    /// Makes a source skip records from before the cut-over. They are expected only below the offset `end`.
+    pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end: i64) {
+        if let Some(entry) = self.entries.get_mut(source.0 as usize) {
+            entry.port = Rc::new(AfterHistory {
+                inner: entry.port.clone(),
+                cut_over,
+                end,
+                late: RefCell::default(),
+            });
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Plans a warm start: which sources have history, and which operators skip it.
+//!
+//! It adds no node, store or topic to the topology, so names and fingerprints are the same with and without it.
+use std::{
+    any::Any,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{
+    Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
+    holding::{beyond, holding},
+    node::{Node, NodeKind},
+    ordering::reachable,
+};
+
+/// The warm start of a topology. Empty without one. Not a stable interface.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct HistoryPlan {
+    /// The first event time that is taken from the source topics.
+    pub cut_over: Option<i64>,
+    /// The source topics that have history.
+    pub topics: BTreeSet<Arc<str>>,
+    /// The `HistoryFormat` of each of them.
+    pub formats: BTreeMap<Arc<str>, Arc<dyn Any + Send + Sync>>,
+    /// The sinks and async operators that take history.
+    opted_in: BTreeSet<Arc<str>>,
+    /// The processors that exist for their side effect.
+    pub(crate) terminals: BTreeSet<Arc<str>>,
+    /// The operators that skip history.
+    pub(super) skipping: BTreeSet<Arc<str>>,
+}
+
+impl HistoryPlan {
+    /// Returns what the names of an application's history topics start with. The source topic follows.
+    pub fn prefix(application_id: &str) -> String {
+        format!("{application_id}-millstream-history-")
+    }
+
+    /// Returns the topic that holds the position of each loader.
+    pub fn positions_topic(application_id: &str) -> String {
+        format!("{application_id}-millstream-positions")
+    }
+
+    /// Returns the topic that holds the history of a source topic, if it has any.
+    pub fn topic_of(&self, application_id: &str, source: &str) -> Option<String> {
+        self.topics
+            .contains(source)
+            .then(|| Self::prefix(application_id) + source)
+    }
+
+    /// Returns all history topics.
+    pub fn history_topics(&self, application_id: &str) -> impl Iterator<Item = String> {
+        self.topics
+            .iter()
+            .map(move |source| Self::prefix(application_id) + source)
+    }
+
+    pub(super) fn covers(&self, topic: &TopicRef) -> bool {
+        matches!(topic, TopicRef::External(name) if self.topics.contains(name))
+    }
+}
+
+impl Builder {
+    /// Records whether a sink or an async operator takes history.
+    pub(crate) fn opt_in(&mut self, name: &Arc<str>, takes_history: bool) {
+        self.history.opted_in.extend(takes_history.then(|| name.clone()));
+    }
+}
+
+impl Topology {
+    #[doc(hidden)]
+    pub fn history_plan(&self) -> &HistoryPlan {
+        &self.inner.history
+    }
+
+    /// Whether the records of a source topic reach a store before any repartition, so that their partition matters.
+    #[doc(hidden)]
+    pub fn keeps_state_by_partition(&self, topic: &Arc<str>) -> bool {
+        let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
+        let sources = (0..nodes.len()).filter(|n| nodes[*n].source_topics().contains(&topic));
+        let mut below = sources.flat_map(|source| reachable(source, |n| nodes[n].children.clone()));
+        below.any(|n| has_state(&nodes[n]))
+    }
+}
+
+/// The records that an async operator holds do not count.
+fn has_state(node: &Node) -> bool {
+    node.stores.len() > usize::from(holding(node).is_some())
+}
+
+pub(super) fn plan(writer: &mut TopologyWriter) {
+    let (nodes, history) = (&writer.nodes, &writer.history);
+    let has_history = |n: &usize| nodes[*n].source_topics().iter().any(|topic| history.covers(topic));
+    let sources: Vec<usize> = (0..nodes.len()).filter(has_history).collect();
+    let has_effect = |node: &Node| match &node.kind {
+        NodeKind::Sink { target, .. } => !matches!(target, SinkTarget::Internal(_)),
+        _ => holding(node).is_some() || history.terminals.contains(&node.name),
+    };
+    let mut skipping: BTreeSet<usize> = sources.iter().flat_map(|source| beyond(nodes, *source)).collect();
+    skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
+    let warnings: Vec<String> = skipping.iter().filter_map(|n| warning(writer, *n)).collect();
+    let in_source = writer.stores.iter().filter(|store| {
+        let topic = store.source_changelog.as_ref();
+        topic.is_some_and(|topic| history.topics.contains(topic))
+    });
+    let mut violations: Vec<(Arc<str>, &str)> = in_source
+        .map(|store| {
+            let message = "a read-only store is restored from its topic, so history_before does not apply: use a table";
+            (store.spec.name.clone(), message)
+        })
+        .collect();
+    if let Some(source) = sources.first().filter(|_| !writer.event_time.ordered) {
+        let message = "history_before requires builder.event_time(EventTime::ordered())";
+        violations.push((nodes[*source].name.clone(), message));
+    }
+    writer.history.skipping = skipping.iter().map(|n| nodes[*n].name.clone()).collect();
+    writer.warnings.extend(warnings);
+    for (name, message) in violations {
+        writer.violation(&name, message);
+    }
+}
+
+/// Warns if an operator that skips history keeps it from a store.
+fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
+    let nodes = &writer.nodes;
+    let (first, remedy) = match &nodes[index].kind {
+        NodeKind::Sink { target, .. } => {
+            let topic = target.topic()?;
+            let reader = nodes.iter().position(|node| node.source_topics().contains(&topic))?;
+            (reader, "use repartition() instead of writing and reading a topic")
+        }
+        _ => (
+            index,
+            "opt in with Async::with_history(), or make the call after the store",
+        ),
+    };
+    let starved = beyond(nodes, first).into_iter().chain([first]);
+    let starved = starved.filter(|n| has_state(&nodes[*n])).min()?;
+    Some(format!(
+        "{} skips history, so {} starts without it; {remedy}",
+        writer.located(index),
+        writer.located(starved)
+    ))
+}

@@ -1,0 +1,80 @@
+//! Gives a plan a warm start at a random time. The model knows no history: it runs all input without interruption.
+
+use millstream::prelude::*;
+
+use super::super::scenarios::Draw;
+use super::draw;
+use super::model::Results;
+use super::plan::{Defined, Input, OUTPUT, Plan, Promise, source_topic};
+
+#[derive(Clone, Debug)]
+pub(super) struct WarmStart {
+    cut_over: i64,
+    /// The sources that have history.
+    sources: Vec<usize>,
+    /// Whether the output topic opts in. Those for late records never do.
+    writes_history: bool,
+}
+
+/// Returns a plan with a warm start, and the results that it must write.
+pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
+    loop {
+        let (mut plan, _) = draw::plan(draw, Promise::Ordered);
+        let time = plan.input[draw.below(plan.input.len() as u64) as usize].time;
+        let outputs = plan.outputs();
+        // The last values of a table are defined only for its whole output.
+        let writes_history = draw.below(3) == 0 || outputs.iter().any(|(.., defined)| *defined > Defined::Records);
+        let mut sources: Vec<usize> = plan.sources().collect();
+        if writes_history && outputs.len() == 1 && sources.len() > 1 {
+            sources.remove(draw.below(sources.len() as u64) as usize);
+        }
+        let warm_start = WarmStart {
+            cut_over: time - draw.below(2) as i64 * draw.below(20) as i64,
+            sources,
+            writes_history,
+        };
+        // History precedes the live records of its partition, even if it was written after some of them.
+        plan.input.sort_by_key(|input| !warm_start.is_history(input));
+        plan.warm_start = Some(warm_start);
+        if let Some(results) = draw::results(&plan) {
+            return (plan, results);
+        }
+    }
+}
+
+impl WarmStart {
+    fn is_history(&self, input: &Input) -> bool {
+        input.time < self.cut_over && self.sources.contains(&input.source)
+    }
+
+    /// Returns when a record with a stamp of this time is written, unless it is live input. The copy of a history record in
+    /// its topic may come after any live record.
+    pub(super) fn written_ms(&self, (stamp, input): (i64, &Input), draw: &mut Draw, lasting_ms: u64) -> Option<u64> {
+        match self.is_history(input) {
+            true => Some(draw.below(2) * draw.below(lasting_ms)),
+            false => (stamp <= self.cut_over).then_some(0),
+        }
+    }
+}
+
+impl Plan {
+    /// Whether the output topic, or one for late records, gets what is emitted at this time on the clock.
+    pub(super) fn writes(&self, clock: i64, is_output: bool) -> bool {
+        (self.warm_start.as_ref()).is_none_or(|start| clock >= start.cut_over || (is_output && start.writes_history))
+    }
+
+    pub(super) fn consumed(&self, source: usize, origin: i64) -> Consumed<i64, i64> {
+        let consumed = Consumed::from(source_topic(source));
+        match self.warm_start.as_ref().filter(|start| start.sources.contains(&source)) {
+            Some(start) => consumed.history_before(origin + start.cut_over),
+            None => consumed,
+        }
+    }
+
+    pub(super) fn produced<V: 'static>(&self) -> Produced<i64, V> {
+        match self.writes(i64::MIN, true) {
+            true => Produced::topic(OUTPUT).with_history(),
+            false => Produced::topic(OUTPUT),
+        }
+    }
+}

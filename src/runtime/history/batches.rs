@@ -1,0 +1,155 @@
+//! Reads a history in batches, and resumes it at the position of another loader.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::Records;
+use crate::{
+    error::{Error, ErrorKind, Result},
+    runtime::sources::SourceRecord,
+};
+
+const BATCH_BYTES: usize = 4 << 20;
+/// Limits a step, so that start-up can be cancelled.
+const SKIPPED_PER_STEP: usize = 10_000;
+const VERSION: u64 = 1;
+
+const START_OVER: &str = "restore the files, or load the history again after `millstream reset`";
+
+/// How much of a history is in its topic. Stored as JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    version: u64,
+    pub(super) cut_over: i64,
+    pub(super) rows: u64,
+    /// A hash of those rows, which shows whether the input is still the same.
+    digest: u64,
+    pub(super) is_complete: bool,
+}
+
+impl Position {
+    pub(super) fn start(cut_over: i64) -> Self {
+        Self {
+            version: VERSION,
+            cut_over,
+            rows: 0,
+            digest: 0xcbf2_9ce4_8422_2325,
+            is_complete: false,
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        // It has only numbers, so this cannot fail.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let position: Self = serde_json::from_slice(bytes).ok()?;
+        (position.version == VERSION).then_some(position)
+    }
+
+    fn add(&mut self, record: &SourceRecord) {
+        self.rows += 1;
+        self.hash(Some(&record.partition.to_be_bytes()));
+        self.hash(Some(&record.timestamp.to_be_bytes()));
+        self.hash(record.key.as_deref());
+        self.hash(record.value.as_deref());
+    }
+
+    /// FNV-1a, 64 bits, of the length and the bytes. Part of the stored format.
+    fn hash(&mut self, bytes: Option<&[u8]>) {
+        let length = bytes.map_or(u32::MAX, |bytes| bytes.len() as u32).to_be_bytes();
+        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        self.digest = length.iter().chain(bytes.unwrap_or_default()).fold(self.digest, mix);
+    }
+}
+
+/// An input can be read only once, so a batch stays here until it is known to be committed, by whichever instance.
+pub(super) struct Batches {
+    records: Records,
+    /// The position before `batch`.
+    done: Position,
+    pub(super) batch: VecDeque<SourceRecord>,
+    max_rows: usize,
+    bytes: usize,
+    is_exhausted: bool,
+}
+
+impl Batches {
+    pub(super) fn new(records: Records, cut_over: i64, max_rows: usize) -> Self {
+        Self {
+            records,
+            done: Position::start(cut_over),
+            batch: VecDeque::new(),
+            max_rows,
+            bytes: 0,
+            is_exhausted: false,
+        }
+    }
+
+    /// Reads the batch that follows `position`. Returns the position after it, once it is ready.
+    pub(super) fn read_after(&mut self, position: &Position) -> Result<Option<Position>> {
+        if !self.skip_to(position)? {
+            return Ok(None);
+        }
+        while !self.is_exhausted && self.batch.len() < self.max_rows && self.bytes < BATCH_BYTES {
+            if !self.read_row()? {
+                return Ok(None);
+            }
+        }
+        let mut end = self.done;
+        self.batch.iter().for_each(|record| end.add(record));
+        end.is_complete = self.is_exhausted;
+        Ok(Some(end))
+    }
+
+    /// Returns false if the input is not ready.
+    fn read_row(&mut self) -> Result<bool> {
+        match self.records.next().transpose()? {
+            None => self.is_exhausted = true,
+            Some(None) => return Ok(false),
+            Some(Some(record)) => {
+                self.bytes += size(&record);
+                self.batch.push_back(record);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Passes the rows before `position`. Returns whether it has got there.
+    fn skip_to(&mut self, position: &Position) -> Result<bool> {
+        for _ in 0..SKIPPED_PER_STEP {
+            if self.done.rows >= position.rows || (self.is_exhausted && self.batch.is_empty()) {
+                if (self.done.rows, self.done.digest) == (position.rows, position.digest) {
+                    return Ok(true);
+                }
+                let message = format!(
+                    "its first {} rows differ from those that have been loaded: the input has changed, or its serde does not \
+                     always write the same bytes",
+                    position.rows
+                );
+                return Err(Error::new(ErrorKind::Configuration, message).advised(START_OVER));
+            }
+            match self.batch.pop_front() {
+                Some(record) => {
+                    self.bytes -= size(&record);
+                    self.done.add(&record);
+                }
+                None if self.read_row()? => {}
+                None => break,
+            }
+        }
+        Ok(false)
+    }
+
+    /// States that the batch has been committed with this position.
+    pub(super) fn committed(&mut self, position: Position) {
+        self.batch.clear();
+        (self.done, self.bytes) = (position, 0);
+    }
+}
+
+fn size(record: &SourceRecord) -> usize {
+    [&record.key, &record.value].into_iter().flatten().map(Vec::len).sum()
+}

@@ -1,0 +1,208 @@
+//! Checks that a history and its source topic fit together, and creates the topics of a load.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::{
+    cluster::{self, Admin, Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition},
+    config::StreamsConfig,
+    dsl::{engine::InternalTopic, topology::HistoryPlan},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        deployment::{Attempt, Failure, Operator, REQUEST_LIMIT, Scan, create_topic, has_processed, retry_if_missing},
+        sources::SourceRecord,
+    },
+    task::partition_of,
+};
+
+/// The records at the end of each source partition whose keys are checked.
+const SAMPLE: i64 = 200;
+const RESET: &str = "run `millstream reset`, which also deletes what has been loaded";
+
+/// Returns the partition count of the source topic.
+pub(super) fn source_is_complete(
+    operator: &mut Operator<'_>,
+    source: &str,
+    cut_over: i64,
+    wall_ms: i64,
+) -> Attempt<i32> {
+    if cut_over > wall_ms {
+        let message =
+            format!("the cut-over {cut_over} is in the future, so the input cannot have all records before it");
+        return Err(Failure::Fatal(Error::new(ErrorKind::Configuration, message).advised(
+            "give history_before a time before the export, in milliseconds since the epoch",
+        )));
+    }
+    let bounds = operator.bounds(source)?;
+    for (partition, (first, _)) in bounds.iter().filter(|(_, (first, _))| *first > 0) {
+        if !history_covers_deleted(operator.admin, partition, cut_over, wall_ms)? {
+            return Err(Failure::Fatal(gap(partition, *first, cut_over)));
+        }
+    }
+    match bounds.len() {
+        0 => Err(Failure::Retriable(Error::new(
+            ErrorKind::MissingSourceTopic,
+            "the topic is missing",
+        ))),
+        count => Ok(count as i32),
+    }
+}
+
+/// Returns whether all records that have been deleted from a source partition were older than the cut-over.
+pub(super) fn history_covers_deleted(
+    admin: &mut dyn Admin,
+    partition: &TopicPartition,
+    cut_over: i64,
+    wall_ms: i64,
+) -> cluster::Result<bool> {
+    let mut first_since = |time| admin.offsets_since(std::slice::from_ref(partition), time, REQUEST_LIMIT);
+    let oldest = first_since(0)?.pop().flatten();
+    if oldest.is_some() && first_since(cut_over)?.pop().flatten() != oldest {
+        return Ok(true);
+    }
+    // A quiet partition has no older record left, so only the settings can tell.
+    let mut setting = |name| match admin.topic_setting(&[partition.topic.to_string()], name, REQUEST_LIMIT) {
+        Err(error) if error.class == ErrorClass::Fatal => Ok(None),
+        found => found.map(|mut values| values.pop().flatten()),
+    };
+    if setting("cleanup.policy")?.is_some_and(|policy| policy == "compact") {
+        return Ok(true);
+    }
+    let retention_ms = setting("retention.ms")?.and_then(|value| value.parse::<i64>().ok());
+    let is_by_time = setting("retention.bytes")?.is_none_or(|bytes| bytes.starts_with('-'));
+    Ok(is_by_time && retention_ms.is_some_and(|ms| ms >= 0 && wall_ms.saturating_sub(ms) < cut_over))
+}
+
+pub(super) fn gap(partition: &TopicPartition, first: i64, cut_over: i64) -> Error {
+    let message = format!(
+        "the records before offset {first} have been deleted, and some may be from after the cut-over {cut_over}, so \
+         neither the history nor the topic would supply them"
+    );
+    Error::new(ErrorKind::OffsetsLost, message)
+        .at(partition.topic.clone(), partition.partition)
+        .advised(
+            "export a newer history and choose a cut-over within the topic's retention, after `millstream reset` if the load \
+             had begun; if the partition is only quiet, grant DESCRIBE_CONFIGS on the topic",
+        )
+}
+
+/// `has_begun`: there is a position, so the history topic must exist.
+pub(super) fn create_topics(
+    operator: &mut Operator<'_>,
+    config: &StreamsConfig,
+    (topic, partitions): (&str, i32),
+    has_begun: bool,
+) -> Attempt {
+    let found = operator.admin.partition_counts(&[topic.to_owned()], REQUEST_LIMIT)?;
+    match found.first() {
+        Some((_, count)) if *count != partitions => {
+            let message = format!("the topic has {partitions} partitions, but {topic} has {count}");
+            return Err(Failure::Fatal(
+                Error::new(ErrorKind::PartitionsAdded, message).advised(RESET),
+            ));
+        }
+        None if has_begun => {
+            let error = Error::new(ErrorKind::OffsetsLost, format!("{topic} was deleted during the load"));
+            return Err(Failure::Retriable(error.advised(RESET)));
+        }
+        _ => {}
+    }
+    let info = |name, partitions, configs| TopicInfo {
+        name,
+        partitions,
+        replication_factor: config.replication_factor.unwrap_or(-1),
+        configs,
+    };
+    // Like a repartition topic, it has no retention, which would go by the age of the rows.
+    let unlimited = InternalTopic::repartition(topic, None).config;
+    create_topic(operator.admin, info(topic.to_owned(), partitions, unlimited))?;
+    let compacted = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
+    let positions = HistoryPlan::positions_topic(&config.application_id);
+    Ok(create_topic(operator.admin, info(positions, 1, compacted))?)
+}
+
+/// Checks, for a load that has no position, that it is the first input of the application.
+pub(super) fn nothing_precedes(operator: &mut Operator<'_>, application_id: &str, topic: &str) -> Attempt {
+    let bounds = operator.bounds(topic).map_err(retry_if_missing)?;
+    let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
+        format!("{topic} has records, but their position is lost")
+    } else if has_processed(&operator.committed(application_id)?) {
+        "the application has already processed input".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::Fatal(Error::new(ErrorKind::TopologyChanged, message).advised(
+        "remove history_before, or load the history again after `millstream reset`",
+    )))
+}
+
+/// The partitions of recent keys of the source topic.
+#[derive(Default)]
+pub(super) struct KeySample {
+    scan: Option<Scan>,
+    is_taken: bool,
+    partitions: i32,
+    keys: BTreeMap<Vec<u8>, i32>,
+}
+
+impl KeySample {
+    pub(super) fn take(
+        &mut self,
+        cluster: &dyn Cluster,
+        operator: &mut Operator<'_>,
+        id: &str,
+        source: &str,
+    ) -> Attempt {
+        if self.is_taken {
+            return Ok(());
+        }
+        let mut scan = match self.scan.take() {
+            Some(scan) => scan,
+            None => {
+                let partitions = operator.admin.partitions(&[source.to_owned()], REQUEST_LIMIT)?;
+                let bounds = operator
+                    .admin
+                    .offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+                self.partitions = partitions.len() as i32;
+                let recent = bounds.into_iter().map(|(first, end)| first.max(end - SAMPLE)..end);
+                Scan::new(cluster, id, partitions.into_iter().zip(recent).collect())?
+            }
+        };
+        let polled = scan.poll(|partition, record| {
+            self.keys.extend(record.key.map(|key| (key.to_vec(), partition)));
+            true
+        });
+        if matches!(polled, Err(Failure::Pending(_) | Failure::Unfinished(_))) {
+            self.scan = Some(scan);
+        }
+        self.is_taken = polled.is_ok();
+        polled
+    }
+
+    /// Fails if the history would put keys in other partitions than the producers do.
+    pub(super) fn compare(&self, source: &str, history: &VecDeque<SourceRecord>) -> Result<()> {
+        let keyed = || (history.iter()).filter_map(|record| Some((record.key.as_ref()?, record.partition)));
+        if self.keys.is_empty() || keyed().next().is_none() {
+            return Ok(());
+        }
+        let is_default = |key: &[u8], partition: i32| partition_of(key, self.partitions) == partition;
+        // Without keys in common, the default partitioner still predicts where the history has a live key.
+        let misplaced: Vec<bool> = match keyed().all(|(key, partition)| is_default(key, partition)) {
+            true => self.keys.iter().map(|(key, live)| !is_default(key, *live)).collect(),
+            false => keyed()
+                .filter_map(|(key, partition)| Some(*self.keys.get(key)? != partition))
+                .collect(),
+        };
+        let (count, all) = (misplaced.iter().filter(|is| **is).count(), misplaced.len());
+        // A few may have been written manually.
+        if count * 10 <= all {
+            return Ok(());
+        }
+        let message = format!(
+            "{count} of {all} sampled keys of {source} are in another partition than their history would be, so the two \
+             would reach different tasks: the producers use another partitioner"
+        );
+        Err(Error::new(ErrorKind::IncorrectlyPartitioned, message).advised(
+            "call repartition() on the source, give each row the producers' partition, or let the producers use murmur2",
+        ))
+    }
+}

@@ -1,0 +1,133 @@
+//! Adds the history partitions to a task that is being opened, and decides where they and their source partitions begin.
+
+use std::collections::BTreeMap;
+
+use super::checks::{gap, history_covers_deleted};
+use crate::{
+    cluster::{Isolation, TopicPartition},
+    dsl::engine::{OffsetReset, Subtopology, Topology},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        deployment::REQUEST_LIMIT,
+        updater::{OpenRequest, UpdaterParts, soft},
+    },
+    task::{CommittedInput, CommittedMetadata, order::HistoryPhase},
+};
+
+/// Returns the history partitions that a task may have.
+pub(in crate::runtime) fn history_partitions(
+    topology: &Topology,
+    application_id: &str,
+    (subtopology, partition): (&Subtopology, i32),
+) -> Vec<TopicPartition> {
+    let sources = subtopology.sources.iter().map(|topic| topic.full_name(application_id));
+    let topics = sources.filter_map(|source| topology.history_plan().topic_of(application_id, &source));
+    topics.map(|topic| TopicPartition::new(topic, partition)).collect()
+}
+
+/// The start offset and the high watermark of a task's history partitions and their source partitions.
+#[derive(Default)]
+pub(in crate::runtime) struct HistoryInputs {
+    starts: BTreeMap<TopicPartition, i64>,
+    pub(in crate::runtime) ends: BTreeMap<TopicPartition, i64>,
+}
+
+impl HistoryInputs {
+    /// Appends the history partitions to `inputs`.
+    pub(in crate::runtime) fn add(
+        parts: &mut UpdaterParts,
+        request: &OpenRequest,
+        inputs: &mut Vec<CommittedInput>,
+        wall_ms: i64,
+    ) -> Result<Self> {
+        let (mut found, topology) = (Self::default(), parts.topology.clone());
+        let plan = topology.history_plan();
+        for live in inputs.clone() {
+            let topic = plan.topic_of(&parts.application_id, &live.partition.topic);
+            if let Some((topic, cut_over)) = topic.zip(plan.cut_over) {
+                found.look_up_source(parts, &live, cut_over, wall_ms)?;
+                inputs.extend(found.look_up_history(parts, request, &live, topic)?);
+            }
+        }
+        Ok(found)
+    }
+
+    fn bounds(&mut self, parts: &mut UpdaterParts, partition: &TopicPartition) -> Result<i64> {
+        let one = std::slice::from_ref(partition);
+        let bounds = parts.admin.offsets(one, Isolation::ReadUncommitted, REQUEST_LIMIT);
+        let (first, end) = bounds.map_err(soft)?.first().copied().unwrap_or_default();
+        self.ends.insert(partition.clone(), end);
+        Ok(first)
+    }
+
+    /// Retention keeps deleting the oldest records while the history is processed.
+    fn look_up_source(
+        &mut self,
+        parts: &mut UpdaterParts,
+        live: &CommittedInput,
+        cut_over: i64,
+        wall_ms: i64,
+    ) -> Result<()> {
+        let first = self.bounds(parts, &live.partition)?;
+        let (offset, metadata) = live.committed.clone().unwrap_or_default();
+        if CommittedMetadata::decode(&metadata).partition_time >= cut_over {
+            return Ok(());
+        }
+        if offset < first
+            && !history_covers_deleted(parts.admin.as_mut(), &live.partition, cut_over, wall_ms).map_err(soft)?
+        {
+            return Err(gap(&live.partition, first, cut_over));
+        }
+        self.starts.insert(live.partition.clone(), first);
+        Ok(())
+    }
+
+    fn look_up_history(
+        &mut self,
+        parts: &mut UpdaterParts,
+        request: &OpenRequest,
+        live: &CommittedInput,
+        topic: String,
+    ) -> Result<Option<CommittedInput>> {
+        let partition = TopicPartition::new(topic.as_str(), live.partition.partition);
+        let committed = request.committed.iter().find(|o| o.partition == partition);
+        let metadata = live.committed.as_ref().map_or("", |(_, metadata)| metadata);
+        if committed.is_none() && HistoryPhase::of_offset(metadata).is_some() {
+            return Ok(None);
+        }
+        let counts = parts
+            .admin
+            .partition_counts(std::slice::from_ref(&topic), REQUEST_LIMIT);
+        let Some((_, count)) = counts.map_err(soft)?.pop() else {
+            let error = Error::new(ErrorKind::Retry, format!("the topic {topic} does not exist"));
+            return Err(error.advised("if it was deleted, load the history again after `millstream reset`"));
+        };
+        if partition.partition >= count {
+            return Ok(None);
+        }
+        if self.bounds(parts, &partition)? > 0 && committed.is_none() {
+            let message =
+                "the history has been processed and purged, but the application has no committed offset for it";
+            let error = Error::new(ErrorKind::OffsetsLost, message).at(topic, partition.partition);
+            return Err(error.advised("load the history again after `millstream reset`"));
+        }
+        self.starts.insert(partition.clone(), 0);
+        Ok(Some(CommittedInput {
+            source: live.source,
+            committed: committed.map(|o| (o.offset, o.metadata.clone())),
+            reset: OffsetReset::Earliest,
+            since: None,
+            partition,
+        }))
+    }
+
+    /// Gives each of the partitions a position in its log. A source partition needs one long before its first fetch.
+    pub(in crate::runtime) fn apply(&self, inputs: &mut [CommittedInput]) {
+        for input in inputs {
+            if let Some(first) = self.starts.get(&input.partition) {
+                let (offset, _) = input.committed.get_or_insert_default();
+                *offset = (*offset).max(*first);
+            }
+        }
+    }
+}

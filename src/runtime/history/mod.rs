@@ -1,0 +1,70 @@
+//! The warm start: loads the history of source topics at start-up, and gives each task its part of it.
+//!
+//! No instance joins the group before every history is complete. Tasks therefore read topics that never change again, and
+//! find their ends with an offset lookup.
+
+mod batches;
+mod checks;
+mod inputs;
+mod loader;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+pub(super) use inputs::{HistoryInputs, history_partitions};
+use loader::Loader;
+
+use super::{deployment::Operator, sources::SourceRecord};
+use crate::{
+    clock::Now,
+    cluster::{Cluster, Isolation},
+    config::StreamsConfig,
+    dsl::engine::Topology,
+    error::{Error, ErrorKind, Result},
+};
+
+/// The records of a history before the cut-over, in the order in which they are loaded. `None`: the next is not ready.
+pub(crate) type Records = Box<dyn Iterator<Item = Result<Option<SourceRecord>>>>;
+/// Opens a history, given the partition count of its topic. It is called only if something is left to load.
+pub(crate) type History = Box<dyn FnOnce(i32) -> Result<Records> + Send>;
+/// By source topic.
+pub(crate) type Histories = BTreeMap<String, History>;
+
+/// Loads the histories one after another, or waits while another instance does.
+pub(crate) struct WarmStart(Vec<Loader>);
+
+impl WarmStart {
+    pub(crate) fn new(
+        topology: &Topology,
+        config: &Arc<StreamsConfig>,
+        cluster: &Arc<dyn Cluster>,
+        mut histories: Histories,
+        batch_rows: usize,
+    ) -> Result<Self> {
+        let plan = topology.history_plan();
+        if plan.cut_over.is_some() && config.isolation() != Isolation::ReadCommitted {
+            let message = "history is loaded in transactions, and the application would also read the aborted ones";
+            return Err(Error::new(ErrorKind::Configuration, message)
+                .advised("set read_committed(true), or processing_guarantee(ProcessingGuarantee::ExactlyOnce)"));
+        }
+        let loader = |topic: &Arc<str>| {
+            let history = histories.remove(&**topic);
+            Loader::new(topology, config, cluster, (topic, history), batch_rows)
+        };
+        Ok(Self(plan.topics.iter().rev().map(loader).collect()))
+    }
+
+    /// Returns `None` once all history is in its topics, or else the backoff before the next step.
+    pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
+        while let Some(loader) = self.0.last_mut() {
+            if let Some(backoff) = loader.step(&mut operator, now)? {
+                return Ok(Some(backoff));
+            }
+            self.0.pop();
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+}

@@ -1,0 +1,69 @@
+//! Follows the position of one source in the application's positions topic.
+
+use crate::{
+    cluster::{Admin, Cluster, Isolation},
+    dsl::topology::HistoryPlan,
+    runtime::deployment::{Attempt, Failure, REQUEST_LIMIT, Scan, retry_if_missing},
+};
+
+pub(in crate::runtime) struct PositionReader {
+    application_id: String,
+    /// The key of the source's records.
+    source: String,
+    /// The scan in progress, and the offset at which it ends.
+    scan: Option<(Scan, i64)>,
+    next: i64,
+    /// The last position that has been read, with its offset.
+    pub(in crate::runtime) last: Option<(i64, Vec<u8>)>,
+}
+
+impl PositionReader {
+    pub(in crate::runtime) fn new(application_id: &str, source: &str) -> Self {
+        Self {
+            application_id: application_id.to_owned(),
+            source: source.to_owned(),
+            scan: None,
+            next: 0,
+            last: None,
+        }
+    }
+
+    /// Makes the next poll look up the end again.
+    pub(super) fn cancel(&mut self) {
+        self.scan = None;
+    }
+
+    /// Succeeds once it has read the committed positions up to the end of the topic. Under `ReadCommitted` that end is the
+    /// last stable offset, which never waits but can miss the last commit.
+    pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
+        let (mut scan, end) = match self.scan.take() {
+            Some(running) => running,
+            None => {
+                let topic = HistoryPlan::positions_topic(&self.application_id);
+                let Some(partition) = admin.partitions(&[topic], REQUEST_LIMIT)?.into_iter().next() else {
+                    return match end {
+                        Isolation::ReadCommitted => Ok(()),
+                        Isolation::ReadUncommitted => Err(super::writer::pending("the positions topic is missing")),
+                    };
+                };
+                let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_LIMIT);
+                let (first, end) = bounds.map_err(retry_if_missing)?.first().copied().unwrap_or_default();
+                let ranges = vec![(partition, first.max(self.next)..end)];
+                (Scan::new(cluster, &self.application_id, ranges)?, end)
+            }
+        };
+        let polled = scan.poll(|_, record| {
+            if record.key == Some(self.source.as_bytes()) {
+                self.last = record.value.map(|value| (record.offset, value.to_vec()));
+            }
+            self.next = record.offset + 1;
+            true
+        });
+        match polled {
+            Ok(()) => self.next = self.next.max(end),
+            Err(Failure::Pending(_) | Failure::Unfinished(_)) => self.scan = Some((scan, end)),
+            Err(_) => {}
+        }
+        polled
+    }
+}

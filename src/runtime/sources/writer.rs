@@ -1,0 +1,167 @@
+//! The transactions of one source.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use super::PositionReader;
+use crate::{
+    cluster::{
+        Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, Producer, ProducerConfig, ProducerRecord,
+        Sent, Step, TopicHandle,
+    },
+    config::StreamsConfig,
+    dsl::{prelude::Headers, topology::HistoryPlan},
+    error::{Error, ErrorKind},
+    runtime::{
+        deployment::{Attempt, Failure},
+        wake::ThreadWaker,
+    },
+};
+
+/// A serialized record for the topic of a source.
+pub(crate) struct SourceRecord {
+    pub(crate) partition: i32,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) value: Option<Vec<u8>>,
+    pub(crate) timestamp: i64,
+    pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+/// The owner of a source. Its methods are polled while they fail with `Pending` or `Unfinished`. After any other failure the
+/// outcome is unknown, and another instance may be the owner: drop it, and claim the source with a new one.
+pub(in crate::runtime) struct SourceWriter {
+    application_id: String,
+    source: String,
+    topic: String,
+    producer: Box<dyn Producer>,
+    /// The topic and the positions topic, once earlier owners are fenced.
+    handles: Option<[TopicHandle; 2]>,
+    /// The number of records that the open transaction has, including its position.
+    sent: Option<usize>,
+}
+
+impl SourceWriter {
+    pub(in crate::runtime) fn new(
+        cluster: &dyn Cluster,
+        config: &StreamsConfig,
+        source: &str,
+        topic: &str,
+    ) -> Attempt<Self> {
+        // No application ID contains `@`, so the ID differs from those of other applications. It does not end with a number, as
+        // those of stream threads do.
+        let id = format!("{}-@{source}-source", config.application_id);
+        let settings = ProducerConfig {
+            client_id: format!("{}-source-{source}", config.application_id),
+            transactional_id: Some(id),
+            transaction_timeout: config.transaction_timeout,
+        };
+        Ok(Self {
+            application_id: config.application_id.clone(),
+            source: source.to_owned(),
+            topic: topic.to_owned(),
+            producer: cluster.producer(&settings, Arc::new(ThreadWaker::default()))?,
+            handles: None,
+            sent: None,
+        })
+    }
+
+    /// Fences the previous owner, then brings `positions` up to the last commit of that owner.
+    pub(in crate::runtime) fn claim(
+        &mut self,
+        cluster: &dyn Cluster,
+        admin: &mut dyn Admin,
+        positions: &mut PositionReader,
+    ) -> Attempt {
+        if self.handles.is_none() {
+            let positions_topic = HistoryPlan::positions_topic(&self.application_id);
+            let handles = [
+                resolve(self.producer.as_mut(), &self.topic)?,
+                resolve(self.producer.as_mut(), &positions_topic)?,
+            ];
+            if let Step::Pending = self.producer.poll_init_transactions()? {
+                return Err(pending("the transaction coordinator does not respond"));
+            }
+            self.handles = Some(handles);
+            positions.cancel();
+        }
+        positions.poll(cluster, admin, Isolation::ReadUncommitted)
+    }
+
+    /// Commits records together with the position after them. Each poll must have the same arguments.
+    pub(in crate::runtime) fn commit(&mut self, batch: &VecDeque<SourceRecord>, position: &[u8]) -> Attempt {
+        let Some([topic, positions]) = self.handles else {
+            let error = Error::new(ErrorKind::IllegalState, "the source has not been claimed");
+            return Err(Failure::Fatal(error));
+        };
+        if self.sent.is_none() {
+            self.producer.begin_transaction()?;
+        }
+        let sent = self.sent.get_or_insert(0);
+        while *sent <= batch.len() {
+            let headers = Headers::new();
+            for (name, value) in batch.get(*sent).iter().flat_map(|record| &record.headers) {
+                headers.add(name, value.as_deref());
+            }
+            let record = match batch.get(*sent) {
+                Some(record) => ProducerRecord {
+                    topic,
+                    partition: record.partition,
+                    key: record.key.as_deref(),
+                    value: record.value.as_deref(),
+                    timestamp: Some(record.timestamp),
+                    headers: Some(&headers).filter(|headers| !headers.is_empty()),
+                },
+                None => ProducerRecord {
+                    topic: positions,
+                    partition: 0,
+                    key: Some(self.source.as_bytes()),
+                    value: Some(position),
+                    timestamp: None,
+                    headers: None,
+                },
+            };
+            if let Sent::Full = self
+                .producer
+                .send(&record)
+                .map_err(|error| refused(error, &self.topic))?
+            {
+                self.producer.serve()?;
+                return Err(pending("the brokers accept no more records"));
+            }
+            *sent += 1;
+        }
+        let group = GroupIdentity::non_member(&self.application_id);
+        match self.producer.poll_commit(&[], &group)? {
+            Step::Pending => Err(pending("a transaction is not acknowledged")),
+            Step::Done(()) => {
+                self.sent = None;
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether it may begin another transaction after a successful commit.
+    pub(in crate::runtime) fn is_reusable(&self) -> bool {
+        self.producer.is_settled()
+    }
+}
+
+/// Brokers learn of a new topic one by one.
+fn resolve(producer: &mut dyn Producer, name: &str) -> Attempt<TopicHandle> {
+    let handle = producer.topic(name)?;
+    match producer.partition_count(handle) {
+        Err(error) if error.is_unknown_topic() => Err(Failure::Pending(error.into())),
+        count => count.map(|_| handle).map_err(Failure::from),
+    }
+}
+
+fn refused(error: ClusterError, topic: &str) -> Failure {
+    if error.class != ErrorClass::Refused {
+        return error.into();
+    }
+    let message = format!("a record cannot be written to {topic}: {error}");
+    Failure::Fatal(Error::new(ErrorKind::Production, message).caused_by(error))
+}
+
+pub(super) fn pending(what: &str) -> Failure {
+    Failure::Pending(Error::new(ErrorKind::BrokerUnavailable, what))
+}

@@ -1,0 +1,52 @@
+//! Supplies the files of a simulated warm start: they hold the input whose timestamps precede the cut-over.
+
+use std::sync::Arc;
+
+use super::{
+    simulator::{Input, Plan},
+    world::{SharedWorld, lock},
+};
+use crate::{
+    cluster::Cluster,
+    dsl::engine::Topology,
+    error::Result,
+    runtime::{
+        history::{History, Records, WarmStart},
+        sources::SourceRecord,
+    },
+    task::partition_of,
+};
+
+/// Small, so that faults hit the middle of a load.
+const BATCH_ROWS: usize = 4;
+
+pub(super) fn warm_start(
+    plan: &Plan,
+    topology: &Topology,
+    cluster: &Arc<dyn Cluster>,
+    world: &SharedWorld,
+) -> Result<WarmStart> {
+    let cut_over = topology.history_plan().cut_over;
+    let history = |topic: &Arc<str>| {
+        let is_history = |row: &&Input| row.topic == *topic && row.timestamp.is_some_and(|time| Some(time) < cut_over);
+        let (rows, world) = (
+            Vec::from_iter(plan.input.iter().filter(is_history).cloned()),
+            world.clone(),
+        );
+        let open: History = Box::new(move |partitions| {
+            lock(&world).happens("history opened");
+            let records = rows.into_iter().map(move |row| SourceRecord {
+                partition: row.key.as_deref().map_or(0, |key| partition_of(key, partitions)),
+                key: row.key,
+                value: row.value,
+                timestamp: row.timestamp.unwrap_or(0),
+                headers: Vec::new(),
+            });
+            // Each row takes a step, so that skipping needs heartbeats.
+            Ok(Box::new(records.flat_map(|record| [Ok(None), Ok(Some(record))])) as Records)
+        });
+        (topic.to_string(), open)
+    };
+    let histories = topology.history_plan().topics.iter().map(history).collect();
+    WarmStart::new(topology, &plan.config, cluster, histories, BATCH_ROWS)
+}

@@ -1,0 +1,68 @@
+//! Deployments that add, change or remove the history of a source.
+
+use millstream::{
+    TopologyChanges,
+    cluster::Cluster,
+    dsl::topology::manifest::{Manifest, compare},
+};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_cannot_be_added_after_input_was_processed() {
+    let site = Site::new();
+    site.write("payments", site.payments(0..10));
+    close(site.run(site.app("a"), counting(None)).await).await;
+    let app = || site.app("a").history("payments", rows(site.payments(-10..0)));
+    let (topology, kind) = (counting(Some(site.cut_over)), ErrorKind::TopologyChanged);
+    site.fails(app(), topology.clone(), kind, "Remedy: use a new application ID")
+        .await;
+    assert!(!site.cluster.topics().contains(&HISTORY.to_owned()));
+    let forced = app().topology_changes(TopologyChanges::Always);
+    site.fails(forced, topology, kind, "has already processed input").await;
+
+    close(site.run(site.app("a"), counting(None)).await).await;
+    site.assert_counted(0..10);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
+    for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
+        let site = Site::new();
+        let app = |instance| site.app(instance).group_protocol(protocol);
+        site.write("payments", site.payments(-10..10));
+        let old = app("a").history("payments", rows(site.payments(-100..0)));
+        let old = site.run(old, counting(Some(site.cut_over))).await;
+        let moved = counting(Some(site.cut_over - 5));
+        site.fails(app("b"), moved, ErrorKind::TopologyChanged, "Remedy: keep the value")
+            .await;
+
+        let new = site.run(app("b"), counting(None)).await;
+        close(old).await;
+        site.write("payments", site.payments(10..20));
+        new.until_caught_up(TIMEOUT).await.unwrap();
+        // A rollback, and the removal again.
+        close(new).await;
+        close(site.run(app("a"), counting(Some(site.cut_over))).await).await;
+        let topics = [HISTORY.to_owned(), "fraud-millstream-positions".to_owned()];
+        let mut admin = site.cluster.admin("test").unwrap();
+        admin.delete_topics(&topics, TIMEOUT).unwrap();
+        site.write("payments", site.payments(20..30));
+        close(site.run(app("b"), counting(None)).await).await;
+        site.assert_counted(-100..30);
+        assert_eq!(site.values("alerts"), Vec::from_iter(0..30));
+    }
+}
+
+#[test]
+fn manifests_give_each_change_its_verdict() {
+    let manifest = |cut_over| Manifest::decode(counting(cut_over).manifest().as_bytes()).unwrap();
+    let verdicts = |old, new| {
+        let changes = compare(&manifest(old), &manifest(new));
+        Vec::from_iter(changes.iter().map(|change| change.verdict.name()))
+    };
+    assert!(verdicts(Some(5), Some(5)).is_empty());
+    assert_eq!(verdicts(None, Some(5)), ["rejected"]);
+    assert_eq!(verdicts(Some(5), Some(6)), ["rejected"]);
+    assert_eq!(verdicts(Some(5), None), ["compatible"]);
+}

@@ -1,0 +1,213 @@
+//! The load: several instances, interruptions, and inputs that do not fit their topic.
+
+use millstream::{
+    cluster::{Cluster, Isolation, ProducerRecord, TopicPartition},
+    partition_of,
+};
+
+use super::{
+    support::{plain_producer, records_in, until},
+    *,
+};
+
+/// More than one transaction has.
+const MANY: i64 = 12_500;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn instances_that_start_at_once_load_each_row_once() {
+    let site = Site::new();
+    site.write("payments", site.payments(-10..10));
+    let start = |instance| {
+        let app = site.app(instance).repartition_purge_interval(hours(1));
+        let app = match instance {
+            "without files" => app,
+            _ => app.history("payments", rows(site.payments(-MANY..0))),
+        };
+        site.run(app, counting(Some(site.cut_over)))
+    };
+    let apps = futures::future::join_all(["without files", "a", "b"].map(start)).await;
+    assert_eq!(
+        records_in(&site.cluster, HISTORY, Isolation::ReadCommitted),
+        MANY as usize
+    );
+    site.assert_counted(-MANY..10);
+    assert_eq!(site.values("alerts"), Vec::from_iter(0..10));
+    futures::future::join_all(apps.into_iter().map(close)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn interrupted_load_continues_only_with_the_same_rows_and_cut_over() {
+    let site = Site::new();
+    let (all, topology) = (site.payments(-MANY..0), counting(Some(site.cut_over)));
+    let with = |instance, input| site.app(instance).history("payments", input);
+    let broken = with("a", failing_after(site.payments(-MANY..-100)));
+    site.fails(broken, topology.clone(), ErrorKind::Configuration, "the file is gone")
+        .await;
+    let loaded = records_in(&site.cluster, HISTORY, Isolation::ReadCommitted);
+    assert!(loaded > 0 && site.read("counts").is_empty(), "{loaded}");
+
+    let mut changed = all.clone();
+    changed[5].1 += 1;
+    let (kind, differ) = (ErrorKind::Configuration, "differ from those that have been loaded");
+    let moved = counting(Some(site.cut_over + 1));
+    let impatient = site.app("d").startup_timeout(seconds(1));
+    tokio::join!(
+        site.fails(with("a", rows(changed)), topology.clone(), kind, differ),
+        site.fails(with("b", rows(all[..50].to_vec())), topology.clone(), kind, differ),
+        site.fails(
+            with("c", rows(all.clone())),
+            moved,
+            ErrorKind::TopologyChanged,
+            "cut-over of the topic"
+        ),
+        site.fails(impatient, topology.clone(), kind, "has no input for it"),
+    );
+    close(site.run(with("a", rows(all)), topology).await).await;
+    site.assert_counted(-MANY..0);
+}
+
+fn delete_first(site: &Site, records: i64) {
+    let below = [(
+        TopicPartition::new("payments", partition_of(b"card-0", PARTITIONS)),
+        records,
+    )];
+    let mut admin = site.cluster.admin("test").unwrap();
+    admin.delete_records(&below, TIMEOUT).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_records_are_an_error_unless_they_precede_the_cut_over() {
+    // The records in the topic, its retention in hours, and whether the first of each partition may be missing.
+    for (numbers, retention, is_covered) in [
+        (-50..50, -1, true),
+        (0..50, -1, false),
+        (0..50, 0, false),
+        (0..50, 2, true),
+    ] {
+        let site = Site::new();
+        let mut admin = site.cluster.admin("test").unwrap();
+        let retention_ms = if retention < 0 {
+            -1
+        } else {
+            1_800_000 + retention * 3_600_000
+        };
+        let setting = [("retention.ms".to_owned(), retention_ms.to_string())];
+        admin.set_topic_configs("payments", &setting, TIMEOUT).unwrap();
+        site.write("payments", site.payments(-500 - CARDS..-500));
+        site.write("payments", site.payments(numbers));
+        let partitions = admin.partitions(&["payments".to_owned()], TIMEOUT).unwrap();
+        let kept = admin.offsets_since(&partitions, site.cut_over - 100, TIMEOUT).unwrap();
+        let below: Vec<_> = partitions
+            .into_iter()
+            .zip(kept)
+            .filter_map(|(p, at)| Some((p, at?)))
+            .collect();
+        admin.delete_records(&below, TIMEOUT).unwrap();
+        let app = site.app("a").history("payments", rows(site.payments(-600..0)));
+        let topology = counting(Some(site.cut_over));
+        if is_covered {
+            close(site.run(app, topology).await).await;
+            site.assert_counted(-600..50);
+        } else {
+            site.fails(app, topology, ErrorKind::OffsetsLost, "may be from after the cut-over")
+                .await;
+            assert!(!site.cluster.topics().contains(&HISTORY.to_owned()));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_while_history_is_processed_is_checked_too() {
+    for (live, is_covered) in [(-100..100, true), (0..100, false)] {
+        let site = Site::new();
+        site.write("payments", site.payments(live));
+        let (arrived, has_arrived) = std::sync::mpsc::channel();
+        let (open, is_open) = std::sync::mpsc::channel::<()>();
+        let is_open = std::sync::Mutex::new(is_open);
+        let topology = counting_with(Some(site.cut_over), move |_| {
+            arrived.send(()).ok();
+            is_open.lock().unwrap().recv().ok();
+        });
+        let app = site.app("a").history("payments", rows(site.payments(-200..0)));
+        let app = app.start_on(site.cluster.clone(), topology).await.unwrap();
+        until("history is being processed", || has_arrived.try_recv().is_ok()).await;
+        delete_first(&site, 2);
+        drop(open);
+        match app.until_caught_up(TIMEOUT).await {
+            // The consumer may have fetched the records before they were deleted.
+            Ok(()) => site.assert_counted(-200..100),
+            Err(error) => {
+                let is_gap = error.to_string().contains("may be from after the cut-over");
+                assert!(is_gap && !is_covered, "{error}");
+            }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
+    let site = Site::new();
+    let shifted = |key: &str| (partition_of(key.as_bytes(), PARTITIONS) + 1) % PARTITIONS;
+    let mut producer = plain_producer(&site.cluster);
+    let topic = producer.topic("payments").unwrap();
+    for (key, value, time) in site.payments(0..30) {
+        let record = ProducerRecord {
+            topic,
+            partition: shifted(&key),
+            key: Some(key.as_bytes()),
+            value: Some(&value.to_be_bytes()),
+            timestamp: Some(time),
+            headers: None,
+        };
+        producer.send(&record).unwrap();
+    }
+    producer.poll_flush().unwrap();
+    let app = site.app("a").history("payments", rows(site.payments(-30..0)));
+    let topology = counting(Some(site.cut_over));
+    site.fails(
+        app,
+        topology.clone(),
+        ErrorKind::IncorrectlyPartitioned,
+        "another partitioner",
+    )
+    .await;
+
+    let placed = site.payments(-30..0).into_iter().map(move |payment| {
+        let partition = shifted(&payment.0);
+        row(payment).map(|mut row| {
+            row.partition = Some(partition);
+            row
+        })
+    });
+    let app = site.app("a").history("payments", Rows(Box::new(placed)));
+    close(site.run(app, topology).await).await;
+    site.assert_counted(-30..30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_that_cannot_work_are_errors() {
+    let site = Site::new();
+    let (kind, cut_over) = (ErrorKind::Configuration, Some(site.cut_over));
+    let app = || site.app("a").history("payments", rows(Vec::new()));
+    site.fails(app(), counting(None), kind, "no source of it has a cut-over")
+        .await;
+    let uncommitted = app().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
+    site.fails(uncommitted, counting(cut_over), kind, "read_committed(true)")
+        .await;
+    let (old, new) = (site.payments(-9..-8), site.payments(-5..-4));
+    let unsorted = site.app("a").history("payments", rows([new, old].concat()));
+    site.fails(
+        unsorted,
+        counting(cut_over),
+        ErrorKind::Processing,
+        "older than the one before it",
+    )
+    .await;
+    let twice = app().history("payments", rows(Vec::new()));
+    site.fails(twice, counting(cut_over), kind, "more than one history")
+        .await;
+    site.fails(app(), counting(Some(site.cut_over * 1_000)), kind, "in the future")
+        .await;
+    // Nothing has been loaded, so the cut-over may still change.
+    close(site.run(app(), counting(cut_over)).await).await;
+}
