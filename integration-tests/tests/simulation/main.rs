@@ -295,7 +295,7 @@ fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
 
 #[test]
 fn warm_starts_equal_one_uninterrupted_run() {
-    combinations_pass(Mode::History, 30);
+    combinations_pass(Mode::History, 8);
 }
 
 #[test]

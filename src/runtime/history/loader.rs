@@ -1,7 +1,7 @@
 //! Brings the history of one source topic into its history topic.
 //!
 //! Any instance may load, and the transactional ID makes that safe. So that they do not fence each other for ever, an
-//! instance claims the load only if the position has stood still for a while.
+//! instance claims the load only if the position has stalled for a while.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// How long the position must stand still before another instance takes over. It doubles with each lost claim.
+/// How long the position must stall before another instance takes over. It doubles with each lost claim.
 const LEASE: Duration = Duration::from_secs(3);
 /// A loader that has no batch for this long commits its position again, to show that it is alive.
 const HEARTBEAT: Duration = Duration::from_millis(500);
