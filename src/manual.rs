@@ -37,6 +37,8 @@ mod event_time {}
 mod ordered_repartition {}
 #[doc = include_str!("../docs/replay.md")]
 mod replay {}
+#[doc = include_str!("../docs/warm-start.md")]
+mod warm_start {}
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../docs/rules.md")]

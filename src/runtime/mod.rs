@@ -14,6 +14,7 @@ pub(crate) mod deployment;
 #[cfg(feature = "rocksdb")]
 mod exit;
 pub(crate) mod globals;
+pub(crate) mod history;
 mod horizon;
 pub(crate) mod identity;
 pub(crate) mod link;
@@ -25,6 +26,7 @@ pub(crate) mod protocol;
 mod restore_consumer;
 pub(crate) mod source_counts;
 mod source_tables;
+pub(crate) mod sources;
 pub(crate) mod spawn;
 pub(crate) mod spill;
 mod staleness;

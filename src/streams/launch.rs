@@ -35,8 +35,9 @@ use crate::{
 };
 
 impl KafkaStreamsBuilder {
-    /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores, which
-    /// takes time proportional to their size, and joined the group. An invalid setup fails within 30 s. Requires a
+    /// Starts an instance on the cluster at `bootstrap_servers`. Returns once it has loaded its global stores and
+    /// its [history](Self::history), which takes time proportional to their size, and joined the group.
+    /// An invalid setup fails within 30 s. Requires a
     /// tokio runtime with time enabled.
     ///
     /// # Errors
@@ -85,10 +86,10 @@ impl KafkaStreamsBuilder {
         cancelled: &AtomicBool,
     ) -> Result<KafkaStreams> {
         let config = self.config;
+        let warm_start = self.histories.prepare(&topology, &config, &cluster)?;
         let engine = state_of(&config, &topology)?;
-        let process_id = engine.process_id().to_owned();
+        let (process_id, clock) = (engine.process_id().to_owned(), Clock::new());
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
-        let clock = Clock::new();
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         let steps = Startup { clock, cancelled };
@@ -97,6 +98,7 @@ impl KafkaStreamsBuilder {
         output_topics::request(&topology, admin.as_mut());
         let (config, deployment) = deploy(&steps, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
         let join_timeout = join_timeout(&config);
+        steps.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
         let topology = state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(

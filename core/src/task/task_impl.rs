@@ -10,7 +10,7 @@ use super::{
     logged::LoggedStore,
     metadata::Operators,
     moving::{MovePhase, Moving},
-    order::{TaskOrder, buffer_failed},
+    order::{HistoryPhase, TaskOrder, buffer_failed},
     placement::Placement,
     readiness::{Readiness, readiness},
 };
@@ -66,6 +66,8 @@ pub struct Task {
     pub keys_checked: bool,
     /// Whether its repartition topics are partitioned by the key bytes of the input records. Committed with the offsets.
     pub by_input: bool,
+    /// Committed with the offsets, also after `history_before` has been removed, in case it returns.
+    pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: Moving,
     /// Since when its database has been behind.
     pub(super) paused_since: Option<Duration>,
@@ -122,6 +124,7 @@ impl Task {
             paused_since: None,
             by_input: false,
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
+            history_phase: inputs.iter().filter_map(|input| input.metadata().history_phase).max(),
             inputs,
             logs: TaskLogs::default(),
             time: super::time::TaskTime::default(),
@@ -174,7 +177,7 @@ impl Task {
     pub fn wanting(&self, input: usize, limit: usize) -> Option<&TopicPartition> {
         self.inputs
             .get(input)
-            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit())
+            .filter(|i| i.has_room(limit) && !i.has_fetched_to_limit() && !i.awaits_history)
             .map(|i| &i.partition)
     }
 

@@ -103,6 +103,7 @@ impl StreamsBuilder {
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,
             handles_errors: consumed.errors.is_set(),
+            cut_over: consumed.cut_over,
             types,
         });
         KStream {

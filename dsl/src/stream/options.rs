@@ -81,6 +81,7 @@ pub struct Consumed<K, V> {
     pub(crate) extractor: TimestampExtractor<K, V>,
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) errors: SourceErrors,
+    pub(crate) cut_over: Option<i64>,
     pub(crate) is_global: bool,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
@@ -98,6 +99,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             extractor: TimestampExtractor::default(),
             max_ahead: None,
             errors: SourceErrors::default(),
+            cut_over: None,
             is_global: false,
             reset: None,
             name: Named::default(),
@@ -267,6 +269,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
                 serdes.or_insert_with(|| crate::serde::TopicSerdes::new(key, value));
             }
         }
+        self.declare_history(name, key.clone().zip(value.clone()), builder);
         (key, value)
     }
 }
@@ -309,6 +312,7 @@ pub struct Produced<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
+    pub(crate) takes_history: bool,
     pub(crate) name: Named,
 }
 impl<K: 'static, V: 'static> Produced<K, V> {
@@ -332,6 +336,7 @@ impl<K: 'static, V: 'static> Produced<K, V> {
             key: None,
             value: None,
             partitioner: None,
+            takes_history: false,
             name: Named::default(),
         }
     }

@@ -17,6 +17,7 @@ mod fingerprint;
 pub(crate) mod global_joins;
 mod graph_node;
 mod group;
+mod history;
 mod holding;
 mod input_partitioning;
 mod instantiate;
@@ -58,6 +59,8 @@ pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};
 pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Role};
+#[doc(hidden)]
+pub use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
 #[doc(hidden)]
 pub use keyed_inputs::KeyedInputs;
@@ -116,6 +119,7 @@ pub(crate) struct TopologyData {
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
+    pub(crate) history: HistoryPlan,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     /// The sinks that pass on keys unchanged, each with its repartition topic.

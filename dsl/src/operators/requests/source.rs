@@ -23,19 +23,28 @@ pub(super) struct Checks<K, V> {
     pub(super) reply_topics: Vec<Arc<str>>,
 }
 
+/// The factory of a source, with the checks around it.
+struct Around<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
+
+impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+        Ok(Rc::new(Checked {
+            outbox: Outbox::take(scope, &self.1.reply_topics)?,
+            inner: self.0.instantiate(scope)?,
+            name: scope.name().clone(),
+            checks: self.1.clone(),
+            warning: RefCell::default(),
+        }))
+    }
+
+    fn errors(&self) -> Option<&crate::engine::SourceErrors> {
+        self.0.errors()
+    }
+}
+
 impl<K: 'static, V: 'static> Checks<K, V> {
     pub(super) fn around(self: Arc<Self>, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
-        Arc::new(
-            move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
-                Ok(Rc::new(Checked {
-                    outbox: Outbox::take(scope, &self.reply_topics)?,
-                    inner: source.instantiate(scope)?,
-                    name: scope.name().clone(),
-                    checks: self.clone(),
-                    warning: RefCell::default(),
-                }))
-            },
-        )
+        Arc::new(Around(source, self))
     }
 
     fn read(&self, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), (&'static str, SerdeError)> {

@@ -52,10 +52,9 @@ impl Update {
         let times = self.layout.features.iter().map(|feature| feature.added_at);
         let since = times.filter(|time| *time >= 0 && added_at.contains(time)).max();
         if let Some(since_ms) = since.filter(|_| self.catalog.is_some()) {
-            tracing::warn!(
-                operator,
-                since_ms,
-                "new rolling features are incomplete until their horizon has passed"
+            crate::engine::repeats::warn(
+                "new rolling features are incomplete until their horizon has passed",
+                format!("operator {operator}, since {since_ms}"),
             );
         }
     }

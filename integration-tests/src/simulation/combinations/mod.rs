@@ -9,6 +9,7 @@ mod functions;
 mod model;
 mod plan;
 mod replay;
+mod warm_start;
 
 use std::ops::Range;
 
@@ -27,6 +28,9 @@ const SEEDS_PER_MODE: u64 = CLASSIC_SEEDS / 4;
 /// The upper half of the ordered seeds.
 const REPLAY_SEEDS: Range<u64> = FIRST_SEED + SEEDS_PER_MODE / 2..FIRST_SEED + SEEDS_PER_MODE;
 
+/// The upper half of the back-fill seeds.
+const HISTORY_SEEDS: Range<u64> = FIRST_SEED + 7 * SEEDS_PER_MODE / 2..FIRST_SEED + 4 * SEEDS_PER_MODE;
+
 /// Only events that every mode has: without fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
@@ -41,17 +45,20 @@ pub enum Mode {
     Unordered,
     /// Exactly-once, with table operators that a deployment adds: the final table is the model's.
     Backfill,
+    /// A warm start at a random time: the results are those of one uninterrupted run.
+    History,
     /// Strict order without caches: a replay has the results of the live run, with any threads and rounds.
     Replay,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
         Self::Backfill,
+        Self::History,
         Self::Replay,
     ];
 
@@ -60,7 +67,10 @@ impl Mode {
         if REPLAY_SEEDS.contains(&seed) {
             return Some(Self::Replay);
         }
-        Self::ALL
+        if HISTORY_SEEDS.contains(&seed) {
+            return Some(Self::History);
+        }
+        Self::ALL[..4]
             .get((seed.checked_sub(FIRST_SEED)? / SEEDS_PER_MODE) as usize)
             .copied()
             .filter(|mode| *mode != Self::Replay)
@@ -70,6 +80,7 @@ impl Mode {
     pub fn first_seed(self) -> u64 {
         match self {
             Self::Replay => REPLAY_SEEDS.start,
+            Self::History => HISTORY_SEEDS.start,
             _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
         }
     }
@@ -89,6 +100,7 @@ impl Mode {
                 "HeldInputNotStored",
             ],
             Self::AtLeastOnce | Self::Backfill | Self::Replay => &[],
+            Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
     }
@@ -107,6 +119,7 @@ impl Mode {
             Self::AtLeastOnce => "at-least-once combinations",
             Self::Unordered => "unordered combinations",
             Self::Backfill => "back-filled combinations",
+            Self::History => "warm-started combinations",
         }
     }
 }
@@ -122,7 +135,7 @@ impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
         let promise = match Mode::of(seed)? {
-            Mode::Ordered => Promise::Ordered,
+            Mode::Ordered | Mode::History => Promise::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
@@ -131,7 +144,10 @@ impl Combination {
         };
         // The first draws of neighbouring seeds are correlated.
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
-        let (mut plan, mut results) = draw::plan(&mut draw, promise);
+        let (mut plan, mut results) = match Mode::of(seed)? {
+            Mode::History => warm_start::plan(&mut draw),
+            _ => draw::plan(&mut draw, promise),
+        };
         // A replay has no caches, and its input is never idle.
         while REPLAY_SEEDS.contains(&seed) && (plan.caches || plan.closes_when_idle) {
             (plan, results) = draw::plan(&mut draw, promise);

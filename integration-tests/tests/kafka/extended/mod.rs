@@ -12,4 +12,5 @@ mod providers;
 mod requests;
 mod schema_registry;
 mod sqlite_windows;
+mod warm_start;
 mod web_ui;
