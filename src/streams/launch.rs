@@ -86,7 +86,7 @@ impl KafkaStreamsBuilder {
         cancelled: &AtomicBool,
     ) -> Result<KafkaStreams> {
         let config = self.config;
-        let warm_start = self.histories.prepare(&topology, &config, &cluster)?;
+        let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
         let engine = state_of(&config, &topology)?;
         let (process_id, clock) = (engine.process_id().to_owned(), Clock::new());
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;

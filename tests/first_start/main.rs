@@ -95,7 +95,7 @@ async fn store_with_many_deletions_reports_its_rows() {
         .state_dir(dir.path())
         .record_cache_bytes(0);
     let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    for (keys, value) in [(0..50, Some(1)), (3..50, None)] {
+    for (keys, value) in [(0..50, Some(1)), (3..100, None)] {
         let rows = keys.map(|key| (key.to_string(), value));
         cluster
             .write("in", StringSerde, OptionSerde::new(I64Serde), rows)

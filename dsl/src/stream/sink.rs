@@ -151,7 +151,7 @@ impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
                 reuse_key_bytes: self.reuse_key_bytes && self.key.has_unique_encoding(),
                 ..self.clone()
             },
-            by_input: scope.by_input.contains(&options.topic),
+            by_input: scope.by_input.contains(&self.topic),
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))

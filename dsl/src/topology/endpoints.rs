@@ -56,7 +56,7 @@ impl Topology {
         let nodes = &self.inner.nodes;
         let source = nodes.iter().position(|node| node.source_topics().contains(topic));
         assemble(
-            &self.inner,
+            self,
             source.as_slice(),
             vec![topic.clone()],
             Vec::new(),

@@ -152,6 +152,22 @@ pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &
     Ok(is_new)
 }
 
+/// What an example adds to the common settings and HTTP routes.
+pub trait Extension: Sync {
+    /// Changes the settings.
+    fn settings(&self, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+        builder
+    }
+
+    /// Adds routes.
+    #[cfg(feature = "http")]
+    fn routes(&self, service: millstream::http::HttpService) -> millstream::http::HttpService {
+        service
+    }
+}
+
+impl Extension for () {}
+
 /// Starts an application and waits until it is running.
 pub async fn start(
     application_id: &str,
@@ -160,7 +176,19 @@ pub async fn start(
     arguments: &CommonArguments,
     state: &StateDir,
 ) -> Result<KafkaStreams, BoxError> {
-    let builder = configure(application_id, arguments, state)?;
+    start_with(application_id, topology, cluster, arguments, state, &()).await
+}
+
+/// Like [`start`], with an extension.
+pub async fn start_with(
+    application_id: &str,
+    topology: Topology,
+    cluster: &Arc<dyn Cluster>,
+    arguments: &CommonArguments,
+    state: &StateDir,
+    extension: &dyn Extension,
+) -> Result<KafkaStreams, BoxError> {
+    let builder = configure(application_id, arguments, state, extension)?;
     let app = builder.start_on(cluster.clone(), topology).await?;
     app.until_running(START_LIMIT).await?;
     Ok(app)
@@ -174,7 +202,19 @@ pub async fn serve(
     arguments: &CommonArguments,
     state: &StateDir,
 ) -> Result<(), BoxError> {
-    let builder = configure(application_id, arguments, state)?
+    serve_with(application_id, topology, cluster, arguments, state, &()).await
+}
+
+/// Like [`serve`], with an extension.
+pub async fn serve_with(
+    application_id: &str,
+    topology: Topology,
+    cluster: &Arc<dyn Cluster>,
+    arguments: &CommonArguments,
+    state: &StateDir,
+    extension: &dyn Extension,
+) -> Result<(), BoxError> {
+    let builder = configure(application_id, arguments, state, extension)?
         .startup_timeout(SERVICE_STARTUP_TIMEOUT)
         .on_uncaught_error(|error| match error.kind() {
             ErrorKind::Retry => UncaughtAction::ReplaceThread,
@@ -189,6 +229,7 @@ fn configure(
     application_id: &str,
     arguments: &CommonArguments,
     state: &StateDir,
+    extension: &dyn Extension,
 ) -> Result<KafkaStreamsBuilder, BoxError> {
     let guarantee = if arguments.exactly_once {
         ProcessingGuarantee::ExactlyOnce
@@ -223,15 +264,20 @@ fn configure(
     }
     #[cfg(feature = "http")]
     if let Some(port) = arguments.http {
-        builder = with_http_server(port, arguments.host.as_deref(), builder);
+        builder = with_http_server(port, arguments.host.as_deref(), builder, extension);
     }
-    Ok(builder)
+    Ok(extension.settings(builder))
 }
 
 /// The server responds from the start, even while state is being restored.
 #[cfg(feature = "http")]
-fn with_http_server(port: u16, host: Option<&str>, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
-    let service = millstream::http::HttpService::new(builder.handle());
+fn with_http_server(
+    port: u16,
+    host: Option<&str>,
+    builder: KafkaStreamsBuilder,
+    extension: &dyn Extension,
+) -> KafkaStreamsBuilder {
+    let service = extension.routes(millstream::http::HttpService::new(builder.handle()));
     let host = host.unwrap_or("127.0.0.1");
     let listen = if host == "127.0.0.1" { "127.0.0.1" } else { "0.0.0.0" };
     tokio::spawn(async move {

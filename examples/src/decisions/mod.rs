@@ -13,6 +13,10 @@
 //! decision at `http://127.0.0.1:8080/tables/decided/1234`.
 //!
 //! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
+//!
+//! With `--authorize`, callers also await verdicts on the topic `authorizations`, or with `--http 8080` at
+//! `/requests/authorizations/CARD`. The thresholds come from the topic `authorization-rules`.
+mod authorization;
 #[cfg(feature = "rocksdb")]
 mod chaos;
 mod generator;
@@ -41,3 +45,11 @@ pub const CHARGEBACKS: &str = "chargebacks";
 pub const DECISIONS: &str = "decisions";
 /// The table of decisions by payment.
 pub const DECIDED: &str = "decided";
+/// The topic of payments whose callers await a verdict.
+const AUTHORIZATIONS: &str = "authorizations";
+/// The topic of thresholds.
+const RULES: &str = "authorization-rules";
+/// The topic of requests to change the thresholds.
+const RULE_CHANGES: &str = "rule-changes";
+/// The topic of replies to both kinds of request.
+const REPLIES: &str = "authorization-replies";

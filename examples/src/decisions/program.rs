@@ -1,22 +1,27 @@
 //! Runs the application on ten days of generated payments and reports the quality of its decisions.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
-use millstream::client::Writer;
+use millstream::client::{Requester, Writer};
 use millstream::cluster::{Cluster, StartOffset};
 use millstream::prelude::*;
 use serde_json::json as value;
 
+use super::authorization::{Authorization, Rules};
 #[cfg(feature = "rocksdb")]
 use super::chaos::Chaos;
 use super::generator::{Event, Generator};
 use super::model::{Chargeback, Decision, Payment, Verdict};
 use super::scoring::{Scorer, ScoringService};
-use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, legacy, topology_with};
+use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, authorization, legacy, topology::define};
+use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES};
 use crate::BoxError;
-use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
+use crate::setup::{
+    CommonArguments, Extension, PARTITIONS, StateDir, can_order, connect, finish, serve_with, start_with,
+};
 
 /// How far the payments may run ahead of the decisions.
 const HOURS_MS: i64 = 6 * 3_600_000;
@@ -39,6 +44,9 @@ pub struct Arguments {
     /// The seed of the generated input.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Also answer authorization requests (on without --bootstrap). All instances must agree on this.
+    #[arg(long)]
+    pub authorize: bool,
     /// Start two more instances, and kill one of them every ten seconds. Needs --bootstrap, and state on disk.
     #[cfg(feature = "rocksdb")]
     #[arg(long, requires = "bootstrap")]
@@ -72,14 +80,19 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let begin = Instant::now();
     let mut decisions = cluster.reader(DECISIONS, StringSerde, json::<Decision>(), StartOffset::Latest)?;
     let service = ScoringService::start().await?;
-    let (topology, ordered) = topology_for(&*cluster, Scorer::at(service.address()))?;
+    let authorizes = arguments.authorize || common.bootstrap.is_none();
+    let (topology, ordered) = topology_for(&*cluster, Scorer::at(service.address()), authorizes)?;
+    let requests = Requests::of(&cluster, authorizes)?;
     if !common.generates() {
-        serve(APPLICATION, topology, &cluster, &common, &state).await?;
+        serve_with(APPLICATION, topology, &cluster, &common, &state, &requests).await?;
         return Ok(Quality::default());
     }
-    let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
+    let app = start_with(APPLICATION, topology, &cluster, &common, &state, &requests).await?;
     #[cfg(feature = "rocksdb")]
-    let chaos = arguments.chaos.then(|| Chaos::start(of_a_copy(&common))).transpose()?;
+    let chaos = arguments
+        .chaos
+        .then(|| Chaos::start(of_a_copy(&common, authorizes)))
+        .transpose()?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments, now_ms);
     let mut feed = Feed::new(&*cluster)?;
@@ -122,9 +135,16 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
 }
 
 /// Returns the topology that can read the application's existing state, and whether it is the current one.
-fn topology_for(cluster: &dyn Cluster, scorer: Scorer) -> Result<(Topology, bool), BoxError> {
+fn topology_for(cluster: &dyn Cluster, scorer: Scorer, authorizes: bool) -> Result<(Topology, bool), BoxError> {
     if can_order(cluster, APPLICATION, "by-device-repartition")? {
-        Ok((topology_with(scorer)?, true))
+        let builder = define(scorer);
+        if authorizes {
+            authorization::prepare(cluster)?;
+            authorization::add_to(&builder);
+        }
+        Ok((builder.build()?, true))
+    } else if authorizes {
+        Err(format!("--authorize needs the current topology: run `millstream reset {APPLICATION}` first").into())
     } else {
         Ok((legacy::topology()?, false))
     }
@@ -147,7 +167,7 @@ fn common(arguments: &Arguments) -> CommonArguments {
 
 /// Returns the arguments for another instance of this application.
 #[cfg(feature = "rocksdb")]
-fn of_a_copy(common: &CommonArguments) -> Vec<String> {
+fn of_a_copy(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     let mut arguments = vec!["--bootstrap".to_owned(), common.bootstrap.clone().unwrap_or_default()];
     if let Some(path) = &common.properties {
         arguments.extend(["--properties".to_owned(), path.display().to_string()]);
@@ -155,7 +175,37 @@ fn of_a_copy(common: &CommonArguments) -> Vec<String> {
     arguments.extend(["--group-protocol".to_owned(), "classic".to_owned()]);
     arguments.extend(["--threads".to_owned(), common.threads.to_string()]);
     arguments.extend(common.exactly_once.then(|| "--exactly-once".to_owned()));
+    arguments.extend(authorizes.then(|| "--authorize".to_owned()));
     arguments
+}
+
+/// The clients behind the HTTP routes for authorizations and rule changes, if the application answers requests.
+struct Requests(Option<(Client<Payment, Authorization>, Client<Rules, Rules>)>);
+
+type Client<V, R> = Requester<String, V, R>;
+
+impl Requests {
+    fn of(cluster: &Arc<dyn Cluster>, authorizes: bool) -> Result<Self, BoxError> {
+        if !authorizes {
+            return Ok(Self(None));
+        }
+        let authorizations = cluster.requester(AUTHORIZATIONS, REPLIES)?;
+        Ok(Self(Some((authorizations, cluster.requester(RULE_CHANGES, REPLIES)?))))
+    }
+}
+
+impl Extension for Requests {
+    fn settings(&self, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+        builder.commit_when_idle(self.0.is_some())
+    }
+
+    #[cfg(feature = "http")]
+    fn routes(&self, service: millstream::http::HttpService) -> millstream::http::HttpService {
+        match self.0.clone() {
+            Some((authorizations, changes)) => service.requests(authorizations).requests(changes),
+            None => service,
+        }
+    }
 }
 
 /// Writers of all input.
@@ -258,13 +308,14 @@ fn say(line: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::setup::start;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_chargeback_finds_a_payment_that_an_earlier_version_decided() -> Result<(), BoxError> {
         let common = Arguments::parse_from(["card_decisions", "--threads", "1"]).common;
         let (cluster, state) = (connect(&common)?, StateDir::of(&common)?);
         cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], 1)?;
-        assert!(topology_for(&*cluster, Scorer::in_process())?.1);
+        assert!(topology_for(&*cluster, Scorer::in_process(), false)?.1);
         let payment = |id| {
             Event::Payment(
                 "card".into(),
@@ -283,7 +334,7 @@ mod tests {
         app.until_caught_up(LIMIT).await?;
         app.close(CloseOptions::default()).await?;
 
-        let (topology, _) = topology_for(&*cluster, Scorer::in_process())?;
+        let (topology, _) = topology_for(&*cluster, Scorer::in_process(), false)?;
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
         for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
             feed.events(&[(now_ms + 1, event)])?;

@@ -22,6 +22,10 @@ pub fn topology() -> Result<Topology, BuildError> {
 /// # Errors
 /// Fails only if the topology is edited incorrectly.
 pub fn topology_with(scorer: Scorer) -> Result<Topology, BuildError> {
+    define(scorer).build()
+}
+
+pub(super) fn define(scorer: Scorer) -> StreamsBuilder {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered());
     let customers = builder.debezium_table::<String, Customer>(CUSTOMERS, StringSerde);
@@ -41,7 +45,7 @@ pub fn topology_with(scorer: Scorer) -> Result<Topology, BuildError> {
         .map_values_async(move |call| scorer.clone().score(call), scoring);
     decisions.to(DECISIONS);
     let _ = decisions.to_table_with(Materialized::named(DECIDED).ttl(days(DISPUTE_DAYS)));
-    builder.build()
+    builder
 }
 
 fn with_device_history(

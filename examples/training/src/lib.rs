@@ -55,10 +55,14 @@ enum Event {
 millstream::json_serde!(Payment, Chargeback, Row, Event);
 
 /// Returns the rows and the chargebacks, both keyed by payment.
-fn features(builder: &StreamsBuilder) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
+fn features(builder: &StreamsBuilder, cut_over: Option<i64>) -> (KStream<i64, Row>, KStream<i64, Chargeback>) {
     builder.event_time(EventTime::ordered());
-    let chargebacks = Consumed::<i64, Chargeback>::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
+    let chargebacks = Consumed::topic("chargebacks").event_time(|c: &Chargeback| c.known_at.0);
     let payments = Consumed::<i64, Payment>::topic("payments").event_time(|p: &Payment| p.at.0);
+    let (chargebacks, payments) = match cut_over {
+        Some(time) => (chargebacks.history_before(time), payments.history_before(time)),
+        None => (chargebacks, payments),
+    };
     let (chargebacks, payments) = (builder.stream(chargebacks), builder.stream(payments));
 
     let mut card = Rolling::<Payment>::named("card");
@@ -103,7 +107,7 @@ fn features(builder: &StreamsBuilder) -> (KStream<i64, Row>, KStream<i64, Charge
 /// If the topology is invalid.
 pub fn training() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
-    let (rows, chargebacks) = features(&builder);
+    let (rows, chargebacks) = features(&builder, None);
     let label = |row: &Row, chargeback: Option<&Chargeback>| Row {
         fraud: Some(chargeback.is_some()),
         ..row.clone()
@@ -131,16 +135,14 @@ impl Model {
     }
 }
 
-/// Writes each payment's score to `scores`. Payments before `from` only fill the features.
+/// Writes each payment's score to `scores`, from `cut_over` on. Earlier records come from files.
 ///
 /// # Errors
 /// If the model needs a column that the features lack.
-pub fn scoring(model: Model, from: Timestamp) -> Result<Topology, BoxError> {
+pub fn scoring(model: Model, cut_over: i64) -> Result<Topology, BoxError> {
     let (builder, needed) = (StreamsBuilder::new(), Vec::from_iter(model.weights.keys().cloned()));
-    let (rows, _) = features(&builder);
-    rows.filter(move |_, row| row.at >= from)
-        .map_values(move |row| model.score(&row.features))
-        .to("scores");
+    let (rows, _) = features(&builder, Some(cut_over));
+    rows.map_values(move |row| model.score(&row.features)).to("scores");
     let topology = builder.build()?;
     let columns = topology.feature_columns();
     match needed.iter().find(|name| columns.get(name).is_none()) {

@@ -5,7 +5,7 @@ use millstream::{
     prelude::*,
     replay::{Input, Output, Replay, Report, Row as FileRow},
 };
-use millstream_files::{FileInput, FileOutput, Timestamp};
+use millstream_files::{FileInput, FileOutput};
 
 use crate::{Chargeback, Payment, Row, history, scoring, training};
 
@@ -59,30 +59,33 @@ pub fn replay(dir: &Path) -> Result<Report, BoxError> {
     Ok(replay.run()?)
 }
 
-#[expect(clippy::type_complexity, reason = "a list of keys and values")]
-fn records<I: Input>(mut input: I) -> Result<Vec<(I::Key, I::Value)>, BoxError> {
+fn records<I: Input>(mut input: I) -> Result<Vec<(I::Key, I::Value, i64)>, BoxError> {
     let mut records = Vec::new();
     while let Some(row) = input.next_row().map_err(|error| format!("{error:?}"))? {
-        records.extend(row.key.zip(row.value));
+        records.extend(row.key.zip(row.value).map(|(key, value)| (key, value, row.timestamp)));
     }
     Ok(records)
 }
 
-/// Sends the payments through an application on an in-process cluster, which scores the last day with `model.json`.
+/// Scores the last day with `model.json`, as live traffic on an in-process cluster, after a warm start from the days before.
 ///
 /// # Errors
 /// If a file cannot be read, or the application fails.
 pub async fn live(dir: &Path) -> Result<Vec<(i64, f64)>, BoxError> {
     let model = std::fs::read(dir.join("model.json")).map_err(|error| format!("model.json: {error}; run train.py"))?;
     let (paid, reported) = (records(payments(dir))?, records(chargebacks(dir))?);
-    let last_day = Timestamp(paid.last().ok_or("there are no payments")?.1.at.0 - 86_400_000);
+    let cut_over = paid.last().ok_or("there are no payments")?.2 - 86_400_000;
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["payments", "chargebacks", "scores"], PARTITIONS)?;
+    let paid = paid.into_iter().filter(|r| r.2 >= cut_over).map(|r| (r.0, r.1));
     cluster.write::<i64, Payment>("payments", I64Serde, json(), paid)?;
+    let reported = reported.into_iter().filter(|r| r.2 >= cut_over).map(|r| (r.0, r.1));
     cluster.write::<i64, Chargeback>("chargebacks", I64Serde, json(), reported)?;
 
     let app = KafkaStreams::builder("scoring")
-        .start_on(cluster.clone(), scoring(serde_json::from_slice(&model)?, last_day)?)
+        .history("payments", payments(dir))
+        .history("chargebacks", chargebacks(dir))
+        .start_on(cluster.clone(), scoring(serde_json::from_slice(&model)?, cut_over)?)
         .await?;
     app.until_caught_up(minutes(10)).await?;
     app.close(CloseOptions::default()).await?;

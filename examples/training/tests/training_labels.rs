@@ -57,10 +57,8 @@ fn a_label_reaches_its_row_and_only_later_features() -> Result<(), BoxError> {
 #[test]
 fn a_model_for_other_features_is_rejected() -> Result<(), BoxError> {
     let model = |column: &str| serde_json::from_value(serde_json::json!({"intercept": 0.0, "weights": {column: 1.0}}));
-    scoring(model("card_payments_1d")?, Timestamp(0))?;
-    let error = scoring(model("card_payments_2d")?, Timestamp(0))
-        .err()
-        .ok_or("accepted")?;
+    scoring(model("card_payments_1d")?, DAY)?;
+    let error = scoring(model("card_payments_2d")?, DAY).err().ok_or("accepted")?;
     assert!(error.to_string().contains("`card_payments_2d`"));
     Ok(())
 }

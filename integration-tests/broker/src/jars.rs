@@ -57,6 +57,13 @@ pub fn kafka_streams_libs() -> Result<PathBuf> {
     libs(&format!("kafka-streams-{KAFKA_VERSION}"), &wanted)
 }
 
+/// Directory with the jars of Spring for Apache Kafka.
+pub fn spring_kafka_libs() -> Result<PathBuf> {
+    const VERSION: &str = "3.3.10";
+    let wanted = [("org.springframework.kafka", "spring-kafka", VERSION), SLF4J];
+    libs(&format!("spring-kafka-{VERSION}"), &wanted)
+}
+
 /// Directory with the schema registry that is tested against.
 pub(crate) fn registry_libs() -> Result<PathBuf> {
     once(&format!("apicurio-registry-{REGISTRY_VERSION}"), |dir| {

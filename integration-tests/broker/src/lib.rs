@@ -23,7 +23,7 @@ pub use config::{Listener, ServerConfig};
 pub use connect::ConnectWorker;
 pub use detached::{DetachedCluster, start_detached, stop_detached};
 pub use error::{Context, HarnessError, Result};
-pub use jars::{cache_dir, kafka_libs, kafka_libs_of, kafka_streams_libs};
+pub use jars::{cache_dir, kafka_libs, kafka_libs_of, kafka_streams_libs, spring_kafka_libs};
 pub use jvm::JvmCluster;
 pub use ports::free_ports;
 pub use postgres::PostgresServer;

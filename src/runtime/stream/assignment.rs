@@ -385,9 +385,8 @@ impl StreamThread {
 
     fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<Task> {
         let unknown = "the group assigned a task this topology does not have";
-        let Some(subtopology) = self.subtopology(id) else {
-            return Err(Error::new(ErrorKind::Topology, unknown));
-        };
+        let subtopology = self.subtopology(id);
+        let subtopology = subtopology.ok_or_else(|| Error::new(ErrorKind::Topology, unknown))?;
         let application_id = &self.cx.config.application_id;
         let full = |topic: &TopicRef| -> Arc<str> { topic.full_name(application_id).into() };
         let sinks = subtopology.sinks.iter().map(full).collect();

@@ -1,4 +1,4 @@
-//! Request and reply while instances and callers are killed.
+//! Request and reply with Spring's client, with killed instances and callers, and across a restart of the broker.
 use std::{
     collections::BTreeMap,
     fs::{self, File},
@@ -6,9 +6,78 @@ use std::{
     process::{Child, Command},
 };
 
+use millstream::{Client, client::RequestError, prelude::*};
 use millstream_integration_tests::kafka::KafkaServer;
+use millstream_test_broker::spring_kafka_libs;
 
-use crate::support::{unique, until};
+use crate::support::{TIMEOUT, unique, until};
+
+/// Replies with the sum of the numbers of a key.
+async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStreams {
+    let [input, shared, own] = ["in", "shared", "own"].map(|topic| format!("{name}-{topic}"));
+    let cluster = server.access().connect().unwrap();
+    cluster.create_topics(&[&input, &shared, &own], 3).unwrap();
+    let builder = StreamsBuilder::new();
+    let source = Consumed::<String, i64>::topic(input).value_serde(json());
+    let numbers = builder.requests(source, Replies::to(shared).or_to(own));
+    let totals = numbers.repartition().group_by_key().reduce(|a, b| a + b);
+    totals.to_stream().reply_with(json());
+    let starting = server.access().application(name).state_dir(dir);
+    let starting = starting.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let app = starting.start(builder.build().unwrap()).await.unwrap();
+    app.until_running(TIMEOUT).await.unwrap();
+    app
+}
+
+#[test]
+fn a_spring_client_gets_its_replies() {
+    let (libs, server) = (spring_kafka_libs().unwrap(), KafkaServer::shared().unwrap());
+    let (name, dir) = (unique("spring"), tempfile::tempdir().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let app = runtime.block_on(start_totals(&server, &name, dir.path()));
+    let output = Command::new("java")
+        .args(["-Xmx256m", "-cp"])
+        .arg(libs.join("*"))
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("java/SpringCaller.java"))
+        .args([server.bootstrap(), &name])
+        .output()
+        .unwrap();
+    let [replies, log] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let rejected = "the value cannot be deserialized";
+    let expected = ["1", "11", "11", rejected, "11", "111", "11", "211"];
+    assert_eq!(replies.lines().collect::<Vec<_>>(), expected, "{log}");
+    runtime.block_on(app.close(CloseOptions::default())).unwrap();
+}
+
+#[test]
+fn a_request_that_was_not_sent_during_an_outage_is_never_processed() {
+    let (mut server, dir) = (KafkaServer::start(1).unwrap(), tempfile::tempdir().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let app = runtime.block_on(start_totals(&server, "outage", dir.path()));
+    let clients = [("native", Client::Native), ("librdkafka", Client::Rdkafka)].map(|(key, client)| {
+        let cluster = server.access().connect_with(client, &[]).unwrap();
+        let client = cluster.requester_with("outage-in", "outage-own", StringSerde, json::<i64>(), json::<i64>());
+        (key, client.unwrap().timeout(TIMEOUT))
+    });
+    for (key, client) in &clients {
+        assert_eq!(runtime.block_on(client.request(*key, 1).into_future()), Ok(1));
+        let too_large = runtime.block_on(client.request("k".repeat(2 << 20), 1).into_future());
+        assert!(matches!(too_large, Err(RequestError::Rejected(_))), "{too_large:?}");
+    }
+    server.stop_broker(0).unwrap();
+    for (key, client) in &clients {
+        let unknown = runtime.block_on(client.request(*key, 10).id("a").timeout(seconds(1)).into_future());
+        assert!(matches!(unknown, Err(RequestError::Unknown(_))), "{unknown:?}");
+        let not_sent = runtime.block_on(client.request(*key, 100).timeout(millis(200)).into_future());
+        assert!(matches!(not_sent, Err(RequestError::NotSent(_))), "{not_sent:?}");
+    }
+    server.start_broker(0).unwrap();
+    for (key, client) in &clients {
+        assert_eq!(runtime.block_on(client.request(*key, 10).id("a").into_future()), Ok(11));
+        assert_eq!(runtime.block_on(client.request(*key, 1_000).into_future()), Ok(1_011));
+    }
+    runtime.block_on(app.close(CloseOptions::default())).unwrap();
+}
 
 /// Dropping it is `kill -9`.
 struct Process(Child);
