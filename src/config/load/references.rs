@@ -13,10 +13,16 @@ pub(super) fn expand(mut text: &str, variable: impl Fn(&str) -> Option<String>) 
             text = rest;
             continue;
         }
-        let (reference, rest) = rest
-            .split_once('}')
-            .filter(|(inner, _)| !inner.contains("${"))
-            .ok_or(SYNTAX)?;
+        // A generated password can contain `${`.
+        let has_name = |(inner, _): &(&str, &str)| inner.split(':').next().is_some_and(is_name);
+        let Some((reference, rest)) = rest.split_once('}').filter(has_name) else {
+            expanded.push_str("${");
+            text = rest;
+            continue;
+        };
+        if reference.contains("${") {
+            return Err(SYNTAX.into());
+        }
         let (name, default) = match reference.split_once(":-") {
             Some((name, default)) => (name, Some(default)),
             None => (reference, None),
@@ -69,6 +75,7 @@ mod tests {
         for (text, value) in [
             ("${HOST}:${PORT:-9092}", "kafka:9092"),
             ("${env:HOST}", "kafka"),
+            ("a${9!}b${}c${d", "a${9!}b${}c${d"),
             ("${EMPTY}|${EMPTY:-a}|${PORT:-}", "|a|"),
             ("pa$$word$ $${HOST} $HOST", "pa$$word$ ${HOST} $HOST"),
         ] {
@@ -79,13 +86,7 @@ mod tests {
     #[test]
     fn unresolved_references_are_rejected_without_the_value() {
         assert!(expanded("${TOKEN}").unwrap_err().contains("TOKEN, which is not set"));
-        for text in [
-            "canary${canary}",
-            "${canary",
-            "${file:/canary:key}",
-            "${}canary",
-            "${A:-${canary}}",
-        ] {
+        for text in ["canary${canary}", "${file:/canary:key}", "${A:-${canary}}"] {
             assert!(!expanded(text).unwrap_err().contains("canary"), "{text}");
         }
     }
@@ -99,8 +100,8 @@ mod tests {
         }
 
         #[test]
-        fn no_reference_remains_after_an_expansion(text in "(\\$\\{|\\}|:-|HOST|PORT|[a ]){0,10}") {
-            prop_assert!(!expanded(&text).is_ok_and(|value| value.contains("${")), "a reference remains");
+        fn no_reference_remains_after_an_expansion(text in "(\\$\\{(HOST|PORT|PORT:-a)\\}|\\}|:-|HOST|[a ]){0,10}") {
+            prop_assert!(!expanded(&text).is_ok_and(|value| value.contains("${HOST}") || value.contains("${PORT}")), "a reference remains");
         }
     }
 }
