@@ -32,6 +32,8 @@ pub(super) fn open<O: Output>(
 ) -> Result<Box<dyn Sink>> {
     let mut sinks = topology.sink_topics();
     sinks.extend(dead_letter_topic.map(|name| (Some(name.into()), raw_serdes())));
+    let of_sources = topology.dead_letter_topics().into_iter();
+    sinks.extend(of_sources.map(|(name, _)| (Some(name), raw_serdes())));
     let of = |name: Option<&Arc<str>>| {
         let found = sinks.iter().filter(|(own, _)| own.as_ref() == name);
         found.map(|(_, serdes)| serdes.clone()).collect::<Vec<_>>()

@@ -1,9 +1,7 @@
 //! What a replay changes in a task: the wall clock follows the stamps, and a row can be unreadable without having bytes.
 use millstream_state::Headers;
 
-use super::{
-    ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, SourceIndex, TaskContext, TaskGraph,
-};
+use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext, TaskGraph};
 
 impl TaskContext {
     /// Returns the time that decides whether a timestamp is in the future, and how often a warning is repeated.
@@ -39,17 +37,16 @@ impl TaskGraph {
     }
 
     /// Passes a row that never became a record to the deserialization handler. `Ok` means that it is skipped.
-    pub fn reject_row(&self, source: SourceIndex, message: &str) -> ProcessResult {
-        let topic = self.entries.get(source.0 as usize).map(|entry| &entry.topic);
+    pub fn reject_row(&self, topic: &str, message: &str) -> ProcessResult {
         let record = RawRecord {
-            topic: topic.map(|topic| &**topic),
+            topic: Some(topic),
             key: None,
             value: None,
             timestamp: -1,
             offset: -1,
             headers: RawHeaders::None,
         };
-        topic.inspect(|topic| self.context.enter_record(topic, &record, false));
+        self.context.enter_record(&topic.into(), &record, false);
         let error = ProcessError::new(ProcessErrorKind::Deserialization, &"input".into(), message);
         self.context.deserialization_failed(error, &record, &Headers::new())
     }

@@ -181,7 +181,7 @@ fn write_requests<K: 'static, V: 'static>(
         {
             *factory = checks.clone().around(factory.clone());
         }
-        outbox::add_sinks(writer, parent, &source.reply_topics);
+        outbox::add_sinks(writer, parent, &source.reply_topics, None);
     }
     let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
     writer.add_processor(&source.admit, parents, admit);
@@ -243,7 +243,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             };
             let respond = nodes::respond::<K, V>(value.clone(), source.reply_topics.clone());
             writer.add_processor(&source.respond, parents, respond);
-            outbox::add_sinks(writer, &source.respond, &source.reply_topics);
+            let serdes = outbox::reply_serdes(&value);
+            outbox::add_sinks(writer, &source.respond, &source.reply_topics, Some(&serdes));
             write_reply_store(writer, &source);
         };
         builder.add(&[self.node], GraphNode::new(name, write));
@@ -264,5 +265,5 @@ fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
     writer.add_processor(name, &inputs, nodes::repeat(source.reply_topics.clone()));
     writer.set_role(name, Role::Requests);
     writer.add_store(source.replies.clone(), std::slice::from_ref(name));
-    outbox::add_sinks(writer, name, &source.reply_topics);
+    outbox::add_sinks(writer, name, &source.reply_topics, None);
 }

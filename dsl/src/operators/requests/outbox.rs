@@ -6,8 +6,11 @@ use super::{
     headers::{CORRELATION_ID, REPLY_PARTITION, REPLY_TOPIC},
 };
 use crate::{
-    engine::{NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, SinkTopic, StreamPort, TaskContext},
-    serde::{Serde, SerdeError, UnitSerde},
+    engine::{
+        AnyPort, NodeFactory, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Record, SinkTopic, StreamPort,
+        TaskContext,
+    },
+    serde::{Serde, SerdeError, SharedSerde, TopicSerdes, UnitSerde},
     stream::{SinkOptions, sink_factory},
     topology::{SinkTarget, TopologyWriter},
 };
@@ -43,8 +46,31 @@ fn sink_name(node: &str, topic: &str) -> Arc<str> {
     format!("{node}-to-{topic}").into()
 }
 
-/// Adds the sinks that the [`Outbox`] of `node` uses.
-pub(super) fn add_sinks(writer: &mut TopologyWriter, node: &Arc<str>, topics: &[Arc<str>]) {
+/// A sink of serialized replies, with the serdes that read them.
+struct ReplySink(Arc<dyn NodeFactory>, Option<TopicSerdes>);
+
+impl NodeFactory for ReplySink {
+    fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+        self.0.instantiate(scope)
+    }
+
+    fn serdes(&self) -> Option<TopicSerdes> {
+        self.1.clone()
+    }
+}
+
+pub(super) fn reply_serdes<V: 'static>(value: &SharedSerde<V>) -> TopicSerdes {
+    let key: SharedSerde<()> = Arc::new(UnitSerde);
+    TopicSerdes::new(&key, value)
+}
+
+/// Adds the sinks that the [`Outbox`] of `node` uses. Only the node that serializes the replies knows their `serdes`.
+pub(super) fn add_sinks(
+    writer: &mut TopologyWriter,
+    node: &Arc<str>,
+    topics: &[Arc<str>],
+    serdes: Option<&TopicSerdes>,
+) {
     for topic in topics {
         let sink = sink_factory::<(), Delivery>(SinkOptions {
             key: Arc::new(UnitSerde),
@@ -54,6 +80,7 @@ pub(super) fn add_sinks(writer: &mut TopologyWriter, node: &Arc<str>, topics: &[
             topic_fn: None,
             partitioner: Some(Arc::new(partition)),
         });
+        let sink: Arc<dyn NodeFactory> = Arc::new(ReplySink(sink, serdes.cloned()));
         let target = SinkTarget::Topic(topic.clone());
         writer.add_sink(&sink_name(node, topic), target, std::slice::from_ref(node), sink);
     }

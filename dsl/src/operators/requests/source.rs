@@ -28,8 +28,13 @@ struct Around<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
 
 impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
+        // A replay builds the source alone to extract timestamps, and gives it no record to process.
+        let topics: &[Arc<str>] = match scope.children.is_empty() {
+            true => &[],
+            false => &self.1.reply_topics,
+        };
         Ok(Rc::new(Checked {
-            outbox: Outbox::take(scope, &self.1.reply_topics)?,
+            outbox: Outbox::take(scope, topics)?,
             inner: self.0.instantiate(scope)?,
             name: scope.name().clone(),
             checks: self.1.clone(),
