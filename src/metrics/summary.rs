@@ -114,9 +114,9 @@ mod tests {
             wall_ms: 0,
         };
         let mut summary = Summary::new(&metrics, at(0));
-        summary.step(&metrics, at(119));
+        summary.step(&metrics, false, at(119));
         assert_eq!(summary.due, EVERY);
-        summary.step(&metrics, at(120));
+        summary.step(&metrics, false, at(120));
         assert_eq!(summary.due, 2 * EVERY);
     }
 }

@@ -59,6 +59,7 @@ pub fn replay(dir: &Path) -> Result<Report, BoxError> {
     Ok(replay.run()?)
 }
 
+#[expect(clippy::type_complexity, reason = "a list of keys, values and timestamps")]
 fn records<I: Input>(mut input: I) -> Result<Vec<(I::Key, I::Value, i64)>, BoxError> {
     let mut records = Vec::new();
     while let Some(row) = input.next_row().map_err(|error| format!("{error:?}"))? {
