@@ -224,3 +224,21 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
     }
     app.close(CloseOptions::default()).await.unwrap();
 }
+
+#[test]
+fn an_inner_join_of_history_with_versions_warns() {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered());
+    let rules = builder.versioned_global_table::<i64, i64>("rules", seconds(1));
+    let payments = builder.stream(Consumed::<i64, i64>::topic("payments").history_before(1_000));
+    payments.join_global(&rules, |_, _| 0, |_, limit| *limit).to("out");
+    let topology = builder.build().unwrap();
+    let mut warnings = topology.warnings().iter();
+    assert!(warnings.any(|warning| warning.contains("before the first version")));
+    assert!(
+        limits(Some(1_000))
+            .warnings()
+            .iter()
+            .all(|w| !w.contains("before the first version"))
+    );
+}

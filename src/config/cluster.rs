@@ -15,6 +15,7 @@ impl StreamsConfig {
         if !rules::names_brokers(&self.bootstrap_servers) {
             return Err(Error::new(ErrorKind::Configuration, rules::BROKERS));
         }
+        self.group.warn_of_unused();
         let properties: Vec<(String, String)> = self
             .properties
             .iter()

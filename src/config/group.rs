@@ -55,7 +55,7 @@ impl GroupSettings {
     }
 
     /// Warns about settings that only classic groups use.
-    pub(crate) fn warn_of_unused(&self) {
+    pub(super) fn warn_of_unused(&self) {
         let default = Self::default();
         for (name, is_set) in [
             ("warmup_replicas", self.warmup_replicas != default.warmup_replicas),
@@ -68,7 +68,7 @@ impl GroupSettings {
             ("join_kafka_streams", self.with_kafka_streams),
         ] {
             if is_set && !self.is_classic() {
-                tracing::warn!("{name} has no effect unless group_protocol is classic");
+                tracing::warn!("{name} has no effect unless the group protocol is classic");
             }
         }
     }

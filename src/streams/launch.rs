@@ -229,7 +229,6 @@ fn deploy(
             _ => {
                 deployed?;
                 choice.log(&config.application_id);
-                config.group.warn_of_unused();
                 return Ok((config, deployment));
             }
         }

@@ -301,6 +301,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());
         let (getter, key) = (table.getter.clone(), table.key_serde.clone());
         let (store, is_versioned) = (table.store.clone(), table.is_versioned);
+        if is_versioned && !left {
+            builder.history.versioned_joins.insert(name.clone());
+        }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(getter) = getter.clone() else { return };
             let (selector, key) = (selector.clone(), key.clone());

@@ -14,6 +14,9 @@ use super::{
     ordering::reachable,
 };
 
+const BEFORE_VERSIONS: &str =
+    "drops the history from before the first version of its table; use left_join_global to keep those records";
+
 /// The warm start of a topology. Empty without one. Not a stable interface.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
@@ -28,6 +31,8 @@ pub struct HistoryPlan {
     opted_in: BTreeSet<Arc<str>>,
     /// The processors that exist for their side effect.
     pub(crate) terminals: BTreeSet<Arc<str>>,
+    /// The inner joins with a versioned global table.
+    pub(crate) versioned_joins: BTreeSet<Arc<str>>,
     /// The operators that skip history.
     pub(super) skipping: BTreeSet<Arc<str>>,
 }
@@ -99,8 +104,14 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         _ => holding(node).is_some() || history.terminals.contains(&node.name),
     };
     let mut skipping: BTreeSet<usize> = sources.iter().flat_map(|source| beyond(nodes, *source)).collect();
+    let joins = skipping
+        .iter()
+        .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
+    let mut warnings: Vec<String> = joins
+        .map(|n| format!("{} {BEFORE_VERSIONS}", writer.located(*n)))
+        .collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
-    let warnings: Vec<String> = skipping.iter().filter_map(|n| warning(writer, *n)).collect();
+    warnings.extend(skipping.iter().filter_map(|n| warning(writer, *n)));
     let in_source = writer.stores.iter().filter(|store| {
         let topic = store.source_changelog.as_ref();
         topic.is_some_and(|topic| history.topics.contains(topic))
