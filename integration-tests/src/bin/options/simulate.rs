@@ -15,7 +15,7 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) classic: bool,
     /// Simulate truncation, topic re-creation, offset expiry, resets and deployments, in both kinds of group.
-    #[arg(long, conflicts_with_all = ["classic", "history", "replay"])]
+    #[arg(long, conflicts_with_all = ["classic", "history"])]
     pub(crate) lifecycle: bool,
     /// The same as --combinations --mode ordered.
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle"])]
@@ -30,7 +30,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
     pub(crate) combinations: bool,
     /// With --combinations: run only this mode.
-    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history"])]
+    #[arg(long, requires = "combinations", value_parser = ["ordered", "at-least-once", "unordered", "backfill", "history", "replay"])]
     pub(crate) mode: Option<String>,
     /// Print the topology and the input of the first seed of a combination, and a minimal case if it fails.
     #[arg(long, conflicts_with = "trace")]
