@@ -38,7 +38,7 @@ impl Problem {
         Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
     }
 
-    /// The program must be told something. Skipping rows would skip most of the file.
+    /// The program must set an option. Skipping rows would skip most of the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }

@@ -24,7 +24,7 @@ pub(crate) struct RequestSource {
 }
 
 impl TopologyWriter {
-    /// Returns the source whose requests a `reply` with these parents answers, or records a violation.
+    /// Returns the source whose requests reach a `reply` with these parents, or records a violation.
     pub(crate) fn requests_before(&mut self, reply: &Arc<str>, parents: &[Arc<str>]) -> Option<RequestSource> {
         let reaches = |source: &&RequestSource| parents.iter().any(|end| !self.path(&source.admit, end).is_empty());
         let problem = match self.requests.iter().filter(reaches).collect::<Vec<_>>()[..] {
@@ -48,7 +48,7 @@ impl TopologyWriter {
             .collect()
     }
 
-    /// Whether a request is answered in its own task, before the next one is read.
+    /// Whether a request gets its reply in its own task, before the next one is read.
     pub(crate) fn replies_at_once(&self, source: &RequestSource) -> bool {
         let path = self.path(&source.admit, &source.respond);
         let mut nodes = path.iter().map(|n| &self.nodes[*n]);

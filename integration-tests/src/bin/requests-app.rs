@@ -1,4 +1,4 @@
-//! An application that answers requests, or a caller that repeats its requests until each has a reply.
+//! An application that replies to requests, or a caller that repeats its requests until each has a reply.
 #![expect(clippy::print_stdout, reason = "the test reads the replies of a caller")]
 use clap::Parser;
 use futures::{StreamExt, stream};

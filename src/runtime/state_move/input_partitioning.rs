@@ -28,7 +28,7 @@ impl Request<'_> {
             return Ok(());
         }
         // The wrong partitioning would lose joins, so the start fails unless this is decided.
-        let was_needed = std::mem::replace(&mut self.needs_answer, true);
+        let was_required = std::mem::replace(&mut self.is_required, true);
         let partitions = self.reader.admin.partitions(&candidates, REQUEST_LIMIT).map_err(soft)?;
         let committed = match partitions.is_empty() {
             true => Offsets::new(),
@@ -58,7 +58,7 @@ impl Request<'_> {
         if is_kept {
             self.topology.partition_by_input(part);
         }
-        self.needs_answer = was_needed;
+        self.is_required = was_required;
         Ok(())
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn prepare(
         topology,
         engine,
         met_members: false,
-        needs_answer: false,
+        is_required: false,
     };
     let mut failed_at = None;
     steps.repeat(|now| {
@@ -70,7 +70,7 @@ pub(crate) fn prepare(
             return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
         }
         let message = format!("the partitions of stored keys cannot be checked: {}", error.message());
-        if !request.needs_answer {
+        if !request.is_required {
             // An ordinary restart must not depend on every changelog partition. Tasks check their own rows anyway.
             tracing::warn!("{message}");
             return Ok(None);
@@ -86,7 +86,7 @@ struct Request<'a> {
     engine: &'a StateEngine,
     met_members: bool,
     /// Whether the instance must not start without the result.
-    needs_answer: bool,
+    is_required: bool,
 }
 
 impl Request<'_> {
@@ -147,7 +147,7 @@ impl Request<'_> {
         if phases.len() == partitions.len() || phases.iter().any(|phase| *phase >= MovePhase::Send) {
             return Ok(None);
         }
-        self.needs_answer |= committed.values().any(|o| !has_checked_keys(&o.metadata));
+        self.is_required |= committed.values().any(|o| !has_checked_keys(&o.metadata));
         let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
         let topics: Vec<String> = inputs.into_iter().chain(changelogs).collect();
         let bounds = self.reader.bounds(&topics, config.isolation())?;

@@ -176,7 +176,7 @@ impl<K, V> Receiver<K, V> for Respond<V> {
     }
 }
 
-/// Keeps each reply, and answers retries as soon as it has theirs.
+/// Keeps each reply, and sends it to the retries that wait for it.
 struct Repeat {
     name: Arc<str>,
     rows: KeyValueStore<Vec<u8>, Outcome>,
@@ -196,7 +196,7 @@ pub(super) fn repeat(topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
 }
 
 impl Repeat {
-    /// Applies an update. Returns the reply and its addresses if retries can now be answered.
+    /// Applies an update. Returns the reply and its addresses if waiting retries can now get it.
     fn update(
         &self,
         cx: &TaskContext,

@@ -1,4 +1,4 @@
-//! Checks each request before its source reads it, and answers an invalid one with an error reply.
+//! Checks each request before its source reads it, and sends an error reply for an invalid one.
 use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;

@@ -148,11 +148,11 @@ fn survives_kills(groups: i64, options: &[&str]) {
         Some(spawn(&server, dir.path(), role, &[&["--name", &name], more].concat()))
     };
     let received = || ["caller-a", "caller-b"].map(|role| fs::read_to_string(dir.path().join(role)).unwrap());
-    let answered = || positions(received().iter().flat_map(|text| text.lines())).len() as i64;
+    let replied = || positions(received().iter().flat_map(|text| text.lines())).len() as i64;
     let mut processes = roles.map(start);
     for round in 0..12 {
-        until("further requests are answered", || {
-            answered() > (round + 1) * REQUESTS / 15
+        until("further requests have replies", || {
+            replied() > (round + 1) * REQUESTS / 15
         });
         let victim = round as usize % roles.len();
         processes[victim] = None;
