@@ -62,6 +62,7 @@ pub mod client;
 mod clock;
 pub mod cluster;
 pub mod config;
+pub mod connect;
 mod handle;
 mod hosting;
 #[cfg(feature = "http")]

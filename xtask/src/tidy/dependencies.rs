@@ -6,7 +6,7 @@ use crate::run::{Result, cargo, output};
 
 /// The workspace crates that each crate may depend on. An unlisted crate may depend on any library, and nothing may
 /// depend on it.
-const ALLOWED: [(&str, &[&str]); 15] = [
+const ALLOWED: [(&str, &[&str]); 16] = [
     ("millstream-record", &[]),
     ("millstream-cluster", &["millstream-record"]),
     ("millstream-kafka", &["millstream-record", "millstream-cluster"]),
@@ -37,6 +37,7 @@ const ALLOWED: [(&str, &[&str]); 15] = [
         "millstream-cli",
         &["millstream", "millstream-files", "millstream-schemas"],
     ),
+    ("millstream-connectors", &["millstream", "millstream-test-broker"]),
     ("millstream-files", &["millstream"]),
     ("millstream-schemas", &["millstream"]),
     ("millstream-examples-common", &["millstream"]),
@@ -48,10 +49,11 @@ const ALLOWED: [(&str, &[&str]); 15] = [
     ("xtask", &[]),
 ];
 /// The libraries, which unlisted crates may depend on.
-const LIBRARY: [&str; 5] = [
+const LIBRARY: [&str; 6] = [
     "millstream-state",
     "millstream-dsl",
     "millstream",
+    "millstream-connectors",
     "millstream-files",
     "millstream-schemas",
 ];

@@ -20,7 +20,7 @@ const ORDERS: [(&str, &str); 4] = [
     ),
     (
         "src/",
-        "manual testing http streams handle queries client replay runtime metrics hosting config application_scope clock cluster",
+        "manual testing http streams handle queries client replay runtime metrics hosting connect config application_scope clock cluster",
     ),
 ];
 /// Re-exports that keep a public path although the item has moved to a higher module: the file with the `pub use`, and

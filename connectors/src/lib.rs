@@ -1,0 +1,2 @@
+//! Sources and sinks for Millstream. Each system has a cargo feature.
+#![forbid(unsafe_code)]

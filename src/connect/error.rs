@@ -1,0 +1,56 @@
+//! How an adapter fails.
+
+use std::fmt;
+
+/// What the runtime does after a [`ConnectError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ConnectErrorKind {
+    /// It drops the reader or writer, and opens another after a backoff.
+    Unavailable,
+    /// It finds the record of the batch that the target rejects, and passes it to the production handler.
+    Rejected,
+    /// It stops the instance.
+    Fatal,
+}
+
+/// The failure of an adapter. The message is logged, so it must contain no payload and no secret.
+#[derive(Clone, Debug)]
+pub struct ConnectError {
+    kind: ConnectErrorKind,
+    message: String,
+}
+
+impl ConnectError {
+    /// A failure that a retry can resolve, such as a lost connection or a write by another owner.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(ConnectErrorKind::Unavailable, message.into())
+    }
+
+    /// The target will never accept one of the records of a write. The writer remains usable.
+    pub fn rejected(message: impl Into<String>) -> Self {
+        Self::new(ConnectErrorKind::Rejected, message.into())
+    }
+
+    /// A failure that needs a person, such as a wrong password, a missing table or lost input.
+    pub fn fatal(message: impl Into<String>) -> Self {
+        Self::new(ConnectErrorKind::Fatal, message.into())
+    }
+
+    /// Returns what the runtime does about it.
+    pub fn kind(&self) -> ConnectErrorKind {
+        self.kind
+    }
+
+    fn new(kind: ConnectErrorKind, message: String) -> Self {
+        Self { kind, message }
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for ConnectError {}
