@@ -1,6 +1,7 @@
 //! Variable-length integers and length-prefixed fields, and serdes for sequences and pairs that are made of them.
 use super::{Serde, SerdeError, SharedSerde, json_of, read, write};
 
+#[inline]
 pub(crate) fn put_varint(mut n: u64, out: &mut Vec<u8>) {
     while n >= 0x80 {
         out.push(n as u8 | 0x80);
@@ -10,6 +11,7 @@ pub(crate) fn put_varint(mut n: u64, out: &mut Vec<u8>) {
 }
 
 /// Appends the length plus one and the bytes, or 0 for null.
+#[inline]
 pub(crate) fn put_field(field: Option<&[u8]>, out: &mut Vec<u8>) {
     put_varint(field.map_or(0, |bytes| bytes.len() as u64 + 1), out);
     out.extend_from_slice(field.unwrap_or_default());
@@ -49,6 +51,10 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Ok(u64::from(*byte));
+        }
         let (mut n, mut shift) = (0, 0);
         while let ([byte, rest @ ..], ..64) = (self.0, shift) {
             self.0 = rest;

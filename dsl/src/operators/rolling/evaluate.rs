@@ -2,16 +2,18 @@
 //!
 //! The horizons end at the same time, so their starts cut time into bands. Each entry is added to one band, and a
 //! horizon is the sum of the bands up to its own.
+use std::ops::RangeInclusive;
+
 use super::{
     distinct::Counter,
     features::{Features, Value},
     history::History,
     layout::Layout,
-    log::Visitor,
+    log::{Visitor, each_entry},
     partial::{Kind, Partial, cell},
     rows::{Fault, Result, Rows},
 };
-use crate::operators::FeatureError;
+use crate::{operators::FeatureError, serde::framing::Reader};
 
 /// Buffers that are reused for each record.
 #[derive(Default)]
@@ -37,6 +39,19 @@ impl Walk<'_> {
     fn band(&self, time: i64) -> Option<usize> {
         (time <= self.end).then(|| self.bands.starts.iter().take_while(|start| time < **start).count())
     }
+
+    /// Returns the times around `time` that are in its band, and the totals of that band. They are empty outside all horizons.
+    fn span(&mut self, time: i64) -> (RangeInclusive<i64>, &mut [Partial]) {
+        let Some(band) = self.band(time) else {
+            return (time..=i64::MAX, &mut []);
+        };
+        let Bands { starts, totals } = &mut *self.bands;
+        let last = band
+            .checked_sub(1)
+            .map_or(self.end, |newer| self.end.min(starts[newer] - 1));
+        let first = starts.get(band).copied().unwrap_or(i64::MIN);
+        (first..=last, &mut totals[band * self.layout.slots.len()..])
+    }
 }
 
 impl Visitor for Walk<'_> {
@@ -47,25 +62,32 @@ impl Visitor for Walk<'_> {
         self.band(oldest) == self.band(newest) && !self.counters.iter().any(needs_entries)
     }
 
-    #[inline]
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()> {
-        match self.band(oldest) {
-            Some(band) => self
-                .layout
-                .add(&mut self.bands.totals[band * self.layout.slots.len()..], cells),
-            None => Ok(()),
-        }
+        self.layout.add(self.span(oldest).1, cells)
     }
 
-    #[inline]
-    fn entry(&mut self, rows: &mut Rows, time: i64, cells: &[u8]) -> Result<()> {
+    fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()> {
         for counter in &mut *self.counters {
-            counter.visit(rows, time, cells)?;
-            if self.is_reordered {
-                counter.visit_reordered(self.end, time, cells)?;
+            each_entry(entries, |time, cells| {
+                counter.visit(rows, time, cells)?;
+                match self.is_reordered {
+                    true => counter.visit_reordered(self.end, time, cells),
+                    false => Ok(()),
+                }
+            })?;
+        }
+        // Consecutive entries are mostly in one band.
+        let (layout, mut entries) = (self.layout, Reader(entries));
+        while !entries.is_empty() {
+            let (times, totals) = self.span(Reader(entries.0).long()?);
+            while let Some((time, rest)) = entries.0.split_first_chunk()
+                && times.contains(&i64::from_be_bytes(*time))
+            {
+                entries.0 = rest;
+                layout.add(totals, entries.bytes()?)?;
             }
         }
-        self.summary(time, cells)
+        Ok(())
     }
 }
 

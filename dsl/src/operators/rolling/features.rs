@@ -46,6 +46,7 @@ pub(super) enum Value {
 
 impl Value {
     /// Returns `None` on overflow.
+    #[inline(always)]
     pub(super) fn of(kind: &Kind, total: &Partial, end: i64) -> Option<Self> {
         Some(match (kind, total) {
             (Kind::Fold(fold), Partial::Folded(folded)) => Self::Folded(fold.copy(Some(folded))),

@@ -147,6 +147,8 @@ pub(super) struct Layout {
     pub(super) generation: u64,
     /// `None`: the input has been removed.
     pub(super) slots: Vec<Option<Slot>>,
+    /// Whether each slot is a count, a sum or a mean.
+    sums: Vec<bool>,
     pub(super) features: Vec<Placed>,
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
@@ -200,9 +202,12 @@ impl Layout {
         let mut distinct: Vec<_> = distinct.map(|feature| (feature.slot, feature.horizon)).collect();
         distinct.sort_unstable();
         distinct.dedup();
+        let slots: Vec<_> = ids.iter().map(slot).collect();
+        let is_sum = |slot: &Option<Slot>| slot.as_ref().is_some_and(|slot| slot.kind.is_sum());
         let layout = Self {
             generation,
-            slots: ids.iter().map(slot).collect(),
+            sums: slots.iter().map(is_sum).collect(),
+            slots,
             features,
             distinct,
             orders_ties: plan.inputs.iter().any(|input| matches!(input.kind, Kind::Last(_))),
@@ -220,18 +225,27 @@ impl Layout {
     }
 
     /// Merges the cells of an entry or summary into one total per slot.
-    #[inline]
-    pub(super) fn add(&self, totals: &mut [Partial], cells: &[u8]) -> Result<()> {
-        let mut cells = Reader(cells);
-        for (slot, total) in self.slots.iter().zip(totals) {
-            if cells.is_empty() {
-                break;
-            }
-            if let (Some(cell), Some(slot)) = (cells.field()?, slot) {
-                slot.kind.add(total, cell)?;
-            }
+    #[inline(always)]
+    pub(super) fn add(&self, totals: &mut [Partial], mut cells: &[u8]) -> Result<()> {
+        for (index, (is_sum, total)) in self.sums.iter().zip(totals).enumerate() {
+            cells = match cells {
+                [] => break,
+                [0, rest @ ..] => rest,
+                _ if *is_sum && let Some(rest) = total.add_short(cells) => rest,
+                _ => self.add_cell(index, total, cells)?,
+            };
         }
         Ok(())
+    }
+
+    /// Merges the first cell, and returns the others.
+    #[inline(never)]
+    fn add_cell<'a>(&self, slot: usize, total: &mut Partial, cells: &'a [u8]) -> Result<&'a [u8]> {
+        let mut cells = Reader(cells);
+        if let (Some(cell), Some(slot)) = (cells.field()?, &self.slots[slot]) {
+            slot.kind.add(total, cell)?;
+        }
+        Ok(cells.0)
     }
 
     pub(super) fn put(&self, totals: &[Partial], out: &mut Vec<u8>) -> Result<()> {

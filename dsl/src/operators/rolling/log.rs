@@ -24,7 +24,7 @@ pub(super) trait Visitor {
     /// Whether entries with times from `oldest` to `newest` can be taken as one. `seen`: the highest time up to them.
     fn accepts(&self, oldest: i64, newest: i64, seen: i64) -> bool;
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()>;
-    fn entry(&mut self, rows: &mut Rows, time: i64, cells: &[u8]) -> Result<()>;
+    fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()>;
 }
 
 /// Receives the entries that leave a log.
@@ -50,6 +50,7 @@ struct Page<'a> {
 }
 
 impl<'a> Page<'a> {
+    #[inline]
     fn parse(row: &'a [u8]) -> Result<Self> {
         let mut row = Reader(row);
         Ok(Self {
@@ -60,6 +61,7 @@ impl<'a> Page<'a> {
     }
 
     /// Returns the time range and cells of the next larger summary.
+    #[inline]
     fn next_summary(&mut self) -> Result<Option<(i64, i64, &'a [u8])>> {
         let summaries = &mut self.summaries;
         if summaries.is_empty() {
@@ -70,7 +72,7 @@ impl<'a> Page<'a> {
 }
 
 #[inline]
-fn each_entry(entries: &[u8], mut f: impl FnMut(i64, &[u8]) -> Result<()>) -> Result<()> {
+pub(super) fn each_entry(entries: &[u8], mut f: impl FnMut(i64, &[u8]) -> Result<()>) -> Result<()> {
     let mut entries = Reader(entries);
     while !entries.is_empty() {
         f(entries.long()?, entries.bytes()?)?;
@@ -197,7 +199,7 @@ impl Log {
 
     /// Visits each entry from time `from` on exactly once, alone or in a summary. It may also visit older ones.
     pub(super) fn walk(&self, rows: &mut Rows, from: i64, visitor: &mut impl Visitor) -> Result<()> {
-        each_entry(&self.tail, |time, cells| visitor.entry(rows, time, cells))?;
+        visitor.entries(rows, &self.tail)?;
         let mut end = if self.seen < from { 0 } else { self.pages.end };
         while end > self.pages.start {
             let Some(row) = self.page(rows, end - 1)? else { break };
@@ -216,7 +218,7 @@ impl Log {
             }
             match largest {
                 Some((oldest, cells)) => visitor.summary(oldest, cells)?,
-                None => each_entry(page.entries, |time, cells| visitor.entry(rows, time, cells))?,
+                None => visitor.entries(rows, page.entries)?,
             }
             end -= (size / 2).max(1);
         }

@@ -69,7 +69,34 @@ pub(super) enum Partial {
     Recent(Recent),
 }
 
+impl Partial {
+    /// Adds the first cell to a sum if it has the usual length, and returns the others. A record does this for dozens of entries.
+    #[inline(always)]
+    pub(super) fn add_short<'a>(&mut self, cells: &'a [u8]) -> Option<&'a [u8]> {
+        match (self, cells) {
+            (Self::Int(sum), [2, n, rest @ ..]) => {
+                *sum = sum.saturating_add(i128::from(*n as i8));
+                Some(rest)
+            }
+            (Self::Float(sum, count), [10, cell @ ..])
+                if let Some((x, [n @ ..0x80, rest @ ..])) = cell.split_first_chunk() =>
+            {
+                (*sum, *count) = (*sum + f64::from_be_bytes(*x), count.saturating_add(u64::from(*n)));
+                Some(rest)
+            }
+            _ => None,
+        }
+    }
+}
+
 impl Kind {
+    pub(super) fn is_sum(&self) -> bool {
+        matches!(
+            self,
+            Self::Count | Self::Int(Op::Sum | Op::Mean) | Self::Float(Op::Sum | Op::Mean)
+        )
+    }
+
     /// Part of the stored format.
     pub(super) fn name(&self) -> String {
         String::from(match self {
