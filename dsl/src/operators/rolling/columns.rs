@@ -49,6 +49,7 @@ impl Cell {
         }
     }
 
+    #[inline]
     fn of(value: &Value, kind: &Kind, element: usize) -> Self {
         match (value, kind) {
             (Value::Int(Some(n)), _) => Self::Int(*n),
@@ -181,6 +182,14 @@ impl FeatureColumns {
         self
     }
 
+    /// Replaces each null, such as the mean of no values, with a number.
+    #[must_use]
+    pub fn fill_nulls(mut self, number: f64) -> Self {
+        let nulls = self.cells.iter_mut().filter(|(_, cell)| matches!(cell, Cell::Null));
+        nulls.for_each(|(_, cell)| *cell = Cell::Float(number));
+        self
+    }
+
     /// Returns the number in a column. `None`: there is no such column, or it is null or not a number.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.iter().find(|(known, _)| *known == name)?.1
@@ -191,6 +200,7 @@ impl FeatureColumns {
         self.entries().map(|(name, cell)| (name, cell.number()))
     }
 
+    #[inline]
     fn push(&mut self, name: &str, cell: Cell) {
         self.names.push_str(name);
         self.cells.push((self.names.len(), cell));

@@ -62,6 +62,13 @@ fn columns_keep_their_names_order_and_types_through_a_topic() {
 }
 
 #[test]
+fn fill_nulls_changes_only_nulls() {
+    let columns: FeatureColumns = serde_json::from_str(r#"{"a":1,"b":null,"c":"x"}"#).unwrap();
+    let filled = serde_json::to_string(&columns.fill_nulls(0.5)).unwrap();
+    assert_eq!(filled, r#"{"a":1,"b":0.5,"c":"x"}"#);
+}
+
+#[test]
 fn values_of_any_type_are_read_back_unchanged() {
     let text = r#"{"z":[1,2.0],"é\n":{"a":true},"big":18446744073709551615,"b":false,"x":1e-7}"#;
     let columns: FeatureColumns = serde_json::from_str(text).unwrap();
