@@ -7,6 +7,7 @@ mod operators;
 mod ordering;
 mod peer;
 mod processes;
+mod replay;
 mod statistics;
 mod tables;
 
@@ -51,6 +52,13 @@ enum What {
         #[arg(last = true)]
         arguments: Vec<String>,
     },
+    /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
+    #[command(disable_help_flag = true)]
+    Replay {
+        /// Passed on to the benchmark: `--file`, `--inputs`, `--runs`, `--help`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
@@ -82,6 +90,7 @@ pub(crate) fn run(options: &Options) -> Result {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
             run::run(program("queries")?.args(arguments))
         }
+        Some(What::Replay { arguments }) => replay::run(arguments),
         Some(What::Operators(options)) => operators::run(options),
         Some(What::Instructions(options)) => instructions::run(options),
         Some(What::Ordering(options)) => ordering::run(options),
