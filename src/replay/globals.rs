@@ -10,7 +10,7 @@ use crate::{
     cluster::{TaskId, TopicPartition},
     dsl::engine::{SourceIndex, TaskGraph},
     error::Result,
-    runtime::stream::assignment::not_built,
+    runtime::stream::not_built,
     state::{GlobalReader, GlobalState, StoreSpec},
     task::{at_record, order::replay::time_of},
 };

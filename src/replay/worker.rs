@@ -10,7 +10,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
     error::Result,
-    runtime::{spill::Spill, stream::assignment::not_built},
+    runtime::{spill::Spill, stream::not_built},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
     task::{
         order::{

@@ -1,168 +1,58 @@
 //! The loop of a stream thread: handle group events, fetch, process a bounded batch, punctuate, and commit if due.
+//!
+//! The loop coordinates four parts. Each uses only those after it: `Committer`, `TaskExecutor`, `Shutdown` and `TaskManager`.
 
-pub(crate) mod assignment;
-mod backfill;
-mod cache_budget;
-mod commits;
-mod expiry;
-mod fetch;
-mod idle_commit;
-mod interleave;
-mod key_migration;
-mod migration;
+mod committer;
+mod context;
+mod executor;
 mod offsets;
-mod ordering;
-mod overlap;
-mod round;
-mod slot;
-mod starts;
-mod state_move;
-mod stop;
-mod time;
-mod versions;
-mod work;
+mod shutdown;
+mod stop_flags;
+mod tasks;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    hash::{DefaultHasher, Hash, Hasher},
-    rc::Rc,
-    sync::{
-        Arc,
-        mpsc::{Receiver, Sender, channel},
-    },
-    time::Duration,
-};
+use std::{collections::VecDeque, rc::Rc, time::Duration};
 
-pub(crate) use stop::StopFlags;
-pub use stop::UncaughtAction;
-use {
-    assignment::{Asking, lost},
-    cache_budget::CacheBudget,
-    commits::Purpose,
-    offsets::OffsetClient,
-    slot::Slot,
-    stop::Failing,
-};
+use committer::{Committer, Participants, Purpose, Recovery};
+use context::Handles;
+pub(crate) use context::ThreadContext;
+use executor::{Interleaving, LONGEST_ROUND, TaskExecutor, Work};
+pub(crate) use shutdown::Ended;
+use shutdown::Shutdown;
+pub(crate) use stop_flags::StopFlags;
+pub use stop_flags::UncaughtAction;
+pub(crate) use tasks::not_built;
+use tasks::{FirstCommit, TaskManager};
 
 use super::{
     Next,
     link::{MemberLink, ToThread},
-    pace::Pace,
-    source_counts::SourceCounts,
-    state_machine::{StateMachine, ThreadState},
-    updater::{Opened, UpdaterHandle},
+    state_machine::ThreadState,
 };
 use crate::{
     clock::Now,
-    cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskId, TaskLists, Waker},
-    commit::{CommitMachine, Settings, TransactionLimit},
-    config::StreamsConfig,
-    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
+    cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskLists, codes::FENCED_MEMBER_EPOCH},
     error::{Error, ErrorKind, Result},
-    hosting::views::Views,
-    metrics::{
-        counters::{self, Metrics},
-        thread::Notes,
-    },
-    state::{GlobalReader, StateEngine, StateError},
-    task::Output,
+    failpoint::fail_point,
+    metrics::{counters, thread::Notes},
+    mutants::{Mutant, is_injected},
+    state::StateError,
+    task::{Output, Task},
 };
 
-/// The maximum number of records that a task processes in one turn.
-const BATCH: usize = 1000;
-const BACKOFF: Duration = Duration::from_millis(100);
-/// How much longer than the transaction timeout a commit may take.
-const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
-/// How long the cluster may be unreachable before a thread fails. This is the default `task.timeout.ms` of Kafka
-/// Streams.
-const TASK_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// The resources that a thread shares with the rest of the instance.
-#[derive(Clone)]
-pub(crate) struct ThreadContext {
-    pub(crate) index: usize,
-    pub(crate) process_id: String,
-    pub(crate) config: Arc<StreamsConfig>,
-    pub(crate) topology: Topology,
-    pub(crate) engine: StateEngine,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) state: Arc<StateMachine>,
-    pub(crate) stop: Arc<StopFlags>,
-    pub(crate) pace: Arc<dyn Pace>,
-    pub(crate) calls: Arc<CallRuntime>,
-    pub(crate) updater: UpdaterHandle,
-    pub(crate) views: Arc<Views>,
-    pub(crate) globals: Option<GlobalReader>,
-    pub(crate) complete_until: CompleteUntil,
-    pub(crate) waker: Arc<dyn Waker>,
-    pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,
-    pub(crate) sources: Arc<SourceCounts>,
-}
-
-/// The result of a thread that has stopped.
-#[derive(Debug)]
-pub(crate) struct Ended {
-    pub(crate) failure: Option<(Error, UncaughtAction)>,
-}
-
-/// The response to an error.
-enum Recovery {
-    Abort(ClusterError),
-    Fail(Error),
-}
+/// The length of a round during a commit. It is short, because the commit's next request waits for its end.
+const OVERLAP_ROUND: Duration = Duration::from_millis(2);
 
 /// Processes and commits the tasks that are assigned to one group member.
 pub(crate) struct StreamThread {
-    // Tasks borrow batches from the consumer, so they must be dropped first.
-    slots: BTreeMap<TaskId, Slot>,
-    consumer: Box<dyn Consumer>,
+    tasks: TaskManager,
+    executor: TaskExecutor,
+    committer: Committer,
+    shutdown: Shutdown,
     output: Rc<Output>,
-    offsets: OffsetClient,
-    cx: ThreadContext,
-    link: MemberLink,
+    cx: Rc<ThreadContext>,
+    link: Rc<MemberLink>,
     events: VecDeque<ToThread>,
-    /// The standby and warm-up tasks, which the state updater maintains.
-    passive: TaskLists,
-    asking: Asking,
-    starts: starts::Starts,
-    expiry: expiry::Expiry,
-    ordering: ordering::Ordering,
-    opened: (Sender<Opened>, Receiver<Opened>),
-    commit: CommitMachine,
-    limit: TransactionLimit,
-    purpose: Purpose,
-    overlap: overlap::Overlap,
-    next_commit: Duration,
-    idle_commit: idle_commit::IdleCommit,
-    commit_requested: bool,
-    /// The number of commit requests in [`StopFlags`] that have been served.
-    commits_wanted: u64,
-    aborts_in_a_row: u32,
-    /// The identity under which the group rejected the last commit.
-    rejected_as: Option<crate::cluster::GroupIdentity>,
-    /// The signature of the last commit.
-    signature: i64,
-    resume_at: Duration,
-    /// The task at which the last round ran out of time.
-    worked_last: Option<TaskId>,
-    /// The earliest start of the next round.
-    next_round: Duration,
-    caches: CacheBudget,
-    interleaving: interleave::Interleaving,
-    /// The longest step since the last commit or abort.
-    longest_step: Duration,
-    /// When the shutdown began.
-    leaving: Option<Duration>,
-    failing: Option<Failing>,
-    ended: Option<Ended>,
     sent_seen: u64,
-    /// Tasks with corrupt state, which is wiped when they are closed.
-    corrupt_tasks: Vec<String>,
-    backfills: backfill::Backfills,
-    key_migrations: BTreeMap<TaskId, key_migration::Pending>,
-    migrations: migration::Migrations,
-    peers: state_move::Peers,
-    versions: versions::VersionWait,
     notes: Notes,
 }
 
@@ -175,58 +65,23 @@ impl StreamThread {
         link: MemberLink,
         now: Now,
     ) -> Self {
-        let exactly_once = cx.config.exactly_once();
-        let mut commit = CommitMachine::new(Settings {
-            exactly_once,
-            backoff: BACKOFF,
-            // By then the coordinator has aborted an unfinished transaction, so fencing it loses nothing.
-            patience: cx.config.transaction_timeout + COMMIT_TIMEOUT_MARGIN,
-            endurance: TASK_TIMEOUT,
-        });
-        if exactly_once {
-            commit.start_init();
-        }
         cx.state.mark_progress(cx.index, now.elapsed);
-        Self {
-            slots: BTreeMap::new(),
-            consumer,
-            interleaving: interleave::Interleaving::new(&cx, &mut output),
+        let interleaving = Interleaving::new(&cx, &mut output);
+        let handles = Handles {
             output: Rc::new(output),
-            offsets: OffsetClient::new(group),
+            cx: Rc::new(cx),
+            link: Rc::new(link),
+        };
+        let Handles { output, cx, link } = handles.clone();
+        Self {
+            tasks: TaskManager::new(handles.clone(), consumer, group, now),
+            executor: TaskExecutor::new(handles.clone(), interleaving),
+            committer: Committer::new(handles.clone(), now),
+            shutdown: Shutdown::new(handles),
+            output,
             link,
             events: VecDeque::new(),
-            passive: TaskLists::default(),
-            asking: None,
-            starts: starts::Starts::default(),
-            expiry: expiry::Expiry::new(&cx, now),
-            ordering: ordering::Ordering::new(&cx.config),
-            opened: channel(),
-            commit,
-            limit: TransactionLimit::new(cx.config.transaction_timeout),
-            purpose: Purpose::Init,
-            overlap: overlap::Overlap::default(),
-            next_commit: now.elapsed + cx.config.effective_commit_interval(),
-            idle_commit: idle_commit::IdleCommit::default(),
-            commit_requested: false,
-            commits_wanted: 0,
-            aborts_in_a_row: 0,
-            rejected_as: None,
-            signature: first_signature(&cx, now),
-            resume_at: Duration::ZERO,
-            worked_last: None,
-            next_round: Duration::ZERO,
-            caches: CacheBudget::new(&cx.config, cx.pace.clone()),
-            longest_step: Duration::ZERO,
-            leaving: None,
-            failing: None,
-            ended: None,
             sent_seen: 0,
-            corrupt_tasks: Vec::new(),
-            backfills: backfill::Backfills::default(),
-            key_migrations: BTreeMap::new(),
-            migrations: migration::Migrations::default(),
-            peers: state_move::Peers::default(),
-            versions: versions::VersionWait::default(),
             notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
@@ -234,18 +89,19 @@ impl StreamThread {
 
     /// Does as much as possible without blocking, but processes at most one batch per task.
     pub(crate) fn step(&mut self, now: Now) -> Next {
-        if self.ended.is_some() {
+        if self.shutdown.has_ended() {
             return Next::Stopped;
         }
-        if self.failing.is_some() {
-            return self.step_failing(now);
+        if self.shutdown.is_failing() {
+            return self.shutdown.step_failing(&mut self.events, now);
         }
         let result = self.try_step(now);
-        self.longest_step = self.longest_step.max(self.cx.pace.now().saturating_sub(now.elapsed));
+        self.committer
+            .count_step(self.cx.pace.now().saturating_sub(now.elapsed));
         match result {
             Ok(next) => next,
             Err(error) => {
-                let recovery = self.recovery_from(error, self.commit.is_idle());
+                let recovery = self.recovery_from(error, self.committer.is_idle());
                 self.recover(recovery, now);
                 Next::Again
             }
@@ -253,76 +109,198 @@ impl StreamThread {
     }
 
     pub(crate) fn take_ended(&mut self) -> Option<Ended> {
-        self.ended.take()
+        self.shutdown.take_ended()
     }
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
         if self.cx.stop.kill() {
-            return Ok(self.killed());
+            return Ok(self.shutdown.kill(&mut self.tasks));
         }
         // Shutdown is irreversible: a later scale-up starts a new thread.
-        let leaves = self.leaving.is_some() || self.cx.stop.requested_of(self.cx.index);
-        if leaves && self.begin_shutdown(now) {
-            return Ok(self.killed());
+        let leaves = self.shutdown.is_leaving() || self.cx.stop.requested_of(self.cx.index);
+        if leaves && self.shutdown.begin(now) {
+            return Ok(self.shutdown.kill(&mut self.tasks));
         }
         self.events.extend(self.link.events.try_iter());
-        self.offsets.pump();
+        self.tasks.poll_offsets();
         self.check_membership_failure()?;
-        if self.commit.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
+        if self.committer.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
             // Under at-least-once, only an abort keeps stale values from being written after those of the new owner.
-            self.abort(lost());
+            self.committer.abort(lost());
         }
-        if !self.commit.is_idle() {
-            let next = self.step_commit(now)?;
+        if !self.committer.is_idle() {
+            let (committer, parts) = self.commit_parts();
+            let next = committer.step(parts, now)?;
             return Ok(self.work_during_commit(next, now));
         }
-        if let Some(recovery) = self.overlap.take_recovery() {
+        if let Some(recovery) = self.committer.take_deferred() {
             self.recover(recovery, now);
             return Ok(Next::Again);
         }
         if let Err(e) = self.output.serve() {
             match e.class {
                 // Reprocessing cannot fix a fatal error such as a missing ACL.
-                ErrorClass::Fatal => self.fail(e.into(), now),
-                _ => self.abort(e),
+                ErrorClass::Fatal => self.shutdown.fail(&mut self.tasks, e.into(), now),
+                _ => self.committer.abort(e),
             }
             return Ok(Next::Again);
         }
         if self.handle_events(now)? {
             return Ok(Next::Again);
         }
-        if self.leaving.is_some() {
+        if self.shutdown.is_leaving() {
             return self.step_shutdown(now);
         }
-        if let Some(at) = self.paused_until(now)? {
+        if let Some(at) = self.executor.paused_until(&mut self.tasks, now)? {
             return Ok(Next::WaitUntil(at));
         }
-        self.bring_up(now)?;
-        if self.secure_positions(now)? {
-            return Ok(Next::Again);
+        self.tasks.bring_up(now)?;
+        match self.tasks.secure_positions(now) {
+            Some(FirstCommit::Regular) => self.begin_commit(Purpose::Regular, now)?,
+            Some(FirstCommit::Starts(offsets)) => self.committer.commit_offsets(offsets),
+            None => return self.process(now),
         }
-        let is_migrating = self.migrate_keys(now)? | self.migrate()?;
-        let (mut work, at) = self.work(now, round::LONGEST)?;
+        Ok(Next::Again)
+    }
+
+    /// Runs one round, and starts a commit if one is due.
+    fn process(&mut self, now: Now) -> Result<Next> {
+        let is_migrating = self.tasks.step_migrations(now)?;
+        let (mut work, at) = self.work(now, LONGEST_ROUND)?;
         let now = Now { elapsed: at, ..now };
-        let commits_early = self.idle_commit_is_due(now, &mut work);
-        self.keep_order(now, commits_early, &mut work)?;
+        let commits_early = self
+            .committer
+            .idle_commit_is_due(&self.tasks, &self.executor, now, &mut work);
+        let schedule = (commits_early, self.committer.next_commit());
+        if let Some(deadline) = self.executor.keep_order(&mut self.tasks, now, schedule, &mut work)? {
+            self.committer.commit_by(deadline);
+        }
         self.report(now);
-        if self.commit_is_due(now, commits_early) {
+        if self.committer.is_due(&mut self.tasks, now, commits_early) {
             self.begin_commit(Purpose::Regular, now)?;
             return Ok(Next::Again);
         }
         if work.any || is_migrating {
             return Ok(Next::Again);
         }
-        self.log_held_changes(now)?;
+        self.committer.log_held_changes(&self.tasks, now)?;
         Ok(Next::WaitUntil(self.wake_at(now, work.wake_at)))
+    }
+
+    fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
+        let bounds = (length, self.committer.room());
+        let (work, at) = self.executor.work(&mut self.tasks, &mut self.notes, now, bounds)?;
+        self.committer.count_round(&mut self.tasks, &work, now.elapsed);
+        Ok((work, at))
+    }
+
+    /// Runs one round if the commit allows it. `next` is the commit's own wake-up.
+    fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
+        let Next::WaitUntil(at) = next else { return next };
+        match self.overlap_round(now) {
+            Ok(Work { any: true, .. }) => Next::Again,
+            Ok(Work { wake_at, .. }) => Next::WaitUntil(wake_at.map_or(at, |wake_at| wake_at.min(at))),
+            Err(error) => {
+                let recovery = self.recovery_from(error, true);
+                self.committer.defer(recovery);
+                Next::Again
+            }
+        }
+    }
+
+    fn overlap_round(&mut self, now: Now) -> Result<Work> {
+        if !self.committer.is_in_flight() {
+            return Ok(Work::default());
+        }
+        let wake_at = self.executor.paused_until(&mut self.tasks, now)?;
+        let is_busy = !self.events.is_empty() || self.shutdown.is_leaving();
+        if wake_at.is_some() || is_busy || !self.committer.may_overlap(&self.tasks) {
+            return Ok(Work {
+                wake_at,
+                ..Work::default()
+            });
+        }
+        self.committer.stage(&mut self.tasks)?;
+        Ok(self.work(now, OVERLAP_ROUND)?.0)
+    }
+
+    fn commit_parts(&mut self) -> (&mut Committer, Participants<'_>) {
+        let Self {
+            tasks, executor, notes, ..
+        } = self;
+        (&mut self.committer, Participants { tasks, executor, notes })
+    }
+
+    fn begin_commit(&mut self, purpose: Purpose, now: Now) -> Result<()> {
+        let (committer, parts) = self.commit_parts();
+        committer.begin(purpose, parts, now)
+    }
+
+    /// Handles group events. Returns true if the step must end because a commit began or the thread stopped.
+    fn handle_events(&mut self, now: Now) -> Result<bool> {
+        while let Some(event) = self.events.pop_front() {
+            match event {
+                ToThread::Assign(lists) => self.tasks.assign(lists, &mut self.notes, now),
+                ToThread::Revoke(lists) => {
+                    fail_point("revoke.start");
+                    let skipped = is_injected(Mutant::NoCommitOnRevoke)
+                        || (self.shutdown.is_leaving() && is_injected(Mutant::NoLastCommit));
+                    if self.shutdown.is_leaving() && is_injected(Mutant::LastBatchDropped) {
+                        self.tasks.running_mut().for_each(Task::drop_what_was_fetched);
+                    }
+                    if self.tasks.anything_to_commit() && !skipped {
+                        self.begin_commit(Purpose::Revoke(lists), now)?;
+                        return Ok(true);
+                    }
+                    self.tasks.revoke(&lists, &mut self.notes);
+                }
+                ToThread::Lost => {
+                    tracing::warn!(
+                        thread = self.cx.index,
+                        "tasks were lost in a rebalance and belong to somebody else; closing them without a commit"
+                    );
+                    let is_writing = self.output.is_writing();
+                    self.tasks.close_all(false);
+                    self.link.acknowledge(TaskLists::default());
+                    if is_writing {
+                        self.committer.abort(lost());
+                        return Ok(true);
+                    }
+                }
+                ToThread::Failed(error) => return Err(error),
+                ToThread::ShutdownRequested => {
+                    self.cx.state.fail(group_shutdown());
+                    self.cx.stop.request();
+                }
+                ToThread::Left => {
+                    self.tasks.close_all(false);
+                    self.shutdown.finish(None);
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
+    fn step_shutdown(&mut self, now: Now) -> Result<Next> {
+        let stays = self.cx.stop.stays();
+        if (stays || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
+            self.begin_commit(Purpose::Regular, now)?;
+            return Ok(Next::Again);
+        }
+        if stays {
+            self.tasks.close_all(true);
+            self.shutdown.finish(None);
+            return Ok(Next::Stopped);
+        }
+        Ok(Next::WaitUntil(now.elapsed + self.cx.config.poll_interval))
     }
 
     /// Reports a rejected membership without waiting for the first producer, which may never become ready either.
     fn check_membership_failure(&mut self) -> Result<()> {
         let failed = |event: &ToThread| matches!(event, ToThread::Failed(_));
-        if matches!(self.purpose, Purpose::Init)
-            && !self.commit.is_idle()
+        if self.committer.is_initializing()
             && let Some(index) = self.events.iter().position(failed)
             && let Some(ToThread::Failed(error)) = self.events.remove(index)
         {
@@ -341,14 +319,15 @@ impl StreamThread {
             }
             Some(cause) => Recovery::Fail(Error::from(cause).caused_by(error)),
             None if can_abort && may_reopen(&error) => {
-                let task = error.context().task.as_deref().filter(|_| is_corruption(&error));
-                self.corrupt_tasks.extend(task.map(str::to_owned));
+                if let Some(task) = error.context().task.as_deref().filter(|_| is_corruption(&error)) {
+                    self.tasks.mark_corrupt(task);
+                }
                 Recovery::Abort(state_failed(&error))
             }
             None if self.output.has_rejected_timestamp()
                 && matches!(error.kind(), ErrorKind::State | ErrorKind::Production) =>
             {
-                let mut tasks = self.slots.values().filter_map(Slot::running);
+                let mut tasks = self.tasks.running();
                 let task = tasks.find(|task| error.context().task.as_ref() == Some(task.name()));
                 Recovery::Fail(crate::task::with_rejected_timestamp(error, task))
             }
@@ -358,8 +337,8 @@ impl StreamThread {
 
     fn recover(&mut self, recovery: Recovery, now: Now) {
         match recovery {
-            Recovery::Abort(cause) => self.abort(cause),
-            Recovery::Fail(error) => self.fail(error, now),
+            Recovery::Abort(cause) => self.committer.abort(cause),
+            Recovery::Fail(error) => self.shutdown.fail(&mut self.tasks, error, now),
         }
     }
 
@@ -370,11 +349,7 @@ impl StreamThread {
         counters::add(&self.cx.metrics.dead_letters, self.output.take_dead_letters());
         let state = if self.link.shared.identity().is_none() {
             ThreadState::Starting
-        } else if self.slots.values().all(Slot::is_running)
-            && self.key_migrations.is_empty()
-            && !self.migrations.blocks_any()
-            && (self.link.shared.is_settled() || !self.slots.is_empty())
-        {
+        } else if self.tasks.are_all_running() && (self.link.shared.is_settled() || self.tasks.active().len() > 0) {
             ThreadState::Running
         } else {
             ThreadState::Rebalancing
@@ -384,15 +359,14 @@ impl StreamThread {
             self.notes.rebalance_ends();
         }
         if self.notes.are_due(now) {
-            let tasks = self.slots.iter().map(|(id, slot)| (*id, slot.running()));
-            self.notes.write(tasks, self.consumer.as_ref(), now);
+            self.notes.write(self.tasks.active(), self.tasks.consumer(), now);
         }
     }
 
     fn wake_at(&self, now: Now, work: Option<Duration>) -> Duration {
         let mut at = now.elapsed + self.cx.config.poll_interval;
         at = work.map_or(at, |w| w.min(at));
-        for task in self.slots.values().filter_map(Slot::running) {
+        for task in self.tasks.running() {
             if let Some(due) = task
                 .next_punctuation()
                 .filter(|_| !self.cx.stop.is_paused() && !task.graph().has_stale_versions())
@@ -401,18 +375,11 @@ impl StreamThread {
                 at = at.min(now.elapsed + Duration::from_millis(wait));
             }
             if task.needs_commit() {
-                at = at.min(self.next_commit.max(now.elapsed));
+                at = at.min(self.committer.next_commit().max(now.elapsed));
             }
         }
         at
     }
-}
-
-/// Returns a pseudo-random start for this thread's commit signatures, so that they differ from those of other threads.
-fn first_signature(cx: &ThreadContext, now: Now) -> i64 {
-    let mut hasher = DefaultHasher::new();
-    (&*cx.process_id, cx.index, now.wall_ms, now.elapsed).hash(&mut hasher);
-    hasher.finish().cast_signed()
 }
 
 /// Returns whether a database failed. The thread then aborts and reopens it, which recovers from the disk and the
@@ -445,4 +412,19 @@ fn state_failed(error: &Error) -> ClusterError {
         },
         partition: None,
     }
+}
+
+fn lost() -> ClusterError {
+    ClusterError::new(
+        ErrorClass::Migrated,
+        FENCED_MEMBER_EPOCH,
+        "the group has reassigned the tasks to another member",
+    )
+}
+
+fn group_shutdown() -> Error {
+    Error::new(
+        ErrorKind::ShutdownRequested,
+        "an instance of the application asked all instances to stop",
+    )
 }

@@ -1,49 +1,85 @@
 //! The processing round of a stream thread: fetch, process and punctuate.
 
+mod cache_budget;
+mod fetch;
+mod interleave;
+mod ordering;
+mod round;
+mod time;
+mod versions;
+
 use std::{
     ops::Bound::{self, Excluded, Included, Unbounded},
+    rc::Rc,
     time::Duration,
 };
 
+use cache_budget::{CacheBudget, cached_updates};
+use fetch::fetch;
+pub(super) use interleave::Interleaving;
+use round::Round;
+pub(super) use round::{LONGEST as LONGEST_ROUND, Work};
+
 use super::{
-    StreamThread,
-    cache_budget::{CacheBudget, cached_updates},
-    fetch::fetch,
-    round::{self, Round},
-    slot::Slot,
+    context::{Handles, ThreadContext},
+    tasks::{Runnable, TaskManager},
 };
 use crate::{
     clock::Now,
     cluster::{Consumer, ErrorClass, TaskId},
     dsl::engine::{DroppedRecords, TaskGraph},
     error::Result,
-    metrics::counters::add,
-    task::Task,
+    metrics::{counters::add, thread::Notes},
+    task::{Output, Task},
 };
 
 const BATCHES_PER_TURN: usize = 8;
 
-/// The outcome of one round.
-#[derive(Default)]
-pub(super) struct Work {
-    /// Whether any work was done, in which case there may be more.
-    pub(super) any: bool,
-    /// Whether async operators made progress.
-    pub(super) polled: bool,
-    /// When a task must run again even if no record arrives.
-    pub(super) wake_at: Option<Duration>,
+/// Decides which task processes next, and for how long.
+pub(super) struct TaskExecutor {
+    output: Rc<Output>,
+    cx: Rc<ThreadContext>,
+    /// The task at which the last round ran out of time.
+    worked_last: Option<TaskId>,
+    /// The earliest start of the next round.
+    next_round: Duration,
+    caches: CacheBudget,
+    interleaving: Interleaving,
+    markers_sent_at: Duration,
+    versions: versions::VersionWait,
 }
 
-impl Work {
-    pub(super) fn wake_by(&mut self, at: Duration) {
-        self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
+impl TaskExecutor {
+    pub(super) fn new(Handles { output, cx, .. }: Handles, interleaving: Interleaving) -> Self {
+        Self {
+            output,
+            worked_last: None,
+            next_round: Duration::ZERO,
+            caches: CacheBudget::new(&cx.config, cx.pace.clone()),
+            interleaving,
+            markers_sent_at: Duration::ZERO,
+            versions: versions::VersionWait::default(),
+            cx,
+        }
     }
-}
 
-impl StreamThread {
-    fn begin_round(&mut self, now: Now) {
+    /// Empties the record caches of a task for a commit.
+    pub(super) fn flush_caches(&mut self, task: &mut Task) -> Result<()> {
+        self.caches.begin_turn(task);
+        self.caches.flush_all(task)
+    }
+
+    pub(super) fn aborted(&mut self) {
+        self.interleaving.aborted();
+    }
+
+    pub(super) fn is_paused(&self, now: Now) -> bool {
+        now.elapsed < self.next_round
+    }
+
+    fn begin_round(&mut self, manager: &mut TaskManager, now: Now) {
         self.output.wall_ms.set(now.wall_ms);
-        for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+        for task in manager.running_mut() {
             task.check_backlog(now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
             task.graph().replay_at(now.wall_ms);
@@ -51,52 +87,58 @@ impl StreamThread {
                 task.graph().time_calls(clock);
             }
         }
-        self.caches.begin_round(self.slots.values().filter_map(Slot::running));
+        self.caches.begin_round(manager.running());
     }
 
     /// Returns the end of the pause after the last round, if it is still in effect. Fetching continues meanwhile.
-    pub(super) fn paused_until(&mut self, now: Now) -> Result<Option<Duration>> {
-        if now.elapsed >= self.next_round {
+    pub(super) fn paused_until(&self, manager: &mut TaskManager, now: Now) -> Result<Option<Duration>> {
+        if !self.is_paused(now) {
             return Ok(None);
         }
-        serve(self.consumer.as_mut())?;
+        serve(manager.runnable().consumer)?;
         Ok(Some(self.next_round))
     }
 
-    /// Gives each task one bounded turn until the round's time is up. Also returns the time at the end of the round.
-    pub(super) fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
-        let mut work = Work::default();
-        let tasks = self.slots.len();
+    /// Gives each task one bounded turn until the round's time is up, or it has processed `room` records. Also returns the time
+    /// at the end of the round.
+    pub(super) fn work(
+        &mut self,
+        manager: &mut TaskManager,
+        notes: &mut Notes,
+        now: Now,
+        (length, room): (Duration, usize),
+    ) -> Result<(Work, Duration)> {
+        let (mut work, tasks) = (Work::default(), manager.active().len());
         // Each group of interleaved tasks has a round of its own.
-        let room = self.limit.room().div_ceil(1 + self.interleaving.groups());
-        let (bounds, began) = ((round::length(length, tasks), room), now.elapsed);
-        self.begin_round(now);
-        let (interleaved, now) = self.work_interleaved(now, bounds, &mut work)?;
+        let room = room.div_ceil(1 + self.interleaving.groups());
+        let bounds = (round::length(length, tasks), room);
+        self.begin_round(manager, now);
+        let (interleaved, now) = self.work_interleaved(manager, now, bounds, &mut work)?;
         let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now, bounds);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
+        let Runnable {
+            mut slots,
+            consumer,
+            mut preparations,
+        } = manager.runnable();
         for part in order(self.worked_last.take()) {
-            for (id, slot) in self.slots.range_mut::<TaskId, _>(part) {
-                let Some(task) = slot.running_mut().filter(|_| !round.is_over) else {
+            for (id, task) in slots.range(part) {
+                let Some(task) = task.filter(|_| !round.is_over && !preparations.is_blocked_by_keys(id)) else {
                     continue;
                 };
-                let migration = self.key_migrations.get(id);
-                if migration.is_some_and(|pending| !pending.is_draining) {
-                    continue;
-                }
                 if let Some(at) = task.paused_until(now.elapsed) {
                     work.wake_by(at);
                     continue;
                 }
-                let consumer = self.consumer.as_mut();
-                if let Some(moved) = self.backfills.step(task, consumer, &mut self.commit_requested)? {
+                if let Some(moved) = preparations.step_backfill(task, consumer)? {
                     work.any |= moved;
                     continue;
                 }
-                if self.migrations.blocks(*id) || task.graph().has_stale_versions() {
+                if preparations.is_blocked_by_operators(id) || task.graph().has_stale_versions() {
                     continue;
                 }
-                let is_interleaved = migration.is_none() && self.interleaving.includes(*id);
+                let is_interleaved = !preparations.migrates_keys(id) && self.interleaving.includes(id);
                 // A cache merges more updates from one long stretch of a backlog than from short ones of many partitions.
                 let is_long = !is_interleaved && !task.graph().table_caches().is_empty();
                 for _ in 0..if is_long { BATCHES_PER_TURN } else { 1 } {
@@ -110,33 +152,44 @@ impl StreamThread {
                         break;
                     }
                 }
-                work.any |= super::time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
+                work.any |= time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
                 task.punctuate(now.wall_ms, || round.has_time())?;
                 self.caches.relieve(task, &mut round)?;
                 work.any |= task.graph().wants_poll();
-                self.commit_requested |= task.graph().take_commit_request();
+                if task.graph().take_commit_request() {
+                    preparations.request_commit();
+                }
                 dropped.add(&task.newly_dropped());
                 self.cx.metrics.count_deadlines(task.graph().take_deadline_counts());
                 if round.is_over {
-                    self.worked_last = Some(*id);
+                    self.worked_last = Some(id);
                     work.any = true;
                 }
             }
         }
-        self.limit.add(processed, self.output.records_sent(), began);
-        self.commit_requested |= self.limit.is_reached();
-        self.idle_commit.has_results |= processed > 0 || work.polled;
+        let (at, is_over) = (round.at, round.is_over);
+        work.records = processed;
+        self.end_round(notes, (processed, &dropped), tasks, (!is_over).then_some(at));
+        serve(consumer)?;
+        self.watch_versions(manager, now, &mut work);
+        Ok((work, at))
+    }
+
+    /// `finished_at` is the end of a round that has given every task its turn.
+    fn end_round(
+        &mut self,
+        notes: &mut Notes,
+        (processed, dropped): (u64, &DroppedRecords),
+        tasks: usize,
+        finished_at: Option<Duration>,
+    ) {
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
-        self.notes.work(processed, &dropped);
+        notes.work(processed, dropped);
         let pause = round::pause(tasks, processed);
-        if !round.is_over && !pause.is_zero() {
-            self.next_round = round.at + pause;
+        if let Some(at) = finished_at.filter(|_| !pause.is_zero()) {
+            self.next_round = at + pause;
         }
-        serve(self.consumer.as_mut())?;
-        let at = round.at;
-        self.watch_versions(now, &mut work);
-        Ok((work, at))
     }
 }
 

@@ -2,12 +2,17 @@
 
 use std::time::Duration;
 
-use super::{BATCH, StopFlags};
-use crate::{clock::Now, runtime::pace::Pace};
+use crate::{
+    clock::Now,
+    runtime::{
+        pace::Pace,
+        stream::{context::BATCH, stop_flags::StopFlags},
+    },
+};
 
 /// The usual length of a round, plus the record in progress. It is far below a commit interval and far above the
 /// overhead of the thread's loop.
-pub(super) const LONGEST: Duration = Duration::from_millis(20);
+pub(in crate::runtime::stream) const LONGEST: Duration = Duration::from_millis(20);
 
 /// A round visits every task, with or without records. These constants keep that overhead small with many tasks.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
@@ -80,5 +85,24 @@ impl<'a> Round<'a> {
     fn advance(&mut self, at: Duration) {
         self.at = self.at.max(at);
         self.is_over |= at >= self.ends_at || self.stop.requested();
+    }
+}
+
+/// The outcome of one round.
+#[derive(Default)]
+pub(in crate::runtime::stream) struct Work {
+    /// Whether any work was done, in which case there may be more.
+    pub(in crate::runtime::stream) any: bool,
+    /// The number of processed records.
+    pub(in crate::runtime::stream) records: u64,
+    /// Whether async operators made progress.
+    pub(in crate::runtime::stream) polled: bool,
+    /// When a task must run again even if no record arrives.
+    pub(in crate::runtime::stream) wake_at: Option<Duration>,
+}
+
+impl Work {
+    pub(in crate::runtime::stream) fn wake_by(&mut self, at: Duration) {
+        self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
     }
 }

@@ -3,7 +3,7 @@
 //! Rows move through the task's own producer, so the writes are fenced, and standby replicas follow them. A marker in the
 //! committed offsets says that all keys were checked; later owners of the task then check only a sample.
 
-use super::{StreamThread, slot::Slot};
+use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition},
@@ -88,7 +88,7 @@ impl Pending {
     }
 }
 
-impl StreamThread {
+impl TaskManager {
     /// Takes over a task that was just built. Returns its view if the task can start immediately.
     pub(super) fn check_keys(&mut self, task: &mut Task, view: Option<CommittedView>) -> Option<CommittedView> {
         let mover = self.mover_of(task);

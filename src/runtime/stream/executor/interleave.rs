@@ -10,12 +10,10 @@ use std::{
 };
 
 use super::{
-    BACKOFF, BATCH, StreamThread, ThreadContext,
+    TaskExecutor,
     cache_budget::{CacheBudget, cached_updates},
     fetch::fetch,
-    round::Round,
-    slot::Slot,
-    work::Work,
+    round::{Round, Work},
 };
 use crate::{
     clock::Now,
@@ -23,6 +21,10 @@ use crate::{
     dsl::{engine::TopicRef, topology::InterleavingPlan},
     error::Result,
     log_throttle,
+    runtime::stream::{
+        context::{BACKOFF, BATCH, ThreadContext},
+        tasks::{Runnable, TaskManager},
+    },
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
 };
 
@@ -34,7 +36,7 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The interleaved sub-topologies of a thread, by ID.
-pub(super) struct Interleaving {
+pub(in crate::runtime::stream) struct Interleaving {
     groups: BTreeMap<u32, Group>,
     last_round: Option<Duration>,
 }
@@ -51,7 +53,7 @@ struct Group {
 }
 
 impl Interleaving {
-    pub(super) fn new(cx: &ThreadContext, output: &mut Output) -> Self {
+    pub(in crate::runtime::stream) fn new(cx: &ThreadContext, output: &mut Output) -> Self {
         let mut groups = BTreeMap::new();
         for plan in cx.topology.interleaving() {
             let parts = cx
@@ -153,10 +155,11 @@ impl Group {
     }
 }
 
-impl StreamThread {
+impl TaskExecutor {
     /// Fetches and processes the input of the interleaved tasks. Returns the number of records and the time afterwards.
     pub(super) fn work_interleaved(
         &mut self,
+        manager: &mut TaskManager,
         mut now: Now,
         bounds: (Duration, usize),
         work: &mut Work,
@@ -164,9 +167,14 @@ impl StreamThread {
         if self.interleaving.groups.is_empty() || self.cx.stop.is_paused() {
             return Ok((0, now));
         }
-        let (waits, timeouts) = self.waiting_policy();
+        let (waits, timeouts) = self.waiting_policy(manager);
         self.interleaving.begin_round(waits, timeouts, now.elapsed);
-        let (cx, consumer, caches) = (&self.cx, self.consumer.as_mut(), &mut self.caches);
+        let (cx, caches) = (&*self.cx, &mut self.caches);
+        let Runnable {
+            mut slots,
+            consumer,
+            preparations,
+        } = manager.runnable();
         let mut pass = Pass {
             cx,
             consumer,
@@ -178,18 +186,18 @@ impl StreamThread {
         };
         let mut running: BTreeMap<u32, Vec<&mut Task>> = BTreeMap::new();
         let mut restoring = BTreeMap::new();
-        for (id, slot) in &mut self.slots {
+        for (id, task) in slots.range(..) {
             let Some(group) = self.interleaving.groups.get_mut(&id.subtopology) else {
                 continue;
             };
-            let is_migrating = self.key_migrations.contains_key(id) || self.migrations.blocks(*id);
-            match Slot::running_mut(slot).filter(|_| !is_migrating && !self.backfills.is_pending(*id)) {
+            let is_migrating = preparations.migrates_keys(id) || preparations.is_blocked_by_operators(id);
+            match task.filter(|_| !is_migrating && !preparations.has_backfill(id)) {
                 Some(task) => {
                     pass.refill(task, group)?;
                     running.entry(id.subtopology).or_default().push(task);
                 }
                 None if waits && group.plan.across_tasks => {
-                    restoring.insert(id.subtopology, *id);
+                    restoring.insert(id.subtopology, id);
                 }
                 None => {}
             }
@@ -216,10 +224,15 @@ impl StreamThread {
     }
 
     /// Returns whether tasks wait for each other indefinitely, which helps only if this thread has all of them.
-    fn waiting_policy(&self) -> (bool, Timeouts) {
+    fn waiting_policy(&self, manager: &TaskManager) -> (bool, Timeouts) {
         let (config, topology) = (&self.cx.config, &self.cx.topology);
         let has_all_tasks = topology.subtopologies().iter().all(|part| {
-            let own = || self.slots.keys().filter(|id| id.subtopology == part.id);
+            let own = || {
+                manager
+                    .active()
+                    .map(|(id, _)| id)
+                    .filter(|id| id.subtopology == part.id)
+            };
             let partitions = own()
                 .next_back()
                 .map_or(1, |id| id.partition + 1)

@@ -5,13 +5,14 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{BATCH, StreamThread, ThreadContext, assignment::not_built, slot::Slot};
+use super::{TaskManager, opening::not_built, slot::Slot};
 use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
     dsl::engine::repeats,
     dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
     error::{Error, ErrorKind, Result},
+    runtime::stream::context::{BATCH, ThreadContext},
     task::{CommittedMetadata, Task},
 };
 
@@ -85,7 +86,7 @@ impl Migrations {
     }
 }
 
-impl StreamThread {
+impl TaskManager {
     /// Decides what a task that was just built has to migrate.
     pub(super) fn plan_migration(&mut self, id: TaskId) -> Result<()> {
         let Some(task) = self.slots.get_mut(&id).and_then(Slot::running_mut) else {

@@ -1,232 +1,36 @@
-//! Handles task assignment and revocation: group events, committed offsets, restoration and task start-up.
+//! Takes an assigned task to its first record: reads its committed offsets, has it restored, and builds it.
 
 use std::{rc::Rc, sync::Arc, time::Instant};
 
-use super::{BACKOFF, StreamThread, commits::Purpose, slot::Slot, stop::group_shutdown};
+use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{
-        ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TaskLists, TopicPartition,
-        codes::{FENCED_MEMBER_EPOCH, UNSTABLE_OFFSET_COMMIT},
+        ClusterError, ErrorClass, GroupRequest, GroupResponse, RequestId, TaskId, TopicPartition,
+        codes::UNSTABLE_OFFSET_COMMIT,
     },
-    dsl::engine::repeats,
-    dsl::engine::{ProcessError, Subtopology, TaskEnvironment, TopicRef},
+    dsl::engine::{ProcessError, TaskEnvironment, TopicRef},
     error::{Error, ErrorKind, Result},
-    failpoint::fail_point,
     mutants::{Mutant, is_injected},
     runtime::{
         history::history_partitions,
-        link::ToThread,
         source_tables::in_source,
+        stream::context::{BACKOFF, ThreadContext},
         updater::{Command, OpenRequest, Opened, OpenedTask},
     },
-    state::{StoreIndex, TaskOptions, TaskState, row_cache_bytes},
+    state::{StoreIndex, TaskOptions, TaskState},
     task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
 };
 
 /// The offset fetch request in flight, if any.
-pub(super) type Asking = Option<(RequestId, Vec<TaskId>)>;
+pub(super) type OffsetFetch = Option<(RequestId, Vec<TaskId>)>;
 
-impl StreamThread {
-    /// Handles group events. Returns true if the step must end because a commit began or the thread stopped.
-    pub(super) fn handle_events(&mut self, now: Now) -> Result<bool> {
-        while let Some(event) = self.events.pop_front() {
-            match event {
-                ToThread::Assign(lists) => self.take_over(lists, now),
-                ToThread::Revoke(lists) => {
-                    fail_point("revoke.start");
-                    let skipped = is_injected(Mutant::NoCommitOnRevoke)
-                        || (self.leaving.is_some() && is_injected(Mutant::NoLastCommit));
-                    if self.leaving.is_some() && is_injected(Mutant::LastBatchDropped) {
-                        self.slots
-                            .values_mut()
-                            .filter_map(Slot::running_mut)
-                            .for_each(Task::drop_what_was_fetched);
-                    }
-                    if self.anything_to_commit() && !skipped {
-                        self.begin_commit(Purpose::Revoke(lists), now)?;
-                        return Ok(true);
-                    }
-                    self.revoke(&lists);
-                }
-                ToThread::Lost => {
-                    tracing::warn!(
-                        thread = self.cx.index,
-                        "tasks were lost in a rebalance and belong to somebody else; closing them without a commit"
-                    );
-                    let is_writing = self.output.is_writing();
-                    self.close_all(false);
-                    self.link.acknowledge(TaskLists::default());
-                    if is_writing {
-                        self.abort(lost());
-                        return Ok(true);
-                    }
-                }
-                ToThread::Failed(error) => return Err(error),
-                ToThread::ShutdownRequested => {
-                    self.cx.state.fail(group_shutdown());
-                    self.cx.stop.request();
-                }
-                ToThread::Left => {
-                    self.close_all(false);
-                    self.finish(None);
-                    return Ok(true);
-                }
-            }
-        }
-        Ok(false)
-    }
-
-    fn take_over(&mut self, lists: TaskLists, now: Now) {
-        fail_point("assign.start");
-        let span = self.notes.rebalance_begins(self.cx.index);
-        let _within = span.enter();
-        for id in lists.active {
-            tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
-            self.slots.entry(id).or_insert(Slot::Created);
-        }
-        self.share_memory();
-        self.passive.standby.extend(&lists.standby);
-        self.passive.warmup.extend(&lists.warmup);
-        self.announce_tasks();
-        for id in lists.standby.iter().chain(&lists.warmup) {
-            self.cx.updater.send(Command::StartStandby(*id, self.cx.index));
-        }
-        self.expiry.probe_soon(now);
-        self.resume_at = self.resume_at.min(now.elapsed);
-        self.link.acknowledge(self.owned());
-    }
-
-    fn threads(&self) -> usize {
-        self.cx.stop.threads_wanted().unwrap_or(self.cx.config.stream_threads)
-    }
-
-    /// Reports to the state engine how many databases will share its budgets, before it opens them. Assumes that tasks
-    /// are spread evenly over threads.
-    fn announce_tasks(&self) {
-        let all = || {
-            self.slots
-                .keys()
-                .chain(&self.passive.standby)
-                .chain(&self.passive.warmup)
-        };
-        let on_disk = |id: &&TaskId| {
-            let stores = self.subtopology(**id).map_or(&[][..], |part| &part.stores);
-            stores.iter().any(|store| store.spec.is_on_disk())
-        };
-        self.cx
-            .engine
-            .expect_databases(self.threads() * all().filter(on_disk).count());
-        let tasks = self.threads() * all().count();
-        if let Some(needed) = self.cx.config.memory_needed_for(tasks) {
-            let needed_mib = needed.div_ceil(1 << 20);
-            repeats::warn(
-                "memory_bytes is too low for so many tasks; raise it, or add instances",
-                format!("{tasks} tasks need {needed_mib} MiB"),
-            );
-        }
-    }
-
-    /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
-    fn memory_of_a_task(&self) -> (usize, usize) {
-        let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
-        (
-            config.record_cache_limit() / shares,
-            row_cache_bytes(config.state_memory_limit()) / shares,
-        )
-    }
-
-    /// Redistributes the memory budgets after the number of tasks has changed.
-    fn share_memory(&self) {
-        let (cache_bytes, row_bytes) = self.memory_of_a_task();
-        for task in self.slots.values().filter_map(Slot::running) {
-            task.graph().state().share_memory(cache_bytes, row_bytes);
-        }
-    }
-
-    fn owned(&self) -> TaskLists {
-        TaskLists {
-            active: self.slots.keys().copied().collect(),
-            ..self.passive.clone()
-        }
-    }
-
-    /// Closes revoked tasks after their final commit, and acknowledges the revocation.
-    pub(super) fn revoke(&mut self, lists: &TaskLists) {
-        let span = self.notes.rebalance_begins(self.cx.index);
-        let _within = span.enter();
-        for id in &lists.active {
-            tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");
-            self.close_task(*id, true);
-        }
-        self.share_memory();
-        for id in lists.standby.iter().chain(&lists.warmup) {
-            self.cx.updater.send(Command::StopStandby(*id, self.cx.index));
-        }
-        self.passive.standby.retain(|t| !lists.standby.contains(t));
-        self.passive.warmup.retain(|t| !lists.warmup.contains(t));
-        self.link.acknowledge(self.owned());
-    }
-
-    /// Closes all tasks. `clean` means that their work has been committed.
-    pub(super) fn close_all(&mut self, clean: bool) {
-        let all: Vec<TaskId> = self.slots.keys().copied().collect();
-        for id in all {
-            self.close_task(id, clean);
-        }
-        let passive = std::mem::take(&mut self.passive);
-        for id in passive.standby.into_iter().chain(passive.warmup) {
-            self.cx.updater.send(Command::StopStandby(id, self.cx.index));
-        }
-        self.output.forget_positions();
-    }
-
-    /// Restarts a running task from its last commit.
-    pub(super) fn revive(&mut self, id: TaskId) {
-        self.cx.views.hide(id, self.link.member);
-        if let Some(slot) = self.slots.get_mut(&id) {
-            let before = slot.become_(Slot::Created);
-            self.release_slot(before, false);
-        }
-    }
-
-    /// Closes a task, removes its slot and drops its uncommitted writes.
-    pub(super) fn close_task(&mut self, id: TaskId, clean: bool) {
-        self.cx.views.hide(id, self.link.member);
-        self.migrations.cancel(id);
-        if let Some(slot) = self.slots.remove(&id) {
-            self.release_slot(slot, clean);
-        }
-    }
-
-    fn release_slot(&mut self, slot: Slot, clean: bool) {
-        match slot {
-            Slot::Running(task) => {
-                self.key_migrations.remove(&task.id());
-                self.backfills.cancel(task.id(), self.consumer.as_mut());
-                for partition in task.partitions() {
-                    self.consumer.unassign(partition);
-                }
-                let name = task.name().to_string();
-                let (database, closed) = task.close(clean);
-                if let Err(e) = closed {
-                    tracing::warn!(task = name, error = %e, "a processor could not be closed");
-                }
-                match database {
-                    Some(database) => self.cx.updater.send(Command::Close(name, database)),
-                    None => tracing::error!(task = name, "the state of a closed task was not flushed to disk"),
-                }
-            }
-            Slot::Restoring(ticket) => self.cancel_opening(ticket),
-            Slot::Created => {}
-        }
-    }
-
+impl TaskManager {
     /// Advances each task that is not yet running towards its next phase.
-    pub(super) fn bring_up(&mut self, now: Now) -> Result<()> {
+    pub(in crate::runtime::stream) fn bring_up(&mut self, now: Now) -> Result<()> {
         self.watch_offsets(now);
         self.offsets_arrived(now)?;
-        self.ask_for_offsets(now);
+        self.fetch_offsets(now);
         self.settle_confirmations(now);
         while let Ok(opened) = self.opened.1.try_recv() {
             self.task_opened(opened, now)?;
@@ -234,8 +38,8 @@ impl StreamThread {
         Ok(())
     }
 
-    fn ask_for_offsets(&mut self, now: Now) {
-        if self.asking.is_some() || now.elapsed < self.resume_at || !self.expiry.is_informed {
+    fn fetch_offsets(&mut self, now: Now) {
+        if self.offset_fetch.is_some() || now.elapsed < self.resume_at || !self.expiry.is_informed {
             return;
         }
         let created = self.slots.iter().filter(|(_, s)| matches!(s, Slot::Created));
@@ -266,15 +70,17 @@ impl StreamThread {
             // The previous owner's transaction must be complete, or its records would be processed again.
             require_stable: true,
         };
-        self.asking = Some((self.offsets.send(request), tasks));
+        self.offset_fetch = Some((self.offsets.send(request), tasks));
     }
 
     fn offsets_arrived(&mut self, now: Now) -> Result<()> {
-        let Some((id, _)) = &self.asking else { return Ok(()) };
+        let Some((id, _)) = &self.offset_fetch else {
+            return Ok(());
+        };
         let Some(response) = self.offsets.response(*id) else {
             return Ok(());
         };
-        let tasks = self.asking.take().map(|(_, tasks)| tasks).unwrap_or_default();
+        let tasks = self.offset_fetch.take().map(|(_, tasks)| tasks).unwrap_or_default();
         let committed = match response {
             Ok(GroupResponse::FetchOffsets(committed)) => committed,
             Ok(_) => Vec::new(),
@@ -375,14 +181,6 @@ impl StreamThread {
         }
     }
 
-    pub(super) fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
-        self.cx
-            .topology
-            .subtopologies()
-            .iter()
-            .find(|s| s.id == task.subtopology)
-    }
-
     fn build(&mut self, id: TaskId, opened: OpenedTask, now: Now) -> Result<Task> {
         let unknown = "the group assigned a task this topology does not have";
         let subtopology = self.subtopology(id);
@@ -445,9 +243,9 @@ impl StreamThread {
         })?;
         task.adopt(opened.identified.logs, opened.identified.sources);
         task.logs.coverage = self.expiry.coverage().logs;
-        super::time::start(&mut task, &self.cx, now)?;
+        apply_settings(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
-        task.order_by(&self.cx.topology, &collector, self.ordering.spill.clone(), now.wall_ms);
+        task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
         task.start_history(&self.cx.topology, &opened.identified.history_ends);
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
@@ -457,6 +255,24 @@ impl StreamThread {
     }
 }
 
+/// Applies the settings to a task that was just opened.
+fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
+    let waker = cx.waker.clone();
+    task.start_calls(
+        &cx.calls,
+        std::sync::Arc::new(move || waker.wake()),
+        cx.config.exactly_once(),
+    );
+    task.graph().emit_promptly_before_clocks();
+    let parts = cx.topology.subtopologies();
+    task.start_time(cx.topology.event_time().idle_delay(), |topic| {
+        parts.iter().any(|s| s.sinks.contains(topic))
+    });
+    cx.config
+        .rewind_stream_time
+        .map_or(Ok(()), |to| task.rewind_time(to, now.wall_ms))
+}
+
 pub(crate) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
     let kind = match error.kind {
         crate::dsl::engine::ProcessErrorKind::Store => ErrorKind::State,
@@ -464,12 +280,4 @@ pub(crate) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
     };
     let located = Error::new(kind, error.message.clone()).operator(error.node.clone());
     crate::task::with_store(located.task(task).caused_by(error))
-}
-
-pub(super) fn lost() -> crate::cluster::ClusterError {
-    crate::cluster::ClusterError::new(
-        ErrorClass::Migrated,
-        FENCED_MEMBER_EPOCH,
-        "the group has reassigned the tasks to another member",
-    )
 }

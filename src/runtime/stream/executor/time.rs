@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use super::{ThreadContext, round::Round};
+use super::round::Round;
 use crate::{
     clock::Now,
     cluster::Consumer,
     error::{Error, ErrorKind, Result},
+    runtime::stream::context::ThreadContext,
     task::Task,
 };
 
@@ -14,24 +15,6 @@ use crate::{
 const LOOKUP_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
 /// Lookups block the thread, so they are limited to about `1 / LOOKUP_SHARE` of its time.
 const LOOKUP_SHARE: u32 = 10;
-
-/// Applies the settings to a task that was just opened.
-pub(super) fn start(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
-    let waker = cx.waker.clone();
-    task.start_calls(
-        &cx.calls,
-        std::sync::Arc::new(move || waker.wake()),
-        cx.config.exactly_once(),
-    );
-    task.graph().emit_promptly_before_clocks();
-    let parts = cx.topology.subtopologies();
-    task.start_time(cx.topology.event_time().idle_delay(), |topic| {
-        parts.iter().any(|s| s.sinks.contains(topic))
-    });
-    cx.config
-        .rewind_stream_time
-        .map_or(Ok(()), |to| task.rewind_time(to, now.wall_ms))
-}
 
 /// `tasks` is the number of tasks of the thread. Returns whether work is left.
 pub(super) fn advance(

@@ -1,17 +1,32 @@
 //! Schedules the commits of a stream thread and handles their outcomes.
 
-use std::{sync::atomic::Ordering::SeqCst, time::Duration};
+mod idle_commit;
+mod overlap;
 
-use super::{BACKOFF, StreamThread, offsets::Io, slot::Slot};
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    rc::Rc,
+    sync::atomic::Ordering::SeqCst,
+    time::Duration,
+};
+
+pub(super) use overlap::Recovery;
+
+use super::{
+    context::{BACKOFF, Handles, ThreadContext},
+    executor::{TaskExecutor, Work},
+    tasks::{Runnable, TaskManager},
+};
 use crate::{
     clock::Now,
-    cluster::{ClusterError, ErrorClass, TaskId, TaskLists, codes},
-    commit::{Attempt, CommitStep, Outcome},
+    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, TaskLists, codes},
+    commit::{Attempt, CommitMachine, CommitStep, Outcome, Settings, TransactionLimit},
     error::{Error, Result},
     failpoint::fail_point,
-    metrics::counters::add,
+    metrics::{counters::add, thread::Notes},
     mutants::{Mutant, is_injected},
-    runtime::{Next, updater::Command},
+    runtime::{Next, link::MemberLink},
+    task::Output,
 };
 
 /// The reason for the commit in progress.
@@ -34,12 +49,115 @@ const BACKOFF_STEPS: u32 = 10;
 const REMOVED: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
 /// The longest wait during a commit, in case a client misses a wake-up.
 const POLL: Duration = Duration::from_millis(20);
+/// How much longer than the transaction timeout a commit may take.
+const COMMIT_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
+/// How long the cluster may be unreachable before a thread fails. This is the default `task.timeout.ms` of Kafka
+/// Streams.
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
-impl StreamThread {
-    pub(super) fn commit_is_due(&mut self, now: Now, commits_early: bool) -> bool {
+/// The other parts of the thread, which take part in a commit.
+pub(super) struct Participants<'a> {
+    pub(super) tasks: &'a mut TaskManager,
+    pub(super) executor: &'a mut TaskExecutor,
+    pub(super) notes: &'a mut Notes,
+}
+
+/// Decides when a thread commits, and has at most one commit or abort in progress.
+pub(super) struct Committer {
+    output: Rc<Output>,
+    cx: Rc<ThreadContext>,
+    link: Rc<MemberLink>,
+    commit: CommitMachine,
+    limit: TransactionLimit,
+    purpose: Purpose,
+    overlap: overlap::Overlap,
+    next_commit: Duration,
+    idle_commit: idle_commit::IdleCommit,
+    /// The number of the instance's commit requests that have been served.
+    commits_wanted: u64,
+    aborts_in_a_row: u32,
+    /// The identity under which the group rejected the last commit.
+    rejected_as: Option<GroupIdentity>,
+    /// The signature of the last commit.
+    signature: i64,
+    /// The longest step since the last commit or abort.
+    longest_step: Duration,
+}
+
+impl Committer {
+    pub(super) fn new(Handles { output, cx, link }: Handles, now: Now) -> Self {
+        let exactly_once = cx.config.exactly_once();
+        let mut commit = CommitMachine::new(Settings {
+            exactly_once,
+            backoff: BACKOFF,
+            // By then the coordinator has aborted an unfinished transaction, so fencing it loses nothing.
+            patience: cx.config.transaction_timeout + COMMIT_TIMEOUT_MARGIN,
+            endurance: TASK_TIMEOUT,
+        });
+        if exactly_once {
+            commit.start_init();
+        }
+        Self {
+            output,
+            link,
+            commit,
+            limit: TransactionLimit::new(cx.config.transaction_timeout),
+            purpose: Purpose::Init,
+            overlap: overlap::Overlap::default(),
+            next_commit: now.elapsed + cx.config.effective_commit_interval(),
+            idle_commit: idle_commit::IdleCommit::default(),
+            commits_wanted: 0,
+            aborts_in_a_row: 0,
+            rejected_as: None,
+            signature: first_signature(&cx, now),
+            longest_step: Duration::ZERO,
+            cx,
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.commit.is_idle()
+    }
+
+    pub(super) fn is_flushing(&self) -> bool {
+        self.commit.is_flushing()
+    }
+
+    /// Returns whether the first producer is not ready yet.
+    pub(super) fn is_initializing(&self) -> bool {
+        matches!(self.purpose, Purpose::Init) && !self.commit.is_idle()
+    }
+
+    pub(super) fn next_commit(&self) -> Duration {
+        self.next_commit
+    }
+
+    pub(super) fn commit_by(&mut self, deadline: Duration) {
+        self.next_commit = self.next_commit.min(deadline);
+    }
+
+    /// Returns the number of records that the open transaction may still process.
+    pub(super) fn room(&self) -> usize {
+        self.limit.room()
+    }
+
+    /// Adds a round to the open transaction.
+    pub(super) fn count_round(&mut self, tasks: &mut TaskManager, work: &Work, began: Duration) {
+        self.limit.add(work.records, self.output.records_sent(), began);
+        if self.limit.is_reached() {
+            tasks.request_commit();
+        }
+        self.idle_commit.has_results |= work.records > 0 || work.polled;
+    }
+
+    pub(super) fn count_step(&mut self, duration: Duration) {
+        self.longest_step = self.longest_step.max(duration);
+    }
+
+    pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, commits_early: bool) -> bool {
         let mut needed = self.output.in_transaction();
         let mut bytes = 0;
-        for task in self.slots.values().filter_map(Slot::running) {
+        for task in tasks.running() {
             needed |= task.needs_commit();
             bytes += task.uncommitted_bytes();
         }
@@ -50,16 +168,17 @@ impl StreamThread {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
-        self.commit_requested |= self.commits_wanted != self.cx.stop.commits_wanted();
-        needed && (commits_early || self.commit_requested || now.elapsed >= self.next_commit)
+        if self.commits_wanted != self.cx.stop.commits_wanted() {
+            tasks.request_commit();
+        }
+        needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
     /// Lets changelogs catch up with the output while the thread is idle. A table that is restored behind its output
     /// retracts old values a second time.
-    pub(super) fn log_held_changes(&self, now: Now) -> Result<()> {
+    pub(super) fn log_held_changes(&self, tasks: &TaskManager, now: Now) -> Result<()> {
         if self.output.accepts_changes(now.elapsed) {
-            let mut tasks = self.slots.values().filter_map(Slot::running);
-            tasks.try_for_each(|task| task.release_sent_changes())?;
+            tasks.running().try_for_each(|task| task.release_sent_changes())?;
         }
         match self.output.send_released() {
             Err(error) if error.class == ErrorClass::Retry => Ok(()),
@@ -67,45 +186,51 @@ impl StreamThread {
         }
     }
 
-    pub(super) fn anything_to_commit(&self) -> bool {
-        self.output.in_transaction() || self.slots.values().filter_map(Slot::running).any(|t| t.needs_commit())
-    }
-
-    pub(super) fn begin_commit(&mut self, purpose: Purpose, now: Now) -> Result<()> {
+    pub(super) fn begin(&mut self, purpose: Purpose, parts: Participants<'_>, now: Now) -> Result<()> {
+        let Participants { tasks, executor, notes } = parts;
         // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
-        self.commit_requested = false;
+        tasks.clear_commit_request();
         self.idle_commit.commit_begins(now.elapsed);
-        let span = self.notes.commit_begins(self.cx.index, now);
+        let span = notes.commit_begins(self.cx.index, now);
         let _within = span.enter();
         let signed = self.cx.config.exactly_once();
         self.commits_wanted = self.cx.stop.commits_wanted();
         let mut offsets = Vec::new();
-        for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+        let Runnable {
+            mut slots, consumer, ..
+        } = tasks.runnable();
+        for task in slots.running() {
             if task.is_dirty() {
-                self.caches.begin_turn(task);
-                self.caches.flush_all(task)?;
+                executor.flush_caches(task)?;
                 fail_point("commit.caches_flushed");
             }
             if signed {
                 task.log_progress(true, now.wall_ms)?;
             }
             task.release_changes()?;
-            task.update_epochs(self.consumer.as_ref());
+            task.update_epochs(consumer);
             offsets.extend(task.offsets_to_commit(signed));
             if is_injected(Mutant::StateBeforeTransaction) {
                 task.write_state_early()?;
             }
         }
-        let mut attempt = Attempt::new(offsets);
         if signed {
-            self.signature = self.signature.wrapping_add(1);
-            attempt = attempt.signed(self.signature);
             self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
         self.cx.metrics.committing.fetch_or(self.bit(), SeqCst);
-        self.commit.start_commit(attempt);
+        self.commit_offsets(offsets);
         Ok(())
+    }
+
+    /// Starts a commit of these offsets, without preparing the running tasks.
+    pub(super) fn commit_offsets(&mut self, offsets: Vec<OffsetToCommit>) {
+        let mut attempt = Attempt::new(offsets);
+        if self.cx.config.exactly_once() {
+            self.signature = self.signature.wrapping_add(1);
+            attempt = attempt.signed(self.signature);
+        }
+        self.commit.start_commit(attempt);
     }
 
     /// Returns this thread's bit in [`Metrics::committing`](crate::metrics::counters::Metrics).
@@ -124,33 +249,30 @@ impl StreamThread {
         self.commit.start_abort(cause);
     }
 
-    pub(super) fn step_commit(&mut self, now: Now) -> Result<Next> {
-        let span = self.notes.commit.clone();
+    pub(super) fn step(&mut self, parts: Participants<'_>, now: Now) -> Result<Next> {
+        let span = parts.notes.commit.clone();
         let _within = span.enter();
-        let mut io = Io {
-            output: &self.output,
-            offsets: &mut self.offsets,
-            member: &self.link.shared,
-        };
-        match self.commit.step(&mut io, now.elapsed) {
+        let step = self.commit.step(&mut parts.tasks.commit_io(), now.elapsed);
+        match step {
             CommitStep::Pending { wake_at } => {
                 self.cx.state.waits_for(self.cx.index, self.commit.waits_for());
                 let limit = now.elapsed + POLL;
                 Ok(Next::WaitUntil(wake_at.map_or(limit, |at| at.min(limit))))
             }
-            CommitStep::Done(outcome) if self.settle_starts(&outcome, now) => Ok(Next::Again),
+            CommitStep::Done(outcome) if parts.tasks.settle_starts(&outcome, now) => Ok(Next::Again),
             CommitStep::Done(outcome) => {
-                let settled = self.settle(outcome, now);
+                let settled = self.settle(outcome, parts, now);
                 self.cx.metrics.committing.fetch_and(!self.bit(), SeqCst);
                 settled.map(|()| Next::Again)
             }
         }
     }
 
-    fn settle(&mut self, outcome: Outcome, now: Now) -> Result<()> {
+    fn settle(&mut self, outcome: Outcome, parts: Participants<'_>, now: Now) -> Result<()> {
+        let Participants { tasks, executor, notes } = parts;
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
-        self.notes.commit = tracing::Span::none();
-        let long_work = self.take_long_work();
+        notes.commit = tracing::Span::none();
+        let long_work = self.take_long_work(tasks);
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
@@ -159,9 +281,8 @@ impl StreamThread {
                 self.idle_commit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
-                self.notes
-                    .is_committed(self.slots.values().filter_map(Slot::running), now);
-                for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                notes.is_committed(tasks.running(), now);
+                for task in tasks.running_mut() {
                     let positions = self.output.take_positions(task.id());
                     // A successful commit proves ownership, so this state is the latest.
                     task.graph().state().is_whole_at_ms(now.wall_ms);
@@ -174,14 +295,14 @@ impl StreamThread {
                 self.output.forget_positions();
                 self.end_overlap();
                 let mut wrote = false;
-                for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+                for task in tasks.running_mut() {
                     wrote |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
                     wrote |= task.output_acknowledged()?;
                 }
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
                     // Otherwise the next owner would repeat the output of the rows that were just deleted.
                     let purpose = std::mem::replace(&mut self.purpose, Purpose::Regular);
-                    return self.begin_commit(purpose, now);
+                    return self.begin(purpose, Participants { tasks, executor, notes }, now);
                 }
             }
             Outcome::Aborted(mut e) | Outcome::Migrated(mut e) => {
@@ -189,23 +310,24 @@ impl StreamThread {
                     e.message = format!("{}; {work}", e.message);
                     tracing::warn!(thread = self.cx.index, error = %e, "uncommitted work was aborted and is repeated");
                 }
-                self.restart_tasks(e, now)?;
+                executor.aborted();
+                self.restart_tasks(tasks, e, now)?;
             }
             Outcome::Failed(e) => return Err(e.into()),
         }
         if let Purpose::Revoke(lists) = std::mem::replace(&mut self.purpose, Purpose::Regular) {
-            self.revoke(&lists);
+            tasks.revoke(&lists, notes);
         }
         Ok(())
     }
 
     /// Describes work since the last commit that took long enough to be the reason for an abort.
-    fn take_long_work(&mut self) -> Option<String> {
+    fn take_long_work(&mut self, tasks: &TaskManager) -> Option<String> {
         let (step, timeout) = (
             std::mem::take(&mut self.longest_step),
             self.cx.config.transaction_timeout,
         );
-        let tasks = self.slots.values().filter_map(Slot::running);
+        let tasks = tasks.running();
         let (call, place) = tasks.filter_map(|task| task.graph().take_longest_call()).max()?;
         (self.cx.config.exactly_once() && step >= timeout / 2).then(|| {
             format!(
@@ -216,7 +338,7 @@ impl StreamThread {
     }
 
     /// Restarts every task from its last commit. The next heartbeat shows whether it is still assigned.
-    fn restart_tasks(&mut self, cause: ClusterError, now: Now) -> Result<()> {
+    fn restart_tasks(&mut self, tasks: &mut TaskManager, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.
         let rejected_as = self.link.shared.identity().filter(|_| REMOVED.contains(&cause.code));
@@ -225,7 +347,6 @@ impl StreamThread {
         if !awaits_heartbeat || self.aborts_in_a_row < BACKOFF_STEPS {
             self.aborts_in_a_row += 1;
         }
-        self.interleaving.aborted();
         if self.cx.config.exactly_once() {
             self.limit.aborted(self.output.records_sent(), now.elapsed);
         }
@@ -234,7 +355,7 @@ impl StreamThread {
             return Err(Error::from(cause).after(&format!("{times} commits in a row failed, the last one")));
         }
         if is_injected(Mutant::StateBeforeCommit) {
-            for task in self.slots.values_mut().filter_map(Slot::running_mut) {
+            for task in tasks.running_mut() {
                 let positions = self.output.take_positions(task.id());
                 task.committed(positions)?;
             }
@@ -244,21 +365,16 @@ impl StreamThread {
         if is_injected(Mutant::NoSeekBack) {
             return Ok(());
         }
-        let running: Vec<TaskId> = self
-            .slots
-            .iter()
-            .filter(|(_, s)| s.is_running())
-            .map(|(id, _)| *id)
-            .collect();
-        for id in running {
-            self.revive(id);
-        }
-        for task in self.corrupt_tasks.drain(..) {
-            self.cx.updater.send(Command::Wipe(task));
-        }
-        let at_once = !matches!(cause.class, ErrorClass::Migrated | ErrorClass::Corrupted);
-        let pause = if at_once { Duration::ZERO } else { BACKOFF };
-        self.resume_at = now.elapsed + pause * self.aborts_in_a_row.min(BACKOFF_STEPS);
+        let is_immediate = !matches!(cause.class, ErrorClass::Migrated | ErrorClass::Corrupted);
+        let pause = if is_immediate { Duration::ZERO } else { BACKOFF };
+        tasks.restart_all(now.elapsed + pause * self.aborts_in_a_row.min(BACKOFF_STEPS));
         Ok(())
     }
+}
+
+/// Returns a pseudo-random start for this thread's commit signatures, so that they differ from those of other threads.
+fn first_signature(cx: &ThreadContext, now: Now) -> i64 {
+    let mut hasher = DefaultHasher::new();
+    (&*cx.process_id, cx.index, now.wall_ms, now.elapsed).hash(&mut hasher);
+    hasher.finish().cast_signed()
 }

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{BACKOFF, StreamThread, commits::Purpose, slot::Slot};
+use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
-    cluster::{GroupRequest, GroupResponse, RequestId, TaskId},
-    commit::{Attempt, Outcome},
-    error::Result,
+    cluster::{GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId},
+    commit::Outcome,
+    runtime::stream::context::BACKOFF,
     runtime::updater::{Command, Opened, OpenedTask},
     task::task_name,
 };
@@ -27,7 +27,15 @@ pub(super) struct Starts {
     pub(super) doubted: BTreeSet<TaskId>,
 }
 
-impl StreamThread {
+/// A commit that must precede further processing.
+pub(in crate::runtime::stream) enum FirstCommit {
+    /// That of the running tasks.
+    Regular,
+    /// Only the start positions of tasks that wait for it.
+    Starts(Vec<OffsetToCommit>),
+}
+
+impl TaskManager {
     /// A task's offsets are read before its topic IDs. If a topic was recreated in between, an offset without an ID would pass for
     /// one of the new topic. Brokers delete offsets with their topic, so an offset that still exists belongs to the ID.
     pub(super) fn confirm_offsets(&mut self, ticket: u64, task: TaskId, opened: OpenedTask) {
@@ -69,8 +77,8 @@ impl StreamThread {
         });
     }
 
-    /// Returns true if a commit was started.
-    pub(super) fn secure_positions(&mut self, now: Now) -> Result<bool> {
+    /// The caller must start the commit that it returns.
+    pub(in crate::runtime::stream) fn secure_positions(&mut self, now: Now) -> Option<FirstCommit> {
         let mut reopen = Vec::new();
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
             self.commit_requested |= std::mem::take(&mut task.logs.wants_commit);
@@ -79,8 +87,7 @@ impl StreamThread {
         let (has_starts, exactly_once) = (!self.starts.waiting.is_empty(), self.cx.config.exactly_once());
         let is_blocked = has_starts && exactly_once && self.output.in_transaction();
         if is_blocked || (!reopen.is_empty() && self.anything_to_commit()) {
-            self.begin_commit(Purpose::Regular, now)?;
-            return Ok(true);
+            return Some(FirstCommit::Regular);
         }
         for id in reopen {
             tracing::info!(
@@ -90,25 +97,14 @@ impl StreamThread {
             self.revive(id);
             self.resume_at = now.elapsed + BACKOFF;
         }
-        if has_starts {
-            let offsets = self
-                .starts
-                .waiting
-                .iter_mut()
-                .flat_map(|(.., task)| std::mem::take(&mut task.identified.starts));
-            let mut attempt = Attempt::new(offsets.collect());
-            if exactly_once {
-                self.signature = self.signature.wrapping_add(1);
-                attempt = attempt.signed(self.signature);
-            }
-            self.starts.in_flight = true;
-            self.commit.start_commit(attempt);
-        }
-        Ok(has_starts)
+        self.starts.in_flight |= has_starts;
+        let waiting = self.starts.waiting.iter_mut();
+        let offsets = waiting.flat_map(|(.., task)| std::mem::take(&mut task.identified.starts));
+        has_starts.then(|| FirstCommit::Starts(offsets.collect()))
     }
 
     /// Returns true if the outcome is a successful commit of start positions, in which running tasks had no part.
-    pub(super) fn settle_starts(&mut self, outcome: &Outcome, now: Now) -> bool {
+    pub(in crate::runtime::stream) fn settle_starts(&mut self, outcome: &Outcome, now: Now) -> bool {
         if !std::mem::take(&mut self.starts.in_flight) {
             return false;
         }

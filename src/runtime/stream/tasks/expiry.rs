@@ -13,11 +13,12 @@ use std::{
     time::Duration,
 };
 
-use super::{BACKOFF, StreamThread, ThreadContext, slot::Slot};
+use super::{TaskManager, slot::Slot};
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TopicPartition},
     runtime::identity::has_state,
+    runtime::stream::context::{BACKOFF, ThreadContext},
     task::{Lineage, LogId, LogPosition, Task},
 };
 
@@ -122,7 +123,7 @@ impl Expiry {
     }
 }
 
-impl StreamThread {
+impl TaskManager {
     /// Sends a probe if one is due, and handles its response.
     pub(super) fn watch_offsets(&mut self, now: Now) {
         let expiry = &mut self.expiry;

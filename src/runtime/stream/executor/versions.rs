@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{StreamThread, slot::Slot, work::Work};
-use crate::{clock::Now, log_throttle};
+use super::{TaskExecutor, round::Work};
+use crate::{clock::Now, log_throttle, runtime::stream::tasks::TaskManager};
 
 const POLL: Duration = Duration::from_millis(10);
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -16,10 +16,10 @@ const AHEAD: &str = "a record from the future waits until a versioned global tab
 #[derive(Default)]
 pub(super) struct VersionWait(Option<Duration>);
 
-impl StreamThread {
+impl TaskExecutor {
     /// Runs after each round.
-    pub(super) fn watch_versions(&mut self, now: Now, work: &mut Work) {
-        let mut tasks = self.slots.values().filter_map(Slot::running);
+    pub(super) fn watch_versions(&mut self, manager: &TaskManager, now: Now, work: &mut Work) {
+        let mut tasks = manager.running();
         let waiting = tasks.find(|task| task.graph().has_stale_versions() || task.graph().awaited_version().is_some());
         let Some(task) = waiting else {
             self.versions.0 = None;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{BACKOFF, StreamThread};
+use super::TaskManager;
 use crate::{
     clock::Now,
     cluster::{ErrorClass, GroupRequest, GroupResponse, OffsetToCommit, RequestId, TaskId, TopicPartition},
@@ -10,6 +10,7 @@ use crate::{
     dsl::engine::{ProcessError, TaskEnvironment, TaskGraph, TopicRef},
     error::{Error, ErrorKind, Result},
     restore::{Mover, MovingStore},
+    runtime::stream::context::BACKOFF,
     runtime::updater::OpenedTask,
     state::StoreIndex,
     task::{CommittedInput, MovePhase, Task, task_name},
@@ -37,7 +38,7 @@ impl Peers {
     }
 }
 
-impl StreamThread {
+impl TaskManager {
     /// Builds the operators of a task. While its stores can have staged keys, no processor may read them.
     pub(super) fn build_graph(
         &self,

@@ -4,8 +4,15 @@
 
 use std::time::Duration;
 
-use super::{BATCH, StreamThread, slot::Slot, work::Work};
-use crate::clock::Now;
+use super::Committer;
+use crate::{
+    clock::Now,
+    runtime::stream::{
+        context::BATCH,
+        executor::{TaskExecutor, Work},
+        tasks::TaskManager,
+    },
+};
 
 /// The shortest time between the starts of two commits.
 const MIN_PERIOD: Duration = Duration::from_millis(5);
@@ -36,9 +43,15 @@ impl IdleCommit {
     }
 }
 
-impl StreamThread {
+impl Committer {
     /// Returns whether to commit after a round that did `work`.
-    pub(super) fn idle_commit_is_due(&self, now: Now, work: &mut Work) -> bool {
+    pub(in crate::runtime::stream) fn idle_commit_is_due(
+        &self,
+        tasks: &TaskManager,
+        executor: &TaskExecutor,
+        now: Now,
+        work: &mut Work,
+    ) -> bool {
         if !self.cx.config.commit_when_idle || !self.idle_commit.has_results {
             return false;
         }
@@ -47,9 +60,9 @@ impl StreamThread {
             return false;
         }
         // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.
-        let is_idle = !work.any || now.elapsed < self.next_round;
+        let is_idle = !work.any || executor.is_paused(now);
         // On a backlog, a thread also runs out of records while it waits for a fetch.
-        let mut tasks = self.slots.values().filter_map(Slot::running);
-        is_idle && !tasks.any(|task| task.lags_by_more_than(BATCH as i64, self.consumer.as_ref()))
+        let mut running = tasks.running();
+        is_idle && !running.any(|task| task.lags_by_more_than(BATCH as i64, tasks.consumer()))
     }
 }

@@ -6,15 +6,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    BATCH,
-    round::{LONGEST, Round},
-};
+use super::round::{LONGEST, Round};
 use crate::{
     config::StreamsConfig,
     dsl::engine::{TableCache, TaskGraph},
     error::Result,
     runtime::pace::Pace,
+    runtime::stream::context::BATCH,
     task::Task,
 };
 

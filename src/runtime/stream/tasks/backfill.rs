@@ -9,12 +9,12 @@ use std::{
     sync::Arc,
 };
 
-use super::BATCH;
 use crate::{
     cluster::{Consumer, ErrorClass, Fetched, RecordBatch, StartOffset, TaskId, TopicPartition},
     error::{Error, ErrorKind, Result},
     restore::Replay,
     runtime::source_tables::SourceTable,
+    runtime::stream::context::BATCH,
     state::{ChangeLogger, Headers, Rows, StateError},
     task::{TableMarker, Task, TaskCollector},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{BACKOFF, ThreadContext, work::Work};
+use super::round::Work;
 use crate::{
     cluster::{
         self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
@@ -11,7 +11,10 @@ use crate::{
     dsl::engine::repeats,
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::identity::has_state,
+    runtime::{
+        identity::has_state,
+        stream::context::{BACKOFF, ThreadContext},
+    },
     task::{LogId, Resume, Task},
 };
 

@@ -1,0 +1,52 @@
+//! What the parts of a stream thread share.
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use super::stop_flags::{StopFlags, UncaughtAction};
+use crate::{
+    cluster::Waker,
+    config::StreamsConfig,
+    dsl::engine::{CompleteUntil, Topology, calls::CallRuntime},
+    error::Error,
+    hosting::views::Views,
+    metrics::counters::Metrics,
+    runtime::{
+        link::MemberLink, pace::Pace, source_counts::SourceCounts, state_machine::StateMachine, updater::UpdaterHandle,
+    },
+    state::{GlobalReader, StateEngine},
+    task::Output,
+};
+
+/// The maximum number of records that a task processes in one turn.
+pub(super) const BATCH: usize = 1000;
+pub(super) const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The resources that a thread shares with the rest of the instance.
+#[derive(Clone)]
+pub(crate) struct ThreadContext {
+    pub(crate) index: usize,
+    pub(crate) process_id: String,
+    pub(crate) config: Arc<StreamsConfig>,
+    pub(crate) topology: Topology,
+    pub(crate) engine: StateEngine,
+    pub(crate) metrics: Arc<Metrics>,
+    pub(crate) state: Arc<StateMachine>,
+    pub(crate) stop: Arc<StopFlags>,
+    pub(crate) pace: Arc<dyn Pace>,
+    pub(crate) calls: Arc<CallRuntime>,
+    pub(crate) updater: UpdaterHandle,
+    pub(crate) views: Arc<Views>,
+    pub(crate) globals: Option<GlobalReader>,
+    pub(crate) complete_until: CompleteUntil,
+    pub(crate) waker: Arc<dyn Waker>,
+    pub(crate) on_error: Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>,
+    pub(crate) sources: Arc<SourceCounts>,
+}
+
+/// The handles that each part of a thread keeps a copy of.
+#[derive(Clone)]
+pub(super) struct Handles {
+    pub(super) output: Rc<Output>,
+    pub(super) cx: Rc<ThreadContext>,
+    pub(super) link: Rc<MemberLink>,
+}

@@ -1,0 +1,163 @@
+//! Stops a stream thread: gracefully, after an error, or immediately.
+
+use std::{collections::VecDeque, rc::Rc, time::Duration};
+
+use super::{
+    context::{Handles, ThreadContext},
+    stop_flags::UncaughtAction,
+    tasks::TaskManager,
+};
+use crate::{
+    clock::Now,
+    cluster::{Step, TaskLists},
+    error::Error,
+    failpoint::fail_point,
+    metrics::counters::add,
+    runtime::{
+        Next,
+        link::{MemberLink, ToThread},
+        state_machine::ThreadState,
+    },
+    task::Output,
+};
+
+/// The result of a thread that has stopped.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    pub(crate) failure: Option<(Error, UncaughtAction)>,
+}
+
+/// A thread that is shutting down after an error.
+struct Failing {
+    error: Error,
+    action: UncaughtAction,
+    deadline: Duration,
+    left: bool,
+}
+
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a thread may take to stop after another has failed. It could wait forever if the brokers caused the
+/// failure.
+const STOP_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
+
+/// How far a thread has stopped.
+pub(super) struct Shutdown {
+    output: Rc<Output>,
+    cx: Rc<ThreadContext>,
+    link: Rc<MemberLink>,
+    /// When the shutdown began.
+    leaving: Option<Duration>,
+    failing: Option<Failing>,
+    ended: Option<Ended>,
+}
+
+impl Shutdown {
+    pub(super) fn new(Handles { output, cx, link }: Handles) -> Self {
+        Self {
+            output,
+            cx,
+            link,
+            leaving: None,
+            failing: None,
+            ended: None,
+        }
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.leaving.is_some()
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.failing.is_some()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.ended.is_some()
+    }
+
+    pub(super) fn take_ended(&mut self) -> Option<Ended> {
+        self.ended.take()
+    }
+
+    /// Starts or continues the shutdown. Returns whether the time for a graceful stop has run out.
+    pub(super) fn begin(&mut self, now: Now) -> bool {
+        let since = match self.leaving {
+            Some(since) => since,
+            None => {
+                if !self.cx.stop.stays() {
+                    self.link.leave(self.cx.stop.of_all());
+                }
+                *self.leaving.insert(now.elapsed)
+            }
+        };
+        now.elapsed >= since + STOP_TIMEOUT_AFTER_FAILURE && self.cx.state.error().is_some()
+    }
+
+    pub(super) fn fail(&mut self, tasks: &mut TaskManager, error: Error, now: Now) {
+        let error = error.that_ends();
+        tracing::error!(thread = self.cx.index, error = %error, "a stream thread has failed");
+        add(&self.cx.metrics.failed_threads, 1);
+        let action = (self.cx.on_error)(&error);
+        tasks.close_all(false);
+        self.link.leave(action == UncaughtAction::ShutdownApplication);
+        self.failing = Some(Failing {
+            error,
+            action,
+            deadline: now.elapsed + FAILURE_TIMEOUT,
+            left: false,
+        });
+    }
+
+    /// Releases the remaining tasks, aborts any open transaction so that consumers need not wait for its timeout, and
+    /// leaves the group.
+    pub(super) fn step_failing(&mut self, queued: &mut VecDeque<ToThread>, now: Now) -> Next {
+        let events: Vec<ToThread> = self.link.events.try_iter().chain(queued.drain(..)).collect();
+        let Some(failing) = &mut self.failing else {
+            return Next::Again;
+        };
+        for event in events {
+            match event {
+                ToThread::Left => failing.left = true,
+                ToThread::Revoke(_) | ToThread::Assign(_) | ToThread::Lost => {
+                    self.link.acknowledge(TaskLists::default());
+                }
+                ToThread::Failed(_) | ToThread::ShutdownRequested => {}
+            }
+        }
+        let settled = !self.output.in_transaction() || !matches!(self.output.poll_abort(), Ok(Step::Pending));
+        if (failing.left && settled) || now.elapsed >= failing.deadline || self.cx.stop.kill() {
+            let failure = (failing.error.clone(), failing.action);
+            self.finish(Some(failure));
+            return Next::Stopped;
+        }
+        Next::WaitUntil((now.elapsed + Duration::from_millis(20)).min(failing.deadline))
+    }
+
+    pub(super) fn finish(&mut self, failure: Option<(Error, UncaughtAction)>) {
+        fail_point("close.left");
+        self.report_dead();
+        self.ended = Some(Ended { failure });
+    }
+
+    fn report_dead(&mut self) {
+        let replaced = matches!(&self.failing, Some(f) if f.action == UncaughtAction::ReplaceThread);
+        let state = if replaced {
+            ThreadState::Starting
+        } else {
+            ThreadState::Dead
+        };
+        self.cx.state.thread(self.cx.index, state);
+    }
+
+    pub(super) fn kill(&mut self, tasks: &mut TaskManager) -> Next {
+        tracing::info!(
+            thread = self.cx.index,
+            in_transaction = self.output.in_transaction(),
+            "stopped without a last commit"
+        );
+        tasks.close_all(false);
+        self.finish(None);
+        Next::Stopped
+    }
+}

@@ -1,0 +1,337 @@
+//! The tasks of a stream thread, from their assignment to their closing.
+
+mod backfill;
+mod expiry;
+mod key_migration;
+mod migration;
+mod opening;
+mod runnable;
+mod slot;
+mod starts;
+mod state_move;
+
+use std::{
+    collections::BTreeMap,
+    rc::Rc,
+    sync::mpsc::{Receiver, Sender, channel},
+    time::Duration,
+};
+
+pub(crate) use opening::not_built;
+pub(super) use runnable::Runnable;
+use slot::Slot;
+pub(super) use starts::FirstCommit;
+
+use super::{
+    context::{Handles, ThreadContext},
+    offsets::{Io, OffsetClient},
+};
+use crate::{
+    clock::Now,
+    cluster::{Consumer, GroupClient, TaskId, TaskLists},
+    dsl::engine::{Subtopology, repeats},
+    error::Result,
+    failpoint::fail_point,
+    metrics::thread::Notes,
+    runtime::{
+        link::MemberLink,
+        spill::Spill,
+        updater::{Command, Opened},
+    },
+    state::row_cache_bytes,
+    task::{Output, Task, task_name},
+};
+
+/// The memory for records that an ordered topology holds, beyond which they go to disk.
+const HELD_IN_MEMORY: usize = 16 << 20;
+
+/// Owns the tasks of a thread and the consumer of their input.
+pub(super) struct TaskManager {
+    // Tasks borrow batches from the consumer, so they must be dropped first.
+    slots: BTreeMap<TaskId, Slot>,
+    consumer: Box<dyn Consumer>,
+    output: Rc<Output>,
+    offsets: OffsetClient,
+    cx: Rc<ThreadContext>,
+    link: Rc<MemberLink>,
+    /// The standby and warm-up tasks, which the state updater maintains.
+    passive: TaskLists,
+    offset_fetch: opening::OffsetFetch,
+    starts: starts::Starts,
+    expiry: expiry::Expiry,
+    spill: Rc<Spill>,
+    opened: (Sender<Opened>, Receiver<Opened>),
+    /// No task is opened before this time.
+    resume_at: Duration,
+    /// Tasks with corrupt state, which is wiped when they are closed.
+    corrupt_tasks: Vec<String>,
+    backfills: backfill::Backfills,
+    key_migrations: BTreeMap<TaskId, key_migration::Pending>,
+    migrations: migration::Migrations,
+    peers: state_move::Peers,
+    /// Whether a commit is needed before its interval ends.
+    commit_requested: bool,
+}
+
+impl TaskManager {
+    pub(super) fn new(handles: Handles, consumer: Box<dyn Consumer>, group: Box<dyn GroupClient>, now: Now) -> Self {
+        let Handles { output, cx, link } = handles;
+        Self {
+            slots: BTreeMap::new(),
+            consumer,
+            output,
+            offsets: OffsetClient::new(group),
+            link,
+            passive: TaskLists::default(),
+            offset_fetch: None,
+            starts: starts::Starts::default(),
+            expiry: expiry::Expiry::new(&cx, now),
+            spill: Spill::new(cx.config.state_dir.clone(), HELD_IN_MEMORY),
+            opened: channel(),
+            resume_at: Duration::ZERO,
+            corrupt_tasks: Vec::new(),
+            backfills: backfill::Backfills::default(),
+            key_migrations: BTreeMap::new(),
+            migrations: migration::Migrations::default(),
+            peers: state_move::Peers::default(),
+            commit_requested: false,
+            cx,
+        }
+    }
+
+    /// Returns each active task, or `None` for one that is not running yet.
+    pub(super) fn active(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (TaskId, Option<&Task>)> + ExactSizeIterator + Clone {
+        self.slots.iter().map(|(id, slot)| (*id, slot.running()))
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = &Task> {
+        self.slots.values().filter_map(Slot::running)
+    }
+
+    pub(super) fn running_mut(&mut self) -> impl Iterator<Item = &mut Task> {
+        self.slots.values_mut().filter_map(Slot::running_mut)
+    }
+
+    pub(super) fn consumer(&self) -> &dyn Consumer {
+        self.consumer.as_ref()
+    }
+
+    /// Collects the responses of the group coordinator.
+    pub(super) fn poll_offsets(&mut self) {
+        self.offsets.pump();
+    }
+
+    pub(super) fn commit_io(&mut self) -> Io<'_> {
+        Io {
+            output: &self.output,
+            offsets: &mut self.offsets,
+            member: &self.link.shared,
+        }
+    }
+
+    pub(super) fn is_commit_requested(&self) -> bool {
+        self.commit_requested
+    }
+
+    pub(super) fn request_commit(&mut self) {
+        self.commit_requested = true;
+    }
+
+    pub(super) fn clear_commit_request(&mut self) {
+        self.commit_requested = false;
+    }
+
+    pub(super) fn anything_to_commit(&self) -> bool {
+        self.output.in_transaction() || self.running().any(|t| t.needs_commit())
+    }
+
+    /// Returns whether every task has been restored and migrated.
+    pub(super) fn are_all_running(&self) -> bool {
+        self.slots.values().all(Slot::is_running) && self.key_migrations.is_empty() && !self.migrations.blocks_any()
+    }
+
+    /// Returns whether a task waits for a commit of its own: of its start positions, a migration or a back-fill.
+    pub(super) fn has_preparations(&self) -> bool {
+        !self.starts.waiting.is_empty()
+            || !self.key_migrations.is_empty()
+            || !self.migrations.is_empty()
+            || self.slots.keys().any(|id| self.backfills.is_pending(*id))
+    }
+
+    /// Advances each migration by one step, and returns whether there is more to do immediately.
+    pub(super) fn step_migrations(&mut self, now: Now) -> Result<bool> {
+        Ok(self.migrate_keys(now)? | self.migrate()?)
+    }
+
+    /// Makes the next restart wipe the state of this task.
+    pub(super) fn mark_corrupt(&mut self, task: &str) {
+        self.corrupt_tasks.push(task.to_owned());
+    }
+
+    /// Restarts every running task from its last commit, no earlier than `resume_at`.
+    pub(super) fn restart_all(&mut self, resume_at: Duration) {
+        let running: Vec<TaskId> = self.running().map(Task::id).collect();
+        for id in running {
+            self.revive(id);
+        }
+        for task in self.corrupt_tasks.drain(..) {
+            self.cx.updater.send(Command::Wipe(task));
+        }
+        self.resume_at = resume_at;
+    }
+
+    pub(super) fn assign(&mut self, lists: TaskLists, notes: &mut Notes, now: Now) {
+        fail_point("assign.start");
+        let span = notes.rebalance_begins(self.cx.index);
+        let _within = span.enter();
+        for id in lists.active {
+            tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
+            self.slots.entry(id).or_insert(Slot::Created);
+        }
+        self.share_memory();
+        self.passive.standby.extend(&lists.standby);
+        self.passive.warmup.extend(&lists.warmup);
+        self.announce_tasks();
+        for id in lists.standby.iter().chain(&lists.warmup) {
+            self.cx.updater.send(Command::StartStandby(*id, self.cx.index));
+        }
+        self.expiry.probe_soon(now);
+        self.resume_at = self.resume_at.min(now.elapsed);
+        self.link.acknowledge(self.owned());
+    }
+
+    fn threads(&self) -> usize {
+        self.cx.stop.threads_wanted().unwrap_or(self.cx.config.stream_threads)
+    }
+
+    /// Reports to the state engine how many databases will share its budgets, before it opens them. Assumes that tasks
+    /// are spread evenly over threads.
+    fn announce_tasks(&self) {
+        let all = || {
+            self.slots
+                .keys()
+                .chain(&self.passive.standby)
+                .chain(&self.passive.warmup)
+        };
+        let on_disk = |id: &&TaskId| {
+            let stores = self.subtopology(**id).map_or(&[][..], |part| &part.stores);
+            stores.iter().any(|store| store.spec.is_on_disk())
+        };
+        self.cx
+            .engine
+            .expect_databases(self.threads() * all().filter(on_disk).count());
+        let tasks = self.threads() * all().count();
+        if let Some(needed) = self.cx.config.memory_needed_for(tasks) {
+            let needed_mib = needed.div_ceil(1 << 20);
+            repeats::warn(
+                "memory_bytes is too low for so many tasks; raise it, or add instances",
+                format!("{tasks} tasks need {needed_mib} MiB"),
+            );
+        }
+    }
+
+    /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
+    fn memory_of_a_task(&self) -> (usize, usize) {
+        let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
+        (
+            config.record_cache_limit() / shares,
+            row_cache_bytes(config.state_memory_limit()) / shares,
+        )
+    }
+
+    /// Redistributes the memory budgets after the number of tasks has changed.
+    fn share_memory(&self) {
+        let (cache_bytes, row_bytes) = self.memory_of_a_task();
+        for task in self.slots.values().filter_map(Slot::running) {
+            task.graph().state().share_memory(cache_bytes, row_bytes);
+        }
+    }
+
+    fn owned(&self) -> TaskLists {
+        TaskLists {
+            active: self.slots.keys().copied().collect(),
+            ..self.passive.clone()
+        }
+    }
+
+    /// Closes revoked tasks after their final commit, and acknowledges the revocation.
+    pub(super) fn revoke(&mut self, lists: &TaskLists, notes: &mut Notes) {
+        let span = notes.rebalance_begins(self.cx.index);
+        let _within = span.enter();
+        for id in &lists.active {
+            tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");
+            self.close_task(*id, true);
+        }
+        self.share_memory();
+        for id in lists.standby.iter().chain(&lists.warmup) {
+            self.cx.updater.send(Command::StopStandby(*id, self.cx.index));
+        }
+        self.passive.standby.retain(|t| !lists.standby.contains(t));
+        self.passive.warmup.retain(|t| !lists.warmup.contains(t));
+        self.link.acknowledge(self.owned());
+    }
+
+    /// Closes all tasks. `clean` means that their work has been committed.
+    pub(super) fn close_all(&mut self, clean: bool) {
+        let all: Vec<TaskId> = self.slots.keys().copied().collect();
+        for id in all {
+            self.close_task(id, clean);
+        }
+        let passive = std::mem::take(&mut self.passive);
+        for id in passive.standby.into_iter().chain(passive.warmup) {
+            self.cx.updater.send(Command::StopStandby(id, self.cx.index));
+        }
+        self.output.forget_positions();
+    }
+
+    /// Restarts a running task from its last commit.
+    fn revive(&mut self, id: TaskId) {
+        self.cx.views.hide(id, self.link.member);
+        if let Some(slot) = self.slots.get_mut(&id) {
+            let before = slot.become_(Slot::Created);
+            self.release_slot(before, false);
+        }
+    }
+
+    /// Closes a task, removes its slot and drops its uncommitted writes.
+    fn close_task(&mut self, id: TaskId, clean: bool) {
+        self.cx.views.hide(id, self.link.member);
+        self.migrations.cancel(id);
+        if let Some(slot) = self.slots.remove(&id) {
+            self.release_slot(slot, clean);
+        }
+    }
+
+    fn release_slot(&mut self, slot: Slot, clean: bool) {
+        match slot {
+            Slot::Running(task) => {
+                self.key_migrations.remove(&task.id());
+                self.backfills.cancel(task.id(), self.consumer.as_mut());
+                for partition in task.partitions() {
+                    self.consumer.unassign(partition);
+                }
+                let name = task.name().to_string();
+                let (database, closed) = task.close(clean);
+                if let Err(e) = closed {
+                    tracing::warn!(task = name, error = %e, "a processor could not be closed");
+                }
+                match database {
+                    Some(database) => self.cx.updater.send(Command::Close(name, database)),
+                    None => tracing::error!(task = name, "the state of a closed task was not flushed to disk"),
+                }
+            }
+            Slot::Restoring(ticket) => self.cancel_opening(ticket),
+            Slot::Created => {}
+        }
+    }
+
+    fn subtopology(&self, task: TaskId) -> Option<&Subtopology> {
+        self.cx
+            .topology
+            .subtopologies()
+            .iter()
+            .find(|s| s.id == task.subtopology)
+    }
+}
