@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 pub mod driver;
 pub mod engine;
+#[doc(hidden)]
+pub mod fnv;
 pub mod grouped;
 pub mod operators;
 pub mod options;

@@ -41,10 +41,5 @@ pub(crate) fn in_context_of(parent: &str, subject: &str) -> String {
 
 /// A subject that only ever holds this schema, so that unrelated applications cannot conflict in it.
 pub(crate) fn of_content(name: &str, schema: &str) -> String {
-    // FNV-1a, which unlike the standard library's hashers is stable.
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    format!(
-        "millstream-{:016x}-{name}-state",
-        schema.bytes().fold(0xcbf2_9ce4_8422_2325, step)
-    )
+    format!("millstream-{:016x}-{name}-state", millstream::dsl::fnv::hash64(schema))
 }

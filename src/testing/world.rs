@@ -278,7 +278,7 @@ impl Trace {
     fn new(keep: bool) -> Self {
         Self {
             text: keep.then(String::new),
-            fingerprint: 0xcbf2_9ce4_8422_2325,
+            fingerprint: crate::dsl::fnv::EMPTY,
             lines: 0,
         }
     }
@@ -290,10 +290,12 @@ impl Trace {
             // Writing into a String does not fail.
             let _ = writeln!(text, "{seconds:>4}.{micros:06} {actor:<12} {what} {}", detail());
         }
-        let bytes = now_us.to_le_bytes();
-        for byte in bytes.iter().chain(actor.as_bytes()).chain(what.as_bytes()) {
-            self.fingerprint = (self.fingerprint ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
+        let bytes = now_us
+            .to_le_bytes()
+            .into_iter()
+            .chain(actor.bytes())
+            .chain(what.bytes());
+        self.fingerprint = crate::dsl::fnv::extend(self.fingerprint, bytes);
     }
 
     pub(super) fn fingerprint(&self) -> u64 {

@@ -9,10 +9,13 @@ use std::collections::BTreeMap;
 use super::{
     CommittedMetadata, LoggedStore, Task,
     input::Input,
-    metadata::{Clocks, Operators, short_hash, take},
+    metadata::{Clocks, Operators, take},
 };
 use crate::{
-    dsl::engine::{SavedClock, TaskGraph},
+    dsl::{
+        engine::{SavedClock, TaskGraph},
+        fnv::hash32,
+    },
     error::{Error, ErrorKind, Result},
     state::{StateError, StoreIndex},
 };
@@ -71,7 +74,7 @@ fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<
 fn encode<'a>(rewound: Option<i64>, clocks: impl Iterator<Item = (&'a str, SavedClock)>) -> Vec<u8> {
     let mut bytes = [&[VERSION][..], &rewound.unwrap_or(-1).to_be_bytes()].concat();
     for (id, clock) in clocks {
-        bytes.extend(short_hash(id.as_bytes()).to_be_bytes());
+        bytes.extend(hash32(id.as_bytes()).to_be_bytes());
         bytes.extend(
             [clock.newest, clock.now, clock.next, clock.rows]
                 .map(i64::to_be_bytes)
@@ -166,7 +169,7 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
     let logged = log.clocks(inputs.iter().find_map(|input| input.metadata().work.rewound));
     let may_be_stale = inputs.iter().any(is_foreign);
     graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
-        let clock = match logged.get(&short_hash(id.as_bytes())) {
+        let clock = match logged.get(&hash32(id.as_bytes())) {
             Some(&logged) => later(
                 committed.clocks.get(
                     id,

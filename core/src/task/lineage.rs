@@ -5,8 +5,8 @@
 
 use std::num::NonZeroU32;
 
-use super::metadata::{OffsetMetadata, number_of, take};
-use crate::cluster::TopicId;
+use super::metadata::{OffsetMetadata, take};
+use crate::{cluster::TopicId, dsl::fnv::hash64};
 
 /// A 32-bit hash of a topic ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ impl Lineage {
     pub const NOTE: &str = "lineage";
 
     pub fn hash(name: &str) -> u32 {
-        fold(number_of(name))
+        fold(hash64(name))
     }
 
     pub fn position(&self, topic: &str) -> Option<LogPosition> {

@@ -36,10 +36,9 @@ impl Mark {
         }
     }
 
-    /// Part of the stored format (FNV-1a, 32 bits).
+    /// Part of the stored format.
     pub(crate) fn name(self, id: &str) -> String {
-        let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        format!("{}{:08x}", self.prefix(), id.bytes().fold(0x811c_9dc5, mix))
+        format!("{}{:08x}", self.prefix(), crate::fnv::hash32(id.as_bytes()))
     }
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Records;
 use crate::{
+    dsl::fnv,
     error::{Error, ErrorKind, Result},
     runtime::sources::SourceRecord,
 };
@@ -34,7 +35,7 @@ impl Position {
             version: VERSION,
             cut_over,
             rows: 0,
-            digest: 0xcbf2_9ce4_8422_2325,
+            digest: fnv::EMPTY,
             is_complete: false,
         }
     }
@@ -57,11 +58,10 @@ impl Position {
         self.hash(record.value.as_deref());
     }
 
-    /// FNV-1a, 64 bits, of the length and the bytes. Part of the stored format.
+    /// Adds the length and the bytes. Part of the stored format.
     fn hash(&mut self, bytes: Option<&[u8]>) {
         let length = bytes.map_or(u32::MAX, |bytes| bytes.len() as u32).to_be_bytes();
-        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        self.digest = length.iter().chain(bytes.unwrap_or_default()).fold(self.digest, mix);
+        self.digest = fnv::extend(self.digest, length.iter().chain(bytes.unwrap_or_default()).copied());
     }
 }
 

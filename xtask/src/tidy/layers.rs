@@ -12,7 +12,7 @@ const ORDERS: [(&str, &str); 4] = [
     ),
     (
         "dsl/src/",
-        "testing driver grouped operators options table stream processor store topology engine serde window mutants",
+        "testing driver grouped operators options table stream processor store topology engine serde window fnv mutants",
     ),
     (
         "state/src/",

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{names::ClockPart, short_hash};
-use crate::dsl::engine::SavedClock;
+use super::names::ClockPart;
+use crate::dsl::{engine::SavedClock, fnv::hash32};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::task) struct Clocks {
@@ -14,7 +14,7 @@ pub(in crate::task) struct Clocks {
 
 /// Includes the position, so that the metadata of two different commits cannot combine to skip rows.
 fn rows_key(id: &str, next: i64) -> (ClockPart, u32) {
-    (ClockPart::Rows, short_hash(format!("{id}/{next}").as_bytes()))
+    (ClockPart::Rows, hash32(format!("{id}/{next}").as_bytes()))
 }
 
 impl Clocks {
@@ -27,7 +27,7 @@ impl Clocks {
 
     /// Adds a clock. Its emit position is not included, because Kafka Streams expects that under the name of the store.
     pub(in crate::task) fn insert(&mut self, id: &str, clock: SavedClock) {
-        let hash = short_hash(id.as_bytes());
+        let hash = hash32(id.as_bytes());
         let parts = [
             (ClockPart::Newest, Some(clock.newest)),
             (ClockPart::Ahead, Some(clock.now).filter(|now| *now > clock.newest)),
@@ -46,7 +46,7 @@ impl Clocks {
 
     /// Returns a clock. The emit position, and any time that was not committed, are those of `fallback`.
     pub(in crate::task) fn get(&self, id: &str, fallback: SavedClock) -> SavedClock {
-        let hash = short_hash(id.as_bytes());
+        let hash = hash32(id.as_bytes());
         let value = |part| self.parts.get(&(part, hash)).copied();
         let newest = value(ClockPart::Newest);
         let now = value(ClockPart::Behind).or(newest).unwrap_or(fallback.now);

@@ -131,7 +131,7 @@ mod tests {
         names::{RESERVED as OURS, SIGNATURE},
         *,
     };
-    use crate::task::metadata::number_of;
+    use crate::dsl::fnv::hash64;
 
     #[test]
     fn partition_time_encoding_matches_kafka_streams() {
@@ -185,8 +185,8 @@ mod tests {
 
     #[test]
     fn name_hashes_are_stable() {
-        assert_eq!(number_of(""), 0xcbf2_9ce4_8422_2325);
-        assert_eq!(number_of("foobar"), 0x8594_4171_f739_67e8);
+        assert_eq!(hash64(""), 0xcbf2_9ce4_8422_2325);
+        assert_eq!(hash64("foobar"), 0x8594_4171_f739_67e8);
     }
 
     #[test]

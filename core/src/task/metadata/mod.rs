@@ -127,18 +127,6 @@ impl Operators {
     }
 }
 
-/// Hashes a name with 64-bit FNV-1a. The result is stored on brokers and must never change.
-pub(super) fn number_of(name: &str) -> u64 {
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
-    name.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
-}
-
-/// Hashes bytes with 32-bit FNV-1a. The result is stored on brokers and must never change.
-pub(super) fn short_hash(bytes: &[u8]) -> u32 {
-    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
-    bytes.iter().fold(0x811c_9dc5, mix)
-}
-
 pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     let (head, tail) = rest.split_first_chunk::<N>()?;
     *rest = tail;

@@ -4,7 +4,7 @@
 //! data is in values. The exception is the checkpoint of an ordered topic, which Kafka Streams cannot read anyway: in a
 //! rolling upgrade, earlier releases must find it where they put it. The same holds for the names of clocks.
 
-use super::number_of;
+use crate::dsl::fnv::hash64;
 
 /// No store or processor name starts with this character.
 const SHORT: char = '#';
@@ -87,6 +87,6 @@ pub(super) fn word_index(name: &str) -> Option<usize> {
 pub(super) fn shortened(name: &str) -> String {
     match name.starts_with(RESERVED) || name.starts_with(SHORT) {
         true => name.to_owned(),
-        false => format!("{SHORT}{:016x}", number_of(name)),
+        false => format!("{SHORT}{:016x}", hash64(name)),
     }
 }

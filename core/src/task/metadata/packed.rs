@@ -6,7 +6,8 @@
 //! Kafka Streams commits the highest value of each name among the partitions of a task, with later offsets. The
 //! checksum also covers the partition time, so it reveals both, and the values are then ignored.
 
-use super::{OffsetMetadata, short_hash, take};
+use super::{OffsetMetadata, take};
+use crate::dsl::fnv::hash32;
 use crate::task::{Lineage, LogId, LogPosition};
 
 /// `count {log}`, where a log is `name ID offset`.
@@ -50,7 +51,7 @@ pub(super) fn write(metadata: &OffsetMetadata, room: usize) -> Vec<i64> {
 }
 
 pub(super) fn checksum(metadata: &OffsetMetadata, bytes: &[u8]) -> u32 {
-    short_hash(&[&metadata.partition_time.unwrap_or(-1).to_be_bytes(), bytes].concat())
+    hash32(&[&metadata.partition_time.unwrap_or(-1).to_be_bytes(), bytes].concat())
 }
 
 /// Returns the flags of what was written.

@@ -33,9 +33,7 @@ pub(super) fn hash(parts: &[&[u8]]) -> u64 {
     let values = parts
         .iter()
         .flat_map(|part| part.iter().map(|byte| u64::from(*byte)).chain([part.len() as u64]));
-    values.fold(0xcbf2_9ce4_8422_2325, |hash, value| {
-        (hash ^ value).wrapping_mul(0x0100_0000_01b3)
-    })
+    crate::fnv::extend(crate::fnv::EMPTY, values)
 }
 
 pub(super) fn row_key(sequence: u64, row: &[u8]) -> [u8; 16] {

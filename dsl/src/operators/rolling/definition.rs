@@ -3,7 +3,7 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use super::{
     columns::Cell,
-    features::{Feature, Features, hash},
+    features::{Feature, Features},
     histogram::Histogram,
     layout::{Input, Plan},
     partial::{Fold, Folded, Kind, List, Op, put_float, put_int, put_with, typed},
@@ -345,7 +345,7 @@ impl<V: 'static> Rolling<V> {
         horizons: [Duration; H],
         extract: impl Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync + 'static,
     ) -> [Feature<T>; H] {
-        let (owner, first) = (hash(&self.plan.name), self.plan.features().count());
+        let (owner, first) = (crate::fnv::hash64(&self.plan.name), self.plan.features().count());
         let (name, horizons) = (name.into(), horizons.map(whole_millis).to_vec());
         self.plan.inputs.push(Input {
             name,

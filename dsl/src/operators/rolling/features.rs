@@ -31,12 +31,6 @@ impl<T> fmt::Debug for Feature<T> {
     }
 }
 
-/// FNV-1a. Instances compare the results, so it must not change.
-pub(super) fn hash(text: &str) -> u64 {
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    text.bytes().fold(0xcbf2_9ce4_8422_2325, mix)
-}
-
 #[derive(Debug)]
 pub(super) enum Value {
     Int(Option<i64>),
@@ -107,7 +101,7 @@ impl Features {
     pub(super) fn new(plan: &Arc<Plan>) -> Self {
         Self {
             plan: plan.clone(),
-            owner: hash(&plan.name),
+            owner: crate::fnv::hash64(&plan.name),
             values: Vec::new(),
         }
     }
@@ -153,7 +147,7 @@ impl FeaturesSerde {
             .features()
             .map(|(input, horizon)| plan.feature_id(input, horizon) + &input.kind.setting())
             .collect();
-        let fingerprint = hash(&ids.join("\n")).to_be_bytes();
+        let fingerprint = crate::fnv::hash64(&ids.join("\n")).to_be_bytes();
         Self { plan, fingerprint }
     }
 }
