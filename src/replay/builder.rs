@@ -289,6 +289,7 @@ impl Replay {
             // Sorted runs last until the end, so they must not use up the memory for batches.
             spool: Spool::new(resources.directory.path().into(), 0),
             now_ms: resources.now_ms,
+            before: None,
         };
         thread::scope(|scope| {
             let (_running, until_closed) = channel::<()>();

@@ -46,6 +46,8 @@ pub(crate) struct SourceSettings {
     pub(crate) sort_bytes: usize,
     pub(crate) spool: Spool,
     pub(crate) now_ms: i64,
+    /// The cut-over of a warm start. Rows from this event time on are left out.
+    pub(crate) before: Option<i64>,
 }
 
 /// How far a [`Source`] has been read. Other threads may look at it.
@@ -116,7 +118,10 @@ impl Source {
             match self.input.read(&self.topic, settings.partitions, &mut row) {
                 Ok(true) => {
                     let before = reader.time;
-                    let row = reader.stamp(&self, &row)?;
+                    let Some(row) = reader.stamp(&self, &row, settings.before)? else {
+                        read += 1;
+                        continue;
+                    };
                     // Rows of one time are ordered by partition, so only a later time completes them.
                     if reader.order == RowOrder::Sorted && reader.time > before && sorter.exceeds(CHUNK_BYTES) {
                         sorter.drain(&mut deliver)?;
@@ -191,8 +196,9 @@ impl Reader {
         })
     }
 
+    /// Returns `None` for a row from the cut-over on.
     #[inline]
-    fn stamp<'a>(&mut self, source: &Source, row: &'a Encoded) -> Result<NewRow<'a>> {
+    fn stamp<'a>(&mut self, source: &Source, row: &'a Encoded, cut_over: Option<i64>) -> Result<Option<NewRow<'a>>> {
         let count = self.partitions.len();
         let Some((stamps, partition_time)) = self.partitions.get_mut(row.partition as usize) else {
             let what = format!("the row is for partition {}, but the topic has {count}", row.partition);
@@ -206,6 +212,12 @@ impl Reader {
             .graph
             .extract_timestamp(SourceIndex(0), &RawRecord { topic, ..record }, *partition_time);
         let time = time.map_err(|e| no_time(source, &e, row.timestamp))?;
+        match cut_over {
+            Some(cut_over) if time >= cut_over => return Ok(None),
+            // Kafka would refuse it.
+            Some(_) if row.timestamp < 0 => return Err(bad_time(source, &has_timestamp(row.timestamp))),
+            _ => {}
+        }
         if self.order == RowOrder::Sorted && (0..self.time).contains(&time) {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
             return Err(source.failed(&what).advised(UNSORTED));
@@ -214,7 +226,7 @@ impl Reader {
         if time >= 0 {
             (self.time, *partition_time) = (time, time.max(*partition_time));
         }
-        Ok(NewRow {
+        Ok(Some(NewRow {
             stamp: match self.order {
                 RowOrder::Arrival => stamps.in_arrival_order(time),
                 _ => stamps.in_time_order(self.time),
@@ -225,7 +237,7 @@ impl Reader {
             key: record.key,
             value: record.value,
             headers: &row.headers,
-        })
+        }))
     }
 }
 
@@ -235,11 +247,20 @@ const UNSORTED: &str = "let the input sort its rows (RowOrder::Sort), or keep th
 #[cold]
 fn no_time(source: &Source, error: &ProcessError, timestamp: i64) -> Error {
     let what = match error.kind {
-        crate::dsl::engine::ProcessErrorKind::InvalidTimestamp => format!("the row has the timestamp {timestamp}"),
+        crate::dsl::engine::ProcessErrorKind::InvalidTimestamp => has_timestamp(timestamp),
         _ => format!("the timestamp extractor failed: {}", error.message),
     };
+    bad_time(source, &what)
+}
+
+fn has_timestamp(timestamp: i64) -> String {
+    format!("the row has the timestamp {timestamp}")
+}
+
+#[cold]
+fn bad_time(source: &Source, what: &str) -> Error {
     source
-        .failed(&what)
+        .failed(what)
         .advised("give each row a time in milliseconds since 1970, or correct the source's timestamp extractor")
 }
 

@@ -1,36 +1,48 @@
-//! The inputs of a warm start, and their conversion to the records of a source topic.
+//! The inputs of a warm start. Each is read, serialized and sorted on a thread of its own, as in a replay.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::Ordering::Relaxed,
+        mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel},
+    },
+    time::Duration,
+};
 
 use super::KafkaStreamsBuilder;
 use crate::{
+    application_scope,
+    clock::Clock,
     cluster::Cluster,
     config::StreamsConfig,
-    dsl::{
-        engine::Topology,
-        serde::{SerdeContext, SharedSerde},
-        stream::HistoryFormat,
-    },
+    dsl::{engine::Topology, prelude::Headers},
     error::{Error, ErrorKind, Result},
-    replay::{Input, InputError, Row, RowOrder},
+    replay::{
+        Input,
+        packed::RawRow,
+        source::{Source, SourceProgress, SourceSettings},
+        spool::Spool,
+    },
     runtime::{
-        history::{Histories, History, Records, WarmStart},
+        history::{Histories, Records, WarmStart},
         sources::SourceRecord,
     },
-    task::{Sticky, partition_of},
 };
 
 /// The most rows in one transaction.
 const BATCH_ROWS: usize = 10_000;
-/// After this many rows the loader gets a turn, for its heartbeat and for cancellation.
-const ROWS_PER_STEP: u64 = 256;
+/// The rows that the reader may be ahead of the batch.
+const QUEUED_ROWS: usize = 1_024;
+/// Beyond this, a sort uses a temporary file in the state directory.
+const SORT_BYTES: usize = 64 << 20;
+const WAIT: Duration = Duration::from_millis(20);
 
-/// Matches an input with the source of its topic.
-type Bind = Box<dyn FnOnce(&Topology, &str) -> Result<History> + Send>;
+/// Matches an input with the serdes of its topic.
+type Bind = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
 
-/// By topic. The lock keeps the builder `Sync`.
+/// The lock keeps the builder `Sync`.
 #[derive(Default)]
-pub(super) struct Inputs(Mutex<Vec<(String, Bind)>>);
+pub(super) struct Inputs(Mutex<Vec<Bind>>);
 
 impl KafkaStreamsBuilder {
     /// Supplies the records of a source topic from before the cut-over that
@@ -41,13 +53,12 @@ impl KafkaStreamsBuilder {
     /// [is ready](crate::StreamsHandle::is_ready) when it has processed the history. Requires exactly-once or
     /// [`read_committed`](Self::read_committed).
     ///
-    /// Start-up fails on an unreadable row, and for an input with [`RowOrder::Sort`].
+    /// The input is read as by [`Replay::input`](crate::replay::Replay::input). An unreadable row goes to the
+    /// deserialization handler, without a dead letter.
     pub fn history(mut self, topic: impl Into<String>, input: impl Input) -> Self {
-        let inputs = self.histories.0.get_mut().unwrap_or_else(PoisonError::into_inner);
-        inputs.push((
-            topic.into(),
-            Box::new(move |topology, topic| bind(topology, topic, input)),
-        ));
+        let (topic, inputs) = (topic.into(), self.histories.0.get_mut());
+        let bind = move |topology: &Topology| Source::new(topology, &topic, input);
+        inputs.unwrap_or_else(PoisonError::into_inner).push(Box::new(bind));
         self
     }
 }
@@ -61,8 +72,16 @@ impl Inputs {
         cluster: &Arc<dyn Cluster>,
     ) -> Result<WarmStart> {
         let mut histories = Histories::new();
-        for (topic, bind) in self.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            if histories.insert(topic.clone(), bind(topology, &topic)?).is_some() {
+        for bind in self.0.into_inner().unwrap_or_else(PoisonError::into_inner) {
+            let (source, config, plan) = (bind(topology)?, config.clone(), topology.history_plan());
+            let (topic, cut_over) = (source.topic.to_string(), plan.cut_over);
+            if !plan.topics.contains(&source.topic) {
+                let message = format!("there is a history for the topic {topic}, but no source of it has a cut-over");
+                return Err(Error::new(ErrorKind::Configuration, message)
+                    .advised("read the topic with Consumed::history_before, or remove the call of history()"));
+            }
+            let open = move |partitions| Reader::start(source, &config, partitions, cut_over);
+            if histories.insert(topic.clone(), Box::new(open)).is_some() {
                 let error = Error::new(
                     ErrorKind::Configuration,
                     format!("the topic {topic} has more than one history"),
@@ -74,132 +93,85 @@ impl Inputs {
     }
 }
 
-fn bind<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<History> {
-    let invalid = |what: &str| {
-        Error::new(
-            ErrorKind::Configuration,
-            format!("there is a history for the topic {topic}, but {what}"),
-        )
-    };
-    let plan = topology.history_plan();
-    let Some((format, cut_over)) = plan.formats.get(topic).cloned().zip(plan.cut_over) else {
-        return Err(invalid("no source of it has a cut-over")
-            .advised("read the topic with Consumed::history_before, or remove the call of history()"));
-    };
-    let Ok(format) = format.downcast::<HistoryFormat<I::Key, I::Value>>() else {
-        return Err(
-            invalid("its key or value type is not that of the source").advised("give the input the source's types")
-        );
-    };
-    if input.order() == RowOrder::Sort {
-        return Err(invalid("a warm start does not sort").advised("export the rows in time order"));
-    }
-    let topic = topic.to_owned();
-    Ok(Box::new(move |partitions| {
-        let reader = Reader {
-            input,
-            format,
-            topic,
-            cut_over,
+/// `None` is the end. A reader that panics only disconnects.
+type Message = Result<Option<SourceRecord>>;
+
+struct Reader {
+    rows: Receiver<Message>,
+    progress: Arc<SourceProgress>,
+}
+
+impl Reader {
+    fn start(source: Source, config: &StreamsConfig, partitions: i32, before: Option<i64>) -> Result<Records> {
+        let settings = SourceSettings {
+            application_id: config.application_id.as_str().into(),
             partitions,
-            without_key: Sticky::starting_at(0),
-            time: -1,
-            calls: 0,
+            rank: 0,
+            handlers: config.handlers.clone(),
+            sort_bytes: SORT_BYTES,
+            spool: Spool::new(config.state_dir.clone(), 0),
+            now_ms: Clock::new().now().wall_ms,
+            before,
         };
-        Ok(Box::new(reader) as Records)
-    }))
-}
-
-struct Reader<I: Input> {
-    input: I,
-    format: Arc<HistoryFormat<I::Key, I::Value>>,
-    topic: String,
-    cut_over: i64,
-    partitions: i32,
-    without_key: Sticky,
-    /// The highest event time before the cut-over.
-    time: i64,
-    calls: u64,
-}
-
-impl<I: Input> Reader<I> {
-    fn failed(&self, what: &str) -> Error {
-        Error::new(ErrorKind::Processing, format!("{}: {what}", self.input.position())).advised("correct the input")
-    }
-
-    fn encode<T>(&self, serde: &SharedSerde<T>, value: Option<&T>, at: &SerdeContext<'_>) -> Result<Option<Vec<u8>>> {
-        let Some(value) = value.filter(|value| !serde.is_null(value)) else {
-            return Ok(None);
-        };
-        let mut bytes = Vec::new();
-        let written = serde.serialize_at(value, at, &mut bytes);
-        written.map_err(|error| self.failed(&format!("the row cannot be serialized: {error}")))?;
-        Ok(Some(bytes))
-    }
-
-    /// Returns `None` for a row that the source topic supplies.
-    fn record(&mut self, row: &Row<I::Key, I::Value>) -> Result<Option<SourceRecord>> {
-        let (key, value) = (row.key.as_ref(), row.value.as_ref());
-        let time = self.format.event_time((key, value), row.timestamp, self.time);
-        if time >= self.cut_over {
-            return Ok(None);
-        }
-        if row.timestamp < 0 {
-            return Err(self.failed(&format!("the row has the timestamp {}", row.timestamp)));
-        }
-        if self.input.order() == RowOrder::Sorted && (0..self.time).contains(&time) {
-            let error = self.failed(&format!(
-                "the row is {} ms older than the one before it",
-                self.time - time
-            ));
-            return Err(error.advised("export the rows in time order, or accept late rows with RowOrder::Arrival"));
-        }
-        self.time = self.time.max(time);
-        let key = self.encode(&self.format.key, key, &SerdeContext::key(&self.topic, &row.headers))?;
-        let value = self.encode(
-            &self.format.value,
-            value,
-            &SerdeContext::value(&self.topic, &row.headers),
-        )?;
-        let partition = match (row.partition, &key) {
-            (Some(partition), _) => partition,
-            (None, Some(key)) => partition_of(self.format.key.partition_bytes(key).unwrap_or(key), self.partitions),
-            (None, None) => self
-                .without_key
-                .next(value.as_ref().map_or(0, Vec::len), self.partitions),
-        };
-        if !(0..self.partitions).contains(&partition) {
-            return Err(self.failed(&format!("the topic has no partition {partition}")));
-        }
-        let mut headers = Vec::new();
-        row.headers
-            .for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
-        Ok(Some(SourceRecord {
-            partition,
-            key,
-            value,
-            timestamp: row.timestamp,
-            headers,
-        }))
+        let ((sender, rows), progress) = (sync_channel(QUEUED_ROWS), Arc::<SourceProgress>::default());
+        let (id, shared) = (Some(config.application_id.clone()), progress.clone());
+        let run = move || application_scope::within(id, || read(source, &settings, &shared, &sender));
+        let spawned = std::thread::Builder::new().name("history-reader".into()).spawn(run);
+        spawned.map_err(|e| Error::new(ErrorKind::Fatal, format!("no thread can be started to read it: {e}")))?;
+        Ok(Box::new(Self { rows, progress }))
     }
 }
 
-impl<I: Input> Iterator for Reader<I> {
+fn read(source: Source, settings: &SourceSettings, progress: &SourceProgress, sender: &SyncSender<Message>) {
+    let topic = source.topic.clone();
+    let cancelled = |_| Error::new(ErrorKind::IllegalState, "the load has ended");
+    let outcome = source.read(settings, progress, |row| {
+        sender.send(Ok(Some(owned(row)))).map_err(cancelled)
+    });
+    let (read, skipped) = (progress.read.load(Relaxed), progress.skipped.load(Relaxed));
+    if outcome.is_ok() && skipped > 0 {
+        tracing::warn!(
+            topic = &*topic,
+            read,
+            skipped,
+            "the history lacks the unreadable rows of its input"
+        );
+    }
+    // Nobody waits for it if another instance has completed the load.
+    sender.send(outcome.map(|()| None)).ok();
+}
+
+fn owned(row: RawRow<'_>) -> SourceRecord {
+    let (record, parsed, mut headers) = (row.record(), Headers::new(), Vec::new());
+    record.headers.read_into(&parsed);
+    parsed.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+    SourceRecord {
+        partition: row.partition(),
+        key: record.key.map(<[u8]>::to_vec),
+        value: record.value.map(<[u8]>::to_vec),
+        timestamp: record.timestamp,
+        headers,
+    }
+}
+
+impl Iterator for Reader {
     type Item = Result<Option<SourceRecord>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            self.calls += 1;
-            if self.calls.is_multiple_of(ROWS_PER_STEP) {
-                return Some(Ok(None));
-            }
-            match self.input.next_row() {
-                Ok(row) => match self.record(&row?) {
-                    Ok(None) => {}
-                    record => return Some(record),
-                },
-                Err(InputError::BadRow(error) | InputError::Fatal(error)) => return Some(Err(error)),
+        match self.rows.recv_timeout(WAIT) {
+            Ok(Ok(None)) => None,
+            Ok(message) => Some(message),
+            Err(RecvTimeoutError::Timeout) => Some(Ok(None)),
+            Err(RecvTimeoutError::Disconnected) => {
+                let error = Error::new(ErrorKind::Processing, "its input or a serde has panicked");
+                Some(Err(error.advised("see the panic message on the standard error stream")))
             }
         }
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.progress.is_cancelled.store(true, Relaxed);
     }
 }

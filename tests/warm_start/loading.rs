@@ -3,6 +3,7 @@
 use millstream::{
     cluster::{Cluster, Isolation, ProducerRecord, TopicPartition},
     partition_of,
+    replay::{MemoryInput, RowOrder},
 };
 
 use super::{
@@ -64,6 +65,54 @@ async fn interrupted_load_continues_only_with_the_same_rows_and_cut_over() {
     );
     close(site.run(with("a", rows(all)), topology).await).await;
     site.assert_counted(-MANY..0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unsorted_history_is_sorted_and_ends_at_the_cut_over() {
+    let site = Site::new();
+    site.write("payments", site.payments(-10..10));
+    let builder = ordered();
+    let payments = builder.stream(source("payments", Some(site.cut_over)));
+    payments.to(Produced::topic("alerts").with_history());
+    let reversed = MemoryInput::new(site.payments(-300..5).into_iter().rev()).row_order(RowOrder::Sort);
+    let app = site.app("a").history("payments", reversed);
+    close(site.run(app, builder.build().unwrap()).await).await;
+    assert!(site.read("alerts").values().all(|values| values.is_sorted()));
+    assert_eq!(site.values("alerts"), Vec::from_iter(-300..10));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unreadable_rows_go_to_the_deserialization_handler() {
+    let site = Site::new();
+    let (topology, kind) = (counting(Some(site.cut_over)), ErrorKind::Processing);
+    let with_bad_row = |app: KafkaStreamsBuilder| {
+        let read = move |payment: Payment| match payment.1 {
+            -31 => Err(InputError::BadRow(Error::new(kind, "line 1 is unreadable"))),
+            _ => row(payment),
+        };
+        app.history("payments", Rows(Box::new(site.payments(-31..0).into_iter().map(read))))
+    };
+    site.fails(
+        with_bad_row(site.app("a")),
+        topology.clone(),
+        kind,
+        "line 1 is unreadable",
+    )
+    .await;
+    let skipping = site.app("a").handlers(Handlers {
+        deserialization: std::sync::Arc::new(LogAndContinue),
+        ..Handlers::default()
+    });
+    close(site.run(with_bad_row(skipping), topology).await).await;
+    site.assert_counted(-30..0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn input_that_panics_is_no_complete_history() {
+    let site = Site::new();
+    let input = Rows(Box::new(std::iter::from_fn(|| panic!("a bug of the input"))));
+    let (app, topology) = (site.app("a").history("payments", input), counting(Some(site.cut_over)));
+    site.fails(app, topology, ErrorKind::Processing, "has panicked").await;
 }
 
 fn delete_first(site: &Site, records: i64) {

@@ -1,39 +1,11 @@
 //! The options of a warm start: the cut-over of a source, and the sinks that take history.
 use std::sync::Arc;
 
-use super::{Consumed, ExtractInput, Produced, TimestampExtractor};
+use super::{Consumed, Produced, TimestampExtractor};
 use crate::{
     engine::OffsetReset,
-    serde::SharedSerde,
     topology::{Builder, SourceTopics},
 };
-
-/// How a source with history reads its records. Not a stable interface.
-#[doc(hidden)]
-pub struct HistoryFormat<K, V> {
-    pub key: SharedSerde<K>,
-    pub value: SharedSerde<V>,
-    extractor: TimestampExtractor<K, V>,
-}
-
-impl<K, V> HistoryFormat<K, V> {
-    /// Returns the event time that the source will give a row. Negative: it has none.
-    pub fn event_time(&self, (key, value): (Option<&K>, Option<&V>), timestamp: i64, partition_time: i64) -> i64 {
-        let TimestampExtractor::Custom(extract) = &self.extractor else {
-            return timestamp;
-        };
-        let (null_key, null_value) = (self.key.null(), self.value.null());
-        match (key.or(null_key.as_ref()), value.or(null_value.as_ref())) {
-            (Some(key), Some(value)) => extract(ExtractInput {
-                key,
-                value,
-                timestamp,
-                partition_time,
-            }),
-            _ => -1,
-        }
-    }
-}
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Takes the records with an event time before `cut_over_ms`, in milliseconds since the epoch, from the input of
@@ -61,12 +33,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
 
     /// Checks [`history_before`](Self::history_before) against the other options, and records it.
     #[track_caller]
-    pub(super) fn declare_history(
-        &self,
-        name: &Arc<str>,
-        serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
-        builder: &mut Builder,
-    ) {
+    pub(super) fn declare_history(&self, name: &Arc<str>, builder: &mut Builder) {
         let Some(cut_over) = self.cut_over else { return };
         let known = *builder.history.cut_over.get_or_insert(cut_over);
         let problems = [
@@ -88,12 +55,6 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         // Ordering rejects a pattern.
         if let SourceTopics::Names(topics) = &self.topics {
             builder.history.topics.extend(topics.iter().cloned());
-            let Some((key, value)) = serdes else { return };
-            let extractor = self.extractor.clone();
-            let format = Arc::new(HistoryFormat { key, value, extractor });
-            for topic in topics {
-                builder.history.formats.insert(topic.clone(), format.clone());
-            }
         }
     }
 }

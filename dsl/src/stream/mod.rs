@@ -19,8 +19,6 @@ use crate::{
 
 pub(crate) use crate::engine::factory::factory;
 pub use builder::StreamsBuilder;
-#[doc(hidden)]
-pub use history::HistoryFormat;
 pub use low_level::TopologyBuilder;
 pub use options::{Consumed, Named, Produced, Repartitioned};
 pub use sink::{Outgoing, Partitioner};

@@ -269,7 +269,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
                 serdes.or_insert_with(|| crate::serde::TopicSerdes::new(key, value));
             }
         }
-        self.declare_history(name, key.clone().zip(value.clone()), builder);
+        self.declare_history(name, builder);
         (key, value)
     }
 }

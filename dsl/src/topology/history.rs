@@ -1,11 +1,7 @@
 //! Plans a warm start: which sources have history, and which operators skip it.
 //!
 //! It adds no node, store or topic to the topology, so names and fingerprints are the same with and without it.
-use std::{
-    any::Any,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
@@ -25,8 +21,6 @@ pub struct HistoryPlan {
     pub cut_over: Option<i64>,
     /// The source topics that have history.
     pub topics: BTreeSet<Arc<str>>,
-    /// The `HistoryFormat` of each of them.
-    pub formats: BTreeMap<Arc<str>, Arc<dyn Any + Send + Sync>>,
     /// The sinks and async operators that take history.
     opted_in: BTreeSet<Arc<str>>,
     /// The processors that exist for their side effect.
