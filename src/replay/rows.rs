@@ -1,6 +1,6 @@
 //! The interface between a replay or a warm start and its files.
 use crate::{
-    dsl::prelude::Headers,
+    dsl::prelude::{Headers, Topology},
     error::{Error, Result},
 };
 
@@ -89,6 +89,14 @@ pub trait Output: Send + 'static {
     type Key: 'static;
     /// The type of the values.
     type Value: 'static;
+
+    /// Is called once before the replay reads any input, so that an unusable destination fails early.
+    ///
+    /// # Errors
+    /// Any error ends the replay.
+    fn prepare(&mut self, _topology: &Topology) -> Result<()> {
+        Ok(())
+    }
 
     /// Writes one row. Returns `false` if the output leaves it out on purpose.
     ///

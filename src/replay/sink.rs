@@ -28,7 +28,7 @@ pub(super) fn open<O: Output>(
     topology: &Topology,
     dead_letter_topic: Option<&str>,
     topic: Arc<str>,
-    output: O,
+    mut output: O,
 ) -> Result<Box<dyn Sink>> {
     let mut sinks = topology.sink_topics();
     sinks.extend(dead_letter_topic.map(|name| (Some(name.into()), raw_serdes())));
@@ -43,6 +43,7 @@ pub(super) fn open<O: Output>(
         return Err(unknown_topic(&topic, "write", names));
     };
     let (key, value) = codecs(&topic, &declared)?;
+    output.prepare(topology)?;
     Ok(Box::new(Typed {
         topic,
         output,

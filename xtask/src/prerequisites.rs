@@ -26,6 +26,8 @@ pub(crate) enum Need {
     Maven,
     /// The reference for rolling features.
     Sqlite,
+    /// Installs and runs pyarrow, DuckDB and Polars.
+    Python,
     /// Counts instructions.
     Valgrind,
     /// For the test of the web UI.
@@ -54,6 +56,7 @@ impl Need {
             Self::JavaCompiler => major_version("javac").is_some_and(|v| v >= 17),
             Self::Maven => succeeds("mvn", &["--version"]),
             Self::Sqlite => succeeds("sqlite3", &["--version"]),
+            Self::Python => succeeds("python3", &["-c", "import ensurepip, venv"]),
             Self::Valgrind => succeeds("valgrind", &["--version"]),
             Self::Browser => BROWSERS.iter().any(|name| succeeds(name, &["--version"])),
             Self::Postgres => {
@@ -80,6 +83,7 @@ impl Need {
             Self::JavaCompiler => "a JDK 17 or newer",
             Self::Maven => "Maven",
             Self::Sqlite => "SQLite",
+            Self::Python => "Python 3 with venv",
             Self::Valgrind => "valgrind",
             Self::Browser => "Chromium",
             Self::Postgres => "PostgreSQL",
@@ -99,6 +103,7 @@ impl Need {
             Self::Java | Self::JavaCompiler => jdk_package(),
             Self::Maven => "maven",
             Self::Sqlite => "sqlite3",
+            Self::Python => "python3-venv",
             Self::Valgrind => "valgrind",
             Self::Browser => "chromium",
             Self::Postgres => "postgresql",

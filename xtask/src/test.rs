@@ -112,7 +112,7 @@ fn needs(steps: &[Step]) -> Vec<Need> {
         needs.extend([Need::Java, Need::Maven]);
     }
     if has(&[Step::Extended]) {
-        needs.extend([Need::Kerberos, Need::Sqlite]);
+        needs.extend([Need::Kerberos, Need::Sqlite, Need::Python]);
     }
     needs.extend(has(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
     needs.extend(has(&[Step::Features]).then_some(Need::LibrdkafkaOptions));

@@ -75,6 +75,7 @@ pub(super) struct Bindings {
     pub(super) fields: Vec<(String, Binding)>,
     pub(super) key: Option<Binding>,
     pub(super) time: Option<Binding>,
+    pub(super) tombstone: Option<Binding>,
 }
 
 impl Bindings {
@@ -113,6 +114,7 @@ impl Bindings {
             fields,
             key: settings.key_column.as_ref().map(required).transpose()?,
             time: settings.time_column.as_ref().map(required).transpose()?,
+            tombstone: settings.tombstone_column.as_ref().map(required).transpose()?,
         })
     }
 
@@ -120,7 +122,11 @@ impl Bindings {
     #[cfg(feature = "parquet")]
     pub(super) fn columns(&self) -> Vec<usize> {
         let fields = self.fields.iter().map(|(_, binding)| binding);
-        let mut left: Vec<_> = fields.chain(&self.key).chain(&self.time).collect();
+        let mut left: Vec<_> = fields
+            .chain(&self.key)
+            .chain(&self.time)
+            .chain(&self.tombstone)
+            .collect();
         let mut columns = std::collections::BTreeSet::new();
         while let Some(binding) = left.pop() {
             columns.extend(index_of(binding));

@@ -69,7 +69,8 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             // Older Parquet writers do not mark text as such.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
-                Err(_) => visitor.visit_bytes(bytes),
+                // Not as bytes, which a `serde_json::Value` and a flattened `Vec<u8>` reject.
+                Err(_) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
             },
             Cell::List(cells) => {
                 let cells = cells.into_iter().map(|cell| CellDeserializer(cell, times));

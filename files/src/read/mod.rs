@@ -121,6 +121,13 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
+    /// Reads a row as a tombstone if this column is true. Its other fields may be empty, provided that the key and the
+    /// time come from [`key_column`](Self::key_column) and [`time_column`](Self::time_column).
+    pub fn tombstone_column(mut self, name: impl Into<String>) -> Self {
+        self.decoder.settings.tombstone_column = Some(name.into());
+        self
+    }
+
     /// Parses times with a [`strptime` format](https://docs.rs/jiff/0.2/jiff/fmt/strtime/), such as `%d/%m/%Y %H:%M`.
     /// Times without an offset are in UTC.
     pub fn time_format(mut self, format: impl Into<String>) -> Self {

@@ -9,6 +9,7 @@ pub(super) struct Settings {
     pub(super) shape: Shape,
     pub(super) key_column: Option<String>,
     pub(super) time_column: Option<String>,
+    pub(super) tombstone_column: Option<String>,
     /// Fields, each with its column.
     pub(super) renamed: Vec<(String, String)>,
     pub(super) texts: Vec<String>,
@@ -25,6 +26,7 @@ impl Settings {
             shape,
             key_column: None,
             time_column: None,
+            tombstone_column: None,
             renamed: Vec::new(),
             texts: Vec::new(),
             times: TimeParser::default(),
@@ -47,6 +49,7 @@ impl Settings {
     pub(super) fn expected_names(&self) -> Vec<&str> {
         let renamed = self.renamed.iter().map(|(_, column)| column);
         let named = renamed.chain(&self.key_column).chain(&self.time_column);
+        let named = named.chain(&self.tombstone_column);
         named.map(String::as_str).chain(self.fields().iter().copied()).collect()
     }
 

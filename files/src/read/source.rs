@@ -70,24 +70,34 @@ pub(super) struct Decoder<V, K> {
 impl<V: DeserializeOwned, K> Decoder<V, K> {
     fn row(&self, source: &dyn Source, bindings: &Bindings) -> Result<Row<K, V>, Problem> {
         let times = &self.settings.times;
-        let value = self.value(source, bindings)?;
+        let is_tombstone = match &bindings.tombstone {
+            Some(binding) => read(
+                binding,
+                source,
+                times,
+                |cell| Ok(!cell.0.is_null() && cell.0.to_bool()?),
+            )?,
+            None => false,
+        };
+        let is_needed = !is_tombstone || self.time.is_some() || matches!(self.key, Key::Function(_));
+        let value = is_needed.then(|| self.value(source, bindings)).transpose()?;
         let key = match (&self.key, &bindings.key) {
-            (Key::Function(key), _) => Some(key(&value)),
+            (Key::Function(key), _) => value.as_ref().map(key),
             (Key::Column(key), Some(binding)) => read(binding, source, times, |cell| match cell.0.is_null() {
                 true => Ok(None),
                 false => key(cell).map(Some),
             })?,
             _ => None,
         };
-        let timestamp = match (&self.time, &bindings.time) {
-            (Some(time), _) => time(&value),
+        let timestamp = match (self.time.as_ref().zip(value.as_ref()), &bindings.time) {
+            (Some((time, value)), _) => time(value),
             (None, Some(binding)) => read(binding, source, times, |cell| cell.0.to_time(times))?,
             (None, None) => {
                 let advice = "call `time` or `time_column` on the input";
                 return Err(Problem::setting("the rows have no time", advice));
             }
         };
-        Ok(Row::new(key, Some(value), timestamp))
+        Ok(Row::new(key, value.filter(|_| !is_tombstone), timestamp))
     }
 
     fn value(&self, source: &dyn Source, bindings: &Bindings) -> Result<V, Problem> {

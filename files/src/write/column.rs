@@ -1,6 +1,8 @@
 //! A batch of values of one column. Its type follows the values, and widens when they require it.
 use std::ops::Range;
 
+use serde::Serialize;
+
 use crate::problem::Problem;
 
 /// Every integer up to this is exact as an `f64`.
@@ -85,6 +87,29 @@ impl Data {
 }
 
 impl Column {
+    /// Returns an empty column with the type of a value.
+    pub(super) fn like(sample: &impl Serialize) -> Self {
+        let mut column = Self::default();
+        // A new column takes any type.
+        let _ = sample.serialize(&mut column);
+        column.clear();
+        column
+    }
+
+    /// Gives each field that has had only nulls the type of the sample with its name.
+    pub(super) fn type_null_fields(&mut self, samples: &serde_json::Value) {
+        let Data::Struct { fields, .. } = &mut self.data else {
+            return;
+        };
+        for (name, field) in fields {
+            if let (Data::Unknown, Some(sample)) = (&field.data, samples.get(name.as_str())) {
+                field.data = Self::like(sample).data;
+                field.data.pad(field.valid.len());
+            }
+            field.type_null_fields(samples);
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         self.valid.len()
     }

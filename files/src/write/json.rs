@@ -42,7 +42,10 @@ impl JsonWriter {
     /// Parses the value only if its text contains the name of an added column.
     fn check_names<K>(&self, layout: &Layout<K>) -> Result<(), Problem> {
         let key = layout.key.as_ref().map(|key| key.name.as_str());
-        let added = key.into_iter().chain(layout.time.as_deref());
+        let added = key
+            .into_iter()
+            .chain(layout.time.as_deref())
+            .chain(layout.tombstone.as_deref());
         if !self.value.starts_with(b"{") {
             return check_names(added.chain([VALUE_COLUMN]));
         }
@@ -66,6 +69,10 @@ impl JsonWriter {
         if let Some(time) = &layout.time {
             name(out, time)?;
             serde_json::to_writer(&mut *out, &Timestamp(row.timestamp).to_string())?;
+        }
+        if let Some(tombstone) = &layout.tombstone {
+            name(out, tombstone)?;
+            serde_json::to_writer(&mut *out, &row.value.is_none())?;
         }
         match &self.value[..] {
             b"{}" => {}

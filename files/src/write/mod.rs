@@ -16,6 +16,7 @@ use std::{
 
 use millstream::{
     Error,
+    prelude::Topology,
     replay::{Output, Row},
 };
 use serde::Serialize;
@@ -29,10 +30,13 @@ use self::{
 };
 use crate::{format::Format, problem::Problem};
 
-/// The columns that precede those of the value.
+/// The columns that precede those of the value, and what is known about the others.
 struct Layout<K> {
     key: Option<KeyColumn<K>>,
     time: Option<String>,
+    tombstone: Option<String>,
+    /// A value of the type of each rolling feature, by its column.
+    samples: serde_json::Value,
 }
 
 /// Holds the functions that need `K: Serialize`, so that other outputs accept any key.
@@ -80,7 +84,12 @@ impl<V: Serialize, K> FileOutput<V, K> {
         Self {
             path: path.to_owned(),
             format,
-            layout: Layout { key: None, time: None },
+            layout: Layout {
+                key: None,
+                time: None,
+                tombstone: None,
+                samples: serde_json::Value::Null,
+            },
             since: i64::MIN,
             allows_formulas: false,
             state: State::New,
@@ -113,6 +122,12 @@ impl<V: Serialize, K> FileOutput<V, K> {
         self
     }
 
+    /// Adds a column that is true for a tombstone, which tells it from a value that has only nulls.
+    pub fn tombstone_column(mut self, name: impl Into<String>) -> Self {
+        self.layout.tombstone = Some(name.into());
+        self
+    }
+
     /// Writes CSV text unchanged. By default, text that starts with `=`, `+`, `-`, `@`, a tab or a carriage return
     /// gets a leading `'`, so that a spreadsheet does not run it. The other formats never change text.
     pub fn allow_formulas(mut self) -> Self {
@@ -141,11 +156,16 @@ impl<V: Serialize, K> FileOutput<V, K> {
         Ok((writer, target))
     }
 
-    fn push(&mut self, row: &Row<K, V>) -> Result<bool, Problem> {
+    fn open(&mut self) -> Result<(), Problem> {
         if matches!(self.state, State::New) {
             let (writer, target) = self.start()?;
             self.state = State::Writing(writer, target);
         }
+        Ok(())
+    }
+
+    fn push(&mut self, row: &Row<K, V>) -> Result<bool, Problem> {
+        self.open()?;
         let is_kept = row.timestamp >= self.since;
         match (&mut self.state, is_kept) {
             (State::Writing(Writer::Table(table), _), true) => table.push(row, &self.layout)?,
@@ -186,6 +206,11 @@ fn closed() -> Problem {
 impl<V: Serialize + 'static, K: 'static> Output for FileOutput<V, K> {
     type Key = K;
     type Value = V;
+
+    fn prepare(&mut self, topology: &Topology) -> Result<(), Error> {
+        self.layout.samples = serde_json::to_value(topology.feature_columns()).unwrap_or_default();
+        self.open().map_err(|problem| self.fail(problem))
+    }
 
     fn write(&mut self, row: Row<K, V>) -> Result<bool, Error> {
         self.push(&row).map_err(|problem| self.fail(problem))

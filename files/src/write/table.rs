@@ -25,20 +25,18 @@ pub(super) struct Table {
     encoder: Box<dyn Encoder>,
     key: Column,
     time: Column,
+    tombstone: Column,
     value: Column,
     is_described: bool,
 }
 
 impl Table {
     pub(super) fn new(encoder: impl Encoder + 'static) -> Self {
-        let mut time = Column::default();
-        // Gives the column its type even if there are no rows.
-        let _ = Timestamp(0).serialize(&mut time);
-        time.clear();
         Self {
             encoder: Box::new(encoder),
             key: Column::default(),
-            time,
+            time: Column::like(&Timestamp(0)),
+            tombstone: Column::like(&false),
             value: Column::default(),
             is_described: false,
         }
@@ -51,6 +49,9 @@ impl Table {
         }
         if layout.time.is_some() {
             Timestamp(row.timestamp).serialize(&mut self.time)?;
+        }
+        if layout.tombstone.is_some() {
+            row.value.is_none().serialize(&mut self.tombstone)?;
         }
         row.value.serialize(&mut self.value)
     }
@@ -74,9 +75,11 @@ impl Table {
     }
 
     fn write<K>(&mut self, layout: &Layout<K>) -> Result<(), Problem> {
+        self.value.type_null_fields(&layout.samples);
         let mut columns = Vec::new();
         columns.extend(layout.key.as_ref().map(|key| (key.name.as_str(), &self.key)));
         columns.extend(layout.time.as_deref().map(|name| (name, &self.time)));
+        columns.extend(layout.tombstone.as_deref().map(|name| (name, &self.tombstone)));
         match self.value.fields() {
             Some(fields) => columns.extend(fields.iter().map(|(name, column)| (name.as_str(), column))),
             None => columns.push((VALUE_COLUMN, &self.value)),
@@ -88,7 +91,7 @@ impl Table {
     }
 
     fn clear(&mut self) {
-        [&mut self.key, &mut self.time, &mut self.value]
+        [&mut self.key, &mut self.time, &mut self.tombstone, &mut self.value]
             .into_iter()
             .for_each(Column::clear);
     }

@@ -6,9 +6,12 @@ mod decoders;
 mod dialects;
 #[path = "../../../fuzz/replay.rs"]
 mod fuzz;
+#[cfg(feature = "zstd")]
+mod other_tools;
 mod outputs;
 mod parquet_types;
 mod properties;
+mod replays;
 mod several_files;
 mod support;
 mod times;

@@ -219,7 +219,7 @@ impl Features {
 
 impl Topology {
     /// Returns a sample row with the columns of all rolling features, each with a value of its type: `0`, `0.0`, `""` or
-    /// `false`, or null for a custom type. A writer of files needs it for a column that is null in all its early rows.
+    /// `false`, or null for a custom type. A writer of files needs it for a column that has only nulls.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

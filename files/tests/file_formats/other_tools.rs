@@ -1,0 +1,139 @@
+//! pyarrow, DuckDB and Polars write files for this crate, and read those that it writes. Their side is `other_tools.py`.
+
+mod extended {
+    use std::{
+        path::{Path, PathBuf},
+        process::Command,
+        sync::LazyLock,
+    };
+
+    use millstream_files::{FileInput, FileOutput, Timestamp};
+    use serde::{Deserialize, Serialize};
+    use serde_json::Value;
+
+    use crate::support::*;
+
+    const PACKAGES: [&str; 4] = ["pyarrow==27.0.0", "duckdb==2.0.1", "polars==2.2.0", "pytz==2026.6"];
+    /// A directory of further Parquet files, such as `data` of `apache/parquet-testing`.
+    const MORE_FILES: &str = "MILLSTREAM_TEST_PARQUET";
+
+    /// The interpreter of a virtual environment in the cache.
+    static PYTHON: LazyLock<PathBuf> = LazyLock::new(|| {
+        let set = |name| std::env::var_os(name).filter(|v| !v.is_empty()).map(PathBuf::from);
+        let cache = set("XDG_CACHE_HOME").or_else(|| Some(set("HOME")?.join(".cache")));
+        let venv = cache.unwrap().join("millstream/file-tools");
+        if !venv.join("bin/pip").exists() {
+            run(Command::new("python3").args(["-m", "venv"]).arg(&venv));
+        }
+        let python = venv.join("bin/python");
+        run(Command::new(&python)
+            .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"])
+            .args(PACKAGES));
+        python
+    });
+
+    fn run(command: &mut Command) {
+        assert!(command.status().unwrap().success(), "{command:?} failed");
+    }
+
+    fn script(step: &str, paths: &[&Path]) {
+        let script = Path::new("tests/file_formats/other_tools.py");
+        run(Command::new(&*PYTHON).arg(script).arg(step).args(paths));
+    }
+
+    fn files(directory: &Path) -> Vec<PathBuf> {
+        let mut paths = Vec::from_iter(directory.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        paths.sort();
+        paths
+    }
+
+    #[test]
+    fn parquet_files_of_other_writers_give_the_values_of_pyarrow() {
+        let (written, read) = (Folder::new(), Folder::new());
+        script("write-types", &[&written.path("")]);
+        let more = std::env::var_os(MORE_FILES).map(PathBuf::from);
+        for directory in [written.path("")].into_iter().chain(more) {
+            for path in files(&directory)
+                .iter()
+                .filter(|path| path.extension().is_some_and(|e| e == "parquet"))
+            {
+                let found = values(FileInput::<Value>::open(path).time(|_| 0));
+                read.file(
+                    path.file_name().unwrap().to_str().unwrap(),
+                    Value::from(found).to_string(),
+                );
+            }
+            script("compare", &[&directory, &read.path("")]);
+        }
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Flat {
+        id: i64,
+        at: Timestamp,
+        amount: Option<f64>,
+        fraud: Option<bool>,
+        note: String,
+    }
+
+    /// The same as `flat` in the script. More than one batch, and a column that starts late.
+    fn flat() -> impl Iterator<Item = Flat> {
+        let notes = ["plain", "a,b;c", "say \"é😀\"", "two\nlines"];
+        (0..5_000).map(move |n: i64| Flat {
+            id: n - 7,
+            at: Timestamp(T + n * 1_001),
+            amount: (n % 5 != 4).then_some(n as f64 / 7.0),
+            fraud: (n >= 4_500).then_some(n % 2 == 0),
+            note: notes[n as usize % 4].to_owned(),
+        })
+    }
+
+    #[test]
+    fn exports_of_other_tools_give_their_rows() {
+        let folder = Folder::new();
+        script("write-flat", &[&folder.path("")]);
+        assert_eq!(folder.names().len(), 10);
+        for path in files(&folder.path("")) {
+            let found = values(FileInput::<Flat>::open(&path).time_column("at"));
+            assert_eq!(found.len(), flat().count(), "{path:?}");
+            found
+                .into_iter()
+                .zip(flat())
+                .for_each(|(found, expected)| assert_eq!(found, expected, "{path:?}"));
+        }
+    }
+
+    #[derive(Serialize)]
+    struct Nested {
+        large: u64,
+        never: Option<f64>,
+        last: Vec<Option<i32>>,
+        pair: Option<(Timestamp, &'static str)>,
+    }
+
+    #[test]
+    fn other_tools_read_what_is_written() {
+        let folder = Folder::new();
+        for extension in ["parquet", "csv", "tsv", "csv.gz", "jsonl", "jsonl.gz"] {
+            write(FileOutput::create(folder.path(&format!("flat.{extension}"))), flat()).unwrap();
+        }
+        let nested = |large, last, pair| Nested {
+            large,
+            never: None,
+            last,
+            pair,
+        };
+        let rows = [
+            nested(1, vec![], None),
+            nested(u64::MAX, vec![Some(-1), None], Some((Timestamp(T), "x"))),
+        ];
+        let output = FileOutput::create(folder.path("nested.parquet")).key_column("key");
+        write(output.time_column("time").tombstone_column("deleted"), rows).unwrap();
+        write(
+            FileOutput::<i64>::create(folder.path("empty.parquet")).time_column("time"),
+            [],
+        )
+        .unwrap();
+        script("read", &[&folder.path("")]);
+    }
+}
