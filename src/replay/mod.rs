@@ -4,6 +4,7 @@ mod codec;
 mod globals;
 mod memory;
 mod outbox;
+mod overtaking;
 pub(crate) mod packed;
 mod plan;
 mod progress;

@@ -3,7 +3,10 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use rustc_hash::FxHashMap;
 
-use super::codec::unknown_topic;
+use super::{
+    codec::unknown_topic,
+    overtaking::{Place, places},
+};
 use crate::{
     StreamsConfig,
     cluster::{TaskId, layout},
@@ -41,6 +44,8 @@ pub(super) struct Topic {
     pub(super) reader: Option<(Reader, TopicRef)>,
     /// An index into the outputs.
     pub(super) output: Option<usize>,
+    /// Of the rows of its input.
+    pub(super) place: Place,
 }
 
 pub(super) struct Lane {
@@ -61,7 +66,7 @@ pub(super) struct Plan {
     pub(super) tasks: Vec<TaskId>,
     /// Groups of lanes that can run at the same time, upstream ones first.
     pub(super) steps: Vec<Vec<usize>>,
-    /// Records return to a task or a global store that they have passed. Only rounds of one row keep these in order.
+    /// Records return to a task or a global store that they have passed, and only rounds of one row keep these in order.
     pub(super) has_cycle: bool,
 }
 
@@ -134,6 +139,7 @@ impl Plan {
                 partitions: self.partitions.of(name),
                 reader: None,
                 output: None,
+                place: Place::Anywhere,
             });
         }
         &mut self.topics[index]
@@ -263,7 +269,6 @@ impl Plan {
                 None => {}
             }
         }
-        self.has_cycle |= self.lanes.len() > self.topology.subtopologies().len();
         let mut left: Vec<usize> = (0..self.lanes.len()).collect();
         while !left.is_empty() {
             let waits = |lane: usize, only_planned: bool| {
@@ -277,6 +282,27 @@ impl Plan {
             }
             left.retain(|lane| !step.contains(lane));
             self.steps.push(step);
+        }
+        self.place_rows(&upstream);
+    }
+
+    fn place_rows(&mut self, upstream: &[Vec<(usize, bool)>]) {
+        let lanes = self
+            .steps
+            .iter()
+            .flatten()
+            .map(|lane| (*lane, self.lanes[*lane].subtopology));
+        let upstream = upstream
+            .iter()
+            .map(|edges| edges.iter().map(|(from, _)| *from).collect());
+        let Some(places) = places(&self.topology, &Vec::from_iter(lanes), &Vec::from_iter(upstream)) else {
+            self.has_cycle = true;
+            return;
+        };
+        for topic in &mut self.topics {
+            if let Some((Reader::Lane(lane), _)) = topic.reader {
+                topic.place = places[lane];
+            }
         }
     }
 }

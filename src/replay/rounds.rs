@@ -6,6 +6,7 @@ use std::{sync::Arc, thread::Scope};
 use super::{
     globals::Globals,
     outbox::{Batch, Outbox},
+    overtaking::Keys,
     plan::{Plan, Reader},
     resources::Resources,
     sink::Sink,
@@ -131,6 +132,7 @@ impl<'scope> Rounds<'scope> {
     /// Applies the global rows of the first time, and collects the other rows up to the next global one.
     fn read_round(&mut self) -> Result<Round> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
+        let mut keys = Keys::default();
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
                 break stamp_after(times.last().copied().unwrap_or(-1));
@@ -144,6 +146,7 @@ impl<'scope> Rounds<'scope> {
             let reader = &mut self.readers[index];
             match (reader.head(), &mut self.globals) {
                 (Some(row), Some(globals)) if is_global => globals.apply(reader.topic, row)?,
+                (Some(row), _) if !keys.admit(row, self.plan.topics[reader.topic].place, rows) => break stamp,
                 (Some(row), _) => {
                     let buffer = self
                         .rows

@@ -10,6 +10,7 @@ use std::{
 
 use super::{
     SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
+    holding::holding,
     node::{Node, NodeKind, Role, users},
     time_flow::timing,
 };
@@ -33,6 +34,10 @@ pub struct OrderPlan {
 pub struct Lane {
     pub subtopology: u32,
     pub topics: Vec<TopicRef>,
+    /// Its sub-topology has due work, async calls or a processor of the user.
+    pub acts_on_time: bool,
+    /// No operator gets the records of both this lane and another.
+    pub is_separate: bool,
 }
 
 /// Lanes whose records reach the readers of a topic in the order in which their task wrote them.
@@ -165,6 +170,8 @@ fn is_internal(topic: &TopicRef) -> bool {
 struct Source {
     subtopology: u32,
     topics: Vec<TopicRef>,
+    acts_on_time: bool,
+    nodes: BTreeSet<usize>,
     stores: BTreeSet<Arc<str>>,
     sinks: Vec<TopicRef>,
 }
@@ -189,10 +196,14 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
             plan.lanes.push(Lane {
                 subtopology: source.subtopology,
                 topics: Vec::new(),
+                acts_on_time: source.acts_on_time,
+                is_separate: true,
             });
             plan.lanes.len() - 1
         });
         plan.lanes[lane].topics.extend_from_slice(&source.topics);
+        let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
+        plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
         plan.sources.extend_from_slice(&source.topics);
     }
     for topic in &plan.sources {
@@ -232,20 +243,29 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
             || s.sources.iter().any(|topic| writer.history.covers(topic))
             || s.nodes.iter().any(|n| due.contains(n))
     };
+    let acts_on_time = |n: &usize| {
+        let mut timed = writer.stores.iter().filter(|store| store.has_deadlines());
+        due.contains(n)
+            || timed.any(|store| nodes[*n].stores.contains(&store.spec.name))
+            || holding(&nodes[*n]).is_some()
+            || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
+    };
     let source = |(index, node): (usize, &Node)| {
         let NodeKind::Source { topics, .. } = &node.kind else {
             return None;
         };
         let below = reachable(index, |n| nodes[n].children.clone());
+        let part = subtopologies
+            .iter()
+            .filter(takes_part)
+            .find(|s| s.nodes.contains(&index))?;
         Some(Source {
-            subtopology: subtopologies
-                .iter()
-                .filter(takes_part)
-                .find(|s| s.nodes.contains(&index))?
-                .id,
+            subtopology: part.id,
+            acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),
             stores: below.iter().flat_map(|n| nodes[*n].stores.clone()).collect(),
             sinks: below.iter().filter_map(|n| internal_sink(&nodes[*n])).collect(),
+            nodes: below,
         })
     };
     nodes.iter().enumerate().filter_map(source).collect()
