@@ -12,7 +12,7 @@ use super::model::{self, Results};
 use super::plan::{Op, Plan, Promise, source_topic};
 
 /// The wall clock at the start of a simulation. All windows are aligned with it.
-const NOW_MS: i64 = 1_700_000_000_000;
+pub(super) const NOW_MS: i64 = 1_700_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
 /// Long enough for any due work to pass through all repartition topics.
@@ -139,7 +139,7 @@ impl Case<'_> {
                 .faults(crashes());
         }
         for (_, topic, _) in plan.outputs() {
-            simulator = simulator.topic(topic, 1);
+            simulator = simulator.topic(topic, plan.output_partitions);
         }
         for source in plan.sources() {
             simulator = simulator.topic(source_topic(source), plan.partitions_of(source));

@@ -47,7 +47,7 @@ pub enum Mode {
     Backfill,
     /// A warm start at a random time: the results are those of one uninterrupted run.
     History,
-    /// Strict order without caches: a replay has the results of the live run, with any threads and rounds.
+    /// Strict order without caches: a replay has the rows of the live run in each partition, with any threads and rounds.
     Replay,
 }
 
@@ -152,6 +152,9 @@ impl Combination {
         while REPLAY_SEEDS.contains(&seed) && (plan.caches || plan.closes_when_idle) {
             (plan, results) = draw::plan(&mut draw, promise);
         }
+        if REPLAY_SEEDS.contains(&seed) {
+            plan.output_partitions = plan.partitions;
+        }
         Some(Self { seed, plan, results })
     }
 
@@ -179,9 +182,9 @@ impl Combination {
             }
             .run(adjust, keeps_trace)
         };
-        let (live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
+        let (mut live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
         if REPLAY_SEEDS.contains(seed) {
-            backlog.1 = replay::compare(plan, &backlog.0, *seed)?;
+            [live.1, backlog.1] = replay::compare(plan, [&live.0, &backlog.0], *seed)?;
         }
         Ok([live, backlog])
     }

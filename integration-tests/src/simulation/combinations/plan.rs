@@ -56,6 +56,11 @@ impl Key {
     pub(super) fn code(self) -> i64 {
         (self.id * 1_000_000 + self.start) * 1_000_000 + self.end
     }
+
+    /// Returns the ID in a code, whose start may be negative.
+    pub(super) fn id_of(code: i64) -> i64 {
+        (code + 500_000_000_000).div_euclid(1_000_000_000_000)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -216,6 +221,8 @@ pub(super) struct Plan {
     /// If the last node is a table, no operator follows its `to_stream`.
     pub(super) table_to_topic: bool,
     pub(super) partitions: i32,
+    /// Of the output topics. With as many as there are tasks, each has one writer, and so a defined order.
+    pub(super) output_partitions: i32,
     pub(super) nodes: Vec<Node>,
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
     pub(super) earlier_nodes: Option<usize>,

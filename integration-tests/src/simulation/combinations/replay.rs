@@ -5,50 +5,67 @@ use millstream::testing::Run;
 
 use super::super::scenarios::{Draw, pick};
 use super::build;
-use super::case::BACKLOG_ORIGIN_MS as ORIGIN;
+use super::case::{BACKLOG_ORIGIN_MS as ORIGIN, NOW_MS};
 use super::compare::{difference, number, sequences};
 use super::functions::DELETED;
-use super::plan::{Op, Plan, source_topic};
+use super::plan::{Defined, Op, Plan, source_topic};
 
-/// The key, the value and the time of each row of a topic.
-type Rows = Vec<(i64, i64, i64)>;
+/// The partition, and the key, the value and the time, of each row of a topic.
+type Rows = Vec<(i32, (i64, i64, i64))>;
 
-/// Returns the number of rows that were compared. `run` has processed the input as a backlog.
-pub(super) fn compare(plan: &Plan, run: &Run, seed: u64) -> Result<u64, String> {
+/// `runs` have processed the input live and as a backlog. Returns the number of rows that were compared with each.
+pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2], String> {
     let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (threads, round_rows) = (pick(&mut draw, &[2, 3, 4]), pick(&mut draw, &[1, 2, 7, 30]));
     let (whole, divided) = (replay(plan, 1, 8192)?, replay(plan, threads, round_rows)?);
-    let mut compared = 0;
-    for (((_, topic, defined), whole), divided) in plan.outputs().into_iter().zip(whole).zip(divided) {
-        if let Some(n) = (0..whole.len().max(divided.len())).find(|n| whole.get(*n) != divided.get(*n)) {
-            let (found, expected) = (divided.get(n), whole.get(n));
-            return Err(format!(
-                "with {threads} threads and rounds of {round_rows} rows, row {n} of {topic} is {found:?} instead of {expected:?}"
-            ));
+    let mut compared = [0; 2];
+    for (((node, topic, _), mut whole), divided) in plan.outputs().into_iter().zip(whole).zip(divided) {
+        same_rows(&divided, &whole)
+            .map_err(|row| format!("with {threads} threads and rounds of {round_rows} rows, {topic} differs: {row}"))?;
+        whole.sort_by_key(|(partition, _)| *partition);
+        for ((run, origin), compared) in runs.into_iter().zip([NOW_MS, ORIGIN]).zip(&mut compared) {
+            let live = run.records(&topic).iter().map(|r| {
+                let (key, value) = (number(r.key.as_deref()), number(r.value.as_deref()));
+                (r.partition, (key, value, r.timestamp - origin))
+            });
+            // Live, the intermediate results of a foreign-key join depend on how soon its responses return.
+            let outcome = match plan.nodes[node].defined {
+                Defined::Sequence => same_rows(&whole, &live.collect()),
+                _ => same_table(&whole, &live.collect()),
+            };
+            *compared += outcome.map_err(|row| format!("the replay of {topic} differs from the live run: {row}"))?;
         }
-        let live = run.records(&topic).iter();
-        let live = live.map(|r| {
-            (
-                number(r.key.as_deref()),
-                number(r.value.as_deref()),
-                r.timestamp - ORIGIN,
-            )
-        });
-        // All tasks write to the one partition of the topic, so the live run defines the order only for each key.
-        let [found, expected] = [whole, live.collect()].map(|rows| sequences(rows, defined, i64::MAX));
-        if let Some(difference) = difference(&found, &expected) {
-            return Err(format!(
-                "the replay of {topic} differs from the live run ({defined:?}): {difference}"
-            ));
-        }
-        compared += expected.values().map(|sequence| sequence.len() as u64).sum::<u64>();
     }
     Ok(compared)
+}
+
+fn same_rows(found: &Rows, expected: &Rows) -> Result<u64, String> {
+    match (0..found.len().max(expected.len())).find(|n| found.get(*n) != expected.get(*n)) {
+        Some(n) => Err(format!(
+            "row {n} is {:?} instead of {:?}",
+            found.get(n),
+            expected.get(n)
+        )),
+        None => Ok(expected.len() as u64),
+    }
+}
+
+fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
+    let table = |rows: &Rows| {
+        sequences(
+            rows.iter().map(|(_, row)| *row).collect(),
+            Defined::LastValues,
+            i64::MAX,
+        )
+    };
+    let expected = table(expected);
+    difference(&table(found), &expected).map_or(Ok(expected.len() as u64), Err)
 }
 
 /// Returns the rows of each output topic.
 fn replay(plan: &Plan, threads: usize, round_rows: usize) -> Result<Vec<Rows>, String> {
     let replay = Replay::new(&build::topology(plan, ORIGIN)?)
+        .partitions(plan.output_partitions)
         .threads(threads)
         .round_rows(round_rows);
     let mut replay = replay
@@ -78,11 +95,8 @@ fn replay(plan: &Plan, threads: usize, round_rows: usize) -> Result<Vec<Rows>, S
     }
     replay.run().map_err(|error| format!("the replay failed: {error}"))?;
     let numbers = |row: Row<i64, i64>| {
-        (
-            row.key.unwrap_or(DELETED),
-            row.value.unwrap_or(DELETED),
-            row.timestamp - ORIGIN,
-        )
+        let (key, value) = (row.key.unwrap_or(DELETED), row.value.unwrap_or(DELETED));
+        (row.partition.unwrap_or(-1), (key, value, row.timestamp - ORIGIN))
     };
     Ok(outputs
         .iter()

@@ -9,7 +9,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 
 use super::functions::{Algebra, DELETED};
-use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic};
+use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic, partition};
 
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
@@ -105,9 +105,14 @@ pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
         Built::Windowed(table) => table
             .to_stream()
             .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
-            .to(plan.produced()),
+            .to(plan.produced().partitioner(by_id)),
     }
     builder.build().map_err(|error| error.to_string())
+}
+
+/// Keeps the windows of a key in the partition of its task.
+fn by_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>> {
+    Some(vec![partition(Key::id_of(*code), count)])
 }
 
 impl Site<'_> {

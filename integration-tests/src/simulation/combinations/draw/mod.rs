@@ -81,6 +81,7 @@ impl<'a> Generator<'a> {
             caches: draw.below(2) == 0,
             table_to_topic: draw.below(4) == 0,
             // Without ordering, a closing record advances only the time of its own partition.
+            output_partitions: 1,
             partitions: match ordered || matches!(promise, Promise::Convergence | Promise::Backfill) {
                 true => pick(draw, &[1, 2, 2, 2, 3]),
                 false => 1,
