@@ -4,6 +4,7 @@
 mod api;
 mod bench;
 mod broker;
+mod card_features;
 mod chaos;
 mod conformance;
 mod demo;
@@ -55,6 +56,8 @@ enum Task {
     Topologies(topologies::Options),
     /// Compare with the recorded behaviour of Kafka Streams.
     Conformance(conformance::Options),
+    /// Compare the example `card_features` with the published features of the Fraud Detection Handbook.
+    CardFeatures(card_features::Options),
     /// Record the public API of a release, which later versions must keep.
     Baseline {
         /// The version of the release.
@@ -74,6 +77,7 @@ fn main() -> ExitCode {
         Task::Broker(options) => broker::run(&options),
         Task::Topologies(options) => topologies::run(&options),
         Task::Conformance(options) => conformance::run(&options),
+        Task::CardFeatures(options) => card_features::run(&options),
         Task::Baseline { release } => api::record(&release),
     };
     match done {
