@@ -53,11 +53,10 @@ impl Dialect {
                 let fits = fitting.count() * 2 >= below.len() && !is_title(header, below.first());
                 let score = (found, fits, width > 1, Reverse(header.line), width);
                 if best.as_ref().is_none_or(|(best, _)| score > *best) {
-                    let marks = (0..header.width).map(|column| mark(below, column, delimiter, settings));
                     let dialect = Self {
                         delimiter,
                         header_line: header.line,
-                        marks: marks.collect(),
+                        marks: marks(below, header.width, delimiter, settings),
                     };
                     best = Some((score, dialect));
                 }
@@ -113,6 +112,16 @@ fn is_plausible(header: &SampleRow, above: &[SampleRow]) -> bool {
 fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
     row.fields.len() < row.width && next.is_some_and(|next| next.fields.len() > row.fields.len())
         || row.fields.len() == 1 && row.width > 2
+}
+
+fn marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<Mark> {
+    let mut marks = Vec::from_iter((0..width).map(|column| mark(rows, column, delimiter, settings)));
+    // Next to a column with decimal commas, `1.000` may well be a thousand.
+    if marks.contains(&Mark::Seen(',')) {
+        let guessed = marks.iter_mut().filter(|mark| **mark == Mark::LikelyPoint);
+        guessed.for_each(|mark| *mark = Mark::Unknown);
+    }
+    marks
 }
 
 fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> Mark {

@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use super::{
     cell::Cell,
+    shape::Shape,
     source::Source,
     text::{Text, not_unicode, too_long, too_wide},
 };
@@ -29,6 +30,8 @@ pub(super) struct JsonSource {
     line: String,
     number: u64,
     has_rows: bool,
+    /// Otherwise a first line with a list of objects is a whole document.
+    reads_lists: bool,
     names: Vec<String>,
     has_new_names: bool,
     /// Where each value is in the line.
@@ -36,12 +39,13 @@ pub(super) struct JsonSource {
 }
 
 impl JsonSource {
-    pub(super) fn open(path: &Path) -> Result<Self, Problem> {
+    pub(super) fn open(path: &Path, shape: Shape) -> Result<Self, Problem> {
         Ok(Self {
             text: Text::open(path)?,
             line: String::new(),
             number: 0,
             has_rows: false,
+            reads_lists: matches!(shape, Shape::Single | Shape::RawJson),
             names: Vec::new(),
             has_new_names: false,
             values: Vec::new(),
@@ -65,15 +69,17 @@ impl JsonSource {
 
     fn split(&mut self) -> Result<(), Problem> {
         let line = &self.line;
+        let items = line.trim_start().strip_prefix('[');
+        if !self.has_rows && !self.reads_lists && items.is_some_and(|items| items.trim_start().starts_with('{')) {
+            return Err(document());
+        }
         let fields = match line.trim_start().starts_with('{') {
             true => serde_json::from_str(line).map(|Object(fields)| fields),
             false => serde_json::from_str::<&RawValue>(line).map(|raw| vec![(Name(VALUE_COLUMN.into()), raw)]),
         };
         let fields = fields.map_err(|error| match error.is_eof() {
             true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
-            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => {
-                Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
-            }
+            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => document(),
             _ => invalid(error),
         })?;
         if fields.len() > MAX_COLUMNS {
@@ -126,6 +132,10 @@ impl Source for JsonSource {
     fn has_new_names(&self) -> bool {
         self.has_new_names
     }
+}
+
+fn document() -> Problem {
+    Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
 }
 
 pub(super) fn invalid(error: serde_json::Error) -> Problem {

@@ -44,7 +44,7 @@ pub(super) fn open(path: &Path, settings: &Settings) -> Result<Box<dyn Source>, 
     settings.check(format)?;
     Ok(match format {
         Format::Csv => Box::new(CsvSource::open(path, settings)?),
-        Format::JsonLines => Box::new(JsonSource::open(path)?),
+        Format::JsonLines => Box::new(JsonSource::open(path, settings.shape)?),
         #[cfg(feature = "parquet")]
         Format::Parquet => Box::new(super::parquet::ParquetSource::open(path, settings)?),
         #[cfg(not(feature = "parquet"))]

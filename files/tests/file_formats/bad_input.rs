@@ -75,6 +75,7 @@ fn wrong_columns_end_the_input() {
     assert!(headless.contains("header") && !headless.contains("4242"), "{headless}");
     fails(folder.payments("p.csv", b"PK\x03\x04"), &["Excel"]);
     fails(folder.payments("p.json", "[\n{}\n]\n"), &["not JSON Lines"]);
+    fails(folder.payments("p.json", "[{},{}]"), &["not JSON Lines"]);
 }
 
 #[test]

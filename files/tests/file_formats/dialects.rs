@@ -104,6 +104,14 @@ fn ambiguous_number_needs_another_row_or_the_option() {
 }
 
 #[test]
+fn point_is_ambiguous_next_to_a_column_with_decimal_commas() {
+    let folder = Folder::new();
+    let file = || folder.payments("p.tsv", "card_id\tat\tamount\tfee\n1\t0\t1.000\t2,50\n");
+    fails(file(), &["column `amount`", "ambiguous", "decimal_mark"]);
+    assert_eq!(values(file().decimal_mark(','))[0].amount, 1000.0);
+}
+
+#[test]
 fn options_override_the_detection() {
     let folder = Folder::new();
     let path = folder.file("export.dat", "\"title\nPAN:When:Sum\n7:0:2\n");
