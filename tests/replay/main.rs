@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod errors;
+mod foreign_keys;
 mod operators;
 mod order;
 

@@ -1,10 +1,4 @@
 //! Operators that depend on time, on other inputs or on their own output.
-use std::{
-    collections::HashSet,
-    sync::{Arc, Mutex},
-    thread,
-};
-
 use millstream::{
     prelude::*,
     replay::{MemoryOutput, Replay},
@@ -59,30 +53,6 @@ fn a_record_sees_the_earlier_records_that_went_through_a_topic() {
 }
 
 #[test]
-fn a_foreign_key_join_runs_in_parallel_and_no_row_overtakes_another() {
-    let threads = Arc::new(Mutex::new(HashSet::new()));
-    let topology = ordered(|builder| {
-        let (owners, cards) = (builder.table::<i64, i64>("owners"), builder.table::<i64, i64>("cards"));
-        let (limits, threads) = (
-            cards.join_on(&owners, |owner| *owner, |_, limit| *limit),
-            threads.clone(),
-        );
-        let payments = builder.stream::<i64, i64>("in");
-        let payments = payments.peek(move |_, _| threads.lock().unwrap().extend([thread::current().id()]));
-        payments.join(&limits, |_, limit| *limit).to("out");
-        limits.to_stream().to("out");
-    });
-    let owners = [(0, 100, 0), (1, 200, 0), (0, 101, 30)];
-    let mut cards = Vec::from_iter((0..6).map(|card| (card, 1, card + 1)));
-    cards.extend([(5, 0, 7), (5, 1, 40)]);
-    let payments = Vec::from_iter((0..6).map(|card| (card, 0, 20)).chain([(5, 0, 35), (5, 0, 45)]));
-    let found = results(&topology, &[("owners", &owners), ("cards", &cards), ("in", &payments)]);
-    let limits = found.iter().filter(|row| row.0 == 5).map(|row| row.1);
-    assert_eq!(Vec::from_iter(limits), [200, 100, 100, 101, 101, 200, 200]);
-    assert!(threads.lock().unwrap().len() > 1);
-}
-
-#[test]
 fn the_wall_clock_follows_the_input() {
     let topology = ordered(|builder| {
         let timers = builder
@@ -107,7 +77,7 @@ fn max_ahead_compares_with_the_real_time() {
     });
     let rows = [(1, 1, 0), (1, 2, 9_000_000), (1, 3, 1 << 50), (1, 4, 9_000_001)];
     let handlers = Handlers {
-        deserialization: Arc::new(LogAndContinue),
+        deserialization: std::sync::Arc::new(LogAndContinue),
         dead_letter_topic: Some("dead".into()),
         ..Handlers::default()
     };

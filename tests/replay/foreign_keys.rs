@@ -1,0 +1,94 @@
+//! Foreign-key joins, whose records return to their task.
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex},
+    thread,
+};
+
+use millstream::prelude::*;
+
+use crate::{Triple, ordered, results};
+
+type Table = KTable<i64, i64>;
+
+#[test]
+fn a_foreign_key_join_runs_in_parallel_and_no_row_overtakes_another() {
+    let threads = Arc::new(Mutex::new(HashSet::new()));
+    let topology = ordered(|builder| {
+        let (owners, cards) = (builder.table::<i64, i64>("owners"), builder.table::<i64, i64>("cards"));
+        let (limits, threads) = (
+            cards.join_on(&owners, |owner| *owner, |_, limit| *limit),
+            threads.clone(),
+        );
+        let payments = builder.stream::<i64, i64>("in");
+        let payments = payments.peek(move |_, _| threads.lock().unwrap().extend([thread::current().id()]));
+        payments.join(&limits, |_, limit| *limit).to("out");
+        limits.to_stream().to("out");
+    });
+    let owners = [(0, 100, 0), (1, 200, 0), (0, 101, 30)];
+    let mut cards = Vec::from_iter((0..6).map(|card| (card, 1, card + 1)));
+    cards.extend([(5, 0, 7), (5, 1, 40)]);
+    let payments = Vec::from_iter((0..6).map(|card| (card, 0, 20)).chain([(5, 0, 35), (5, 0, 45)]));
+    let found = results(&topology, &[("owners", &owners), ("cards", &cards), ("in", &payments)]);
+    let limits = found.iter().filter(|row| row.0 == 5).map(|row| row.1);
+    assert_eq!(Vec::from_iter(limits), [200, 100, 100, 101, 101, 200, 200]);
+    assert!(threads.lock().unwrap().len() > 1);
+}
+
+fn joined(left: &Table, right: &Table) -> Table {
+    left.join_on(right, |value| value % 8, |left, right| left * 100 + right)
+}
+
+/// Ways to get a table from the cards and their owners.
+const SHAPES: [fn(&Table, &Table) -> Table; 7] = [
+    joined,
+    |cards, _| joined(cards, cards),
+    |cards, owners| joined(&joined(cards, owners), owners),
+    |cards, owners| joined(cards, &joined(owners, cards)),
+    |cards, owners| joined(cards, owners).join(cards, |a, b| a * 100 + b),
+    |cards, owners| {
+        let by_value = cards.to_stream().map(|key, value| (value.unwrap_or(0) % 8, *key));
+        joined(&by_value.to_table(), owners)
+    },
+    |cards, owners| {
+        let expiring = Materialized::<i64, i64>::named("expiring").ttl(millis(7));
+        joined(
+            &cards
+                .to_stream()
+                .map_values(|value| value.unwrap_or(0))
+                .to_table_with(expiring),
+            owners,
+        )
+    },
+];
+
+/// `results` compares whole rounds with those of one row, in which nothing can overtake.
+#[test]
+fn results_do_not_depend_on_the_rounds() {
+    let mut state = 1_u64;
+    let mut below = |n: i64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as i64 % n
+    };
+    let mut inputs: [Vec<Triple>; 3] = Default::default();
+    for n in 0..150 {
+        inputs[[0, 1, 1, 1, 2][below(5) as usize]].push((below(8), below(50), n / 2));
+    }
+    for shape in SHAPES {
+        let topology = ordered(|builder| {
+            let (owners, cards) = (builder.table("owners"), builder.table("cards"));
+            let table = shape(&cards, &owners);
+            let payments = builder.stream::<i64, i64>("in").join(&table, |_, row| *row);
+            let all = table.to_stream().map_values(|row| row.unwrap_or(-1)).merge(&payments);
+            let sums = all
+                .group_by(|_, _| 0_i64)
+                .reduce(|sum, row| (sum * 31 + row) % 1_000_003);
+            sums.to_stream().to("out");
+        });
+        let found = results(
+            &topology,
+            &[("owners", &inputs[0]), ("cards", &inputs[1]), ("in", &inputs[2])],
+        );
+        assert!(found.len() > 50, "{}", found.len());
+    }
+}
