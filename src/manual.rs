@@ -1,6 +1,16 @@
 //! The programs of the manual, compiled and run as documentation tests.
 #[doc = include_str!("../docs/topologies.md")]
 mod topologies {}
+#[doc = include_str!("../docs/concepts.md")]
+mod concepts {}
+#[doc = include_str!("../docs/guarantees.md")]
+mod guarantees {}
+#[doc = include_str!("../docs/joins.md")]
+mod joins {}
+#[doc = include_str!("../docs/operations.md")]
+mod operations {}
+#[doc = include_str!("../docs/performance.md")]
+mod performance {}
 #[doc = include_str!("../docs/cookbook.md")]
 mod cookbook {}
 #[doc = include_str!("../docs/async.md")]
@@ -47,8 +57,8 @@ mod rules {}
 mod security {}
 #[doc = include_str!("../docs/deploying-changes.md")]
 mod deploying_changes {}
-#[doc = include_str!("../docs/production.md")]
-mod production {}
+#[doc = include_str!("../docs/monitoring.md")]
+mod monitoring {}
 
 /// The error reference has a row for every kind.
 ///

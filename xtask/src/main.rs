@@ -3,6 +3,7 @@
 
 mod api;
 mod bench;
+mod book;
 mod broker;
 mod chaos;
 mod conformance;
@@ -40,6 +41,8 @@ enum Task {
     Test(test::Options),
     /// Run benchmarks; `bench peer` compares with Kafka Streams.
     Bench(bench::Options),
+    /// Render the manual as a book; needs `mdbook` and `mdbook-mermaid`.
+    Book,
     /// Check the architecture rules.
     Tidy,
     /// Run applications on a simulated cluster under faults, seed by seed.
@@ -67,6 +70,7 @@ fn main() -> ExitCode {
         Task::Demo(options) => demo::run(&options),
         Task::Test(options) => test::run(&options),
         Task::Bench(options) => bench::run(&options),
+        Task::Book => book::run(),
         Task::Tidy => tidy::run(),
         Task::Simulate(_) => simulate::run(),
         Task::Chaos(options) => chaos::run(&options),

@@ -102,7 +102,7 @@ settings! { |c, v|
         restore_batch_records ["restore.consumer.max.poll.records"] = "`1000`", NUMBER
             => c.restore_batch_records = v.number()?;
         /// Epoch milliseconds to which tasks return [after a timestamp from the
-        /// future](event-time.md#recover-from-a-bad-timestamp).
+        /// future](cluster-events.md#recover-from-a-bad-timestamp).
         rewind_stream_time [] = "none", NUMBER => c.rewind_stream_time = Some(v.number()?);
         /// Longest sleep of an idle thread.
         poll_interval ["poll.ms"] = "`100ms`", DURATION => c.poll_interval = v.duration()?;

@@ -1,14 +1,37 @@
-//! Checks that relative links in Markdown files point to existing files and headings.
+//! Checks that relative links in Markdown files point to existing files and headings, and that the book is complete.
 use std::collections::BTreeSet;
 
 use super::Finding;
 use super::files::File;
 use crate::paths;
 
-pub(crate) fn check(files: &[File]) -> Vec<Finding> {
+pub(crate) const SUMMARY: &str = "docs/SUMMARY.md";
+
+pub(super) fn check(files: &[File]) -> Vec<Finding> {
     let root = paths::root();
     // Images and directories are not among the text files.
-    broken(files, |path| root.join(path).exists())
+    let mut findings = broken(files, |path| root.join(path).exists());
+    findings.extend(missing_chapters(files));
+    findings
+}
+
+/// Returns the paths that a page links to, from the repository root.
+pub(crate) fn linked_paths(page: &str, text: &str) -> Vec<String> {
+    let resolved = |(_, target): (usize, String)| resolve(page, target.split('#').next()?);
+    links(text).into_iter().filter_map(resolved).collect()
+}
+
+/// mdBook renders only the pages that the summary lists, so a link to any other would be broken in the book.
+fn missing_chapters(files: &[File]) -> Vec<Finding> {
+    let summary = files.iter().filter(|file| file.path == SUMMARY);
+    let chapters: Vec<String> = summary.flat_map(|file| linked_paths(SUMMARY, &file.text)).collect();
+    let listed = files.iter().filter(|file| chapters.contains(&file.path));
+    let linked = listed.flat_map(|file| linked_paths(&file.path, &file.text));
+    let manual = files.iter().filter(|file| file.path.starts_with("docs/"));
+    let needed: BTreeSet<String> = linked.chain(manual.map(|file| file.path.clone())).collect();
+    let missing = |path: &&String| path.ends_with(".md") && *path != SUMMARY && !chapters.contains(path);
+    let finding = |path| format!("{SUMMARY}:1: lacks the chapter `{path}`");
+    needed.iter().filter(missing).map(finding).collect()
 }
 
 fn broken(files: &[File], exists: impl Fn(&str) -> bool) -> Vec<Finding> {
@@ -22,15 +45,23 @@ fn broken(files: &[File], exists: impl Fn(&str) -> bool) -> Vec<Finding> {
     };
     let mut findings = Vec::new();
     for page in pages() {
-        let mut in_code = false;
-        for (number, line) in prose(&page.text) {
-            let line = without_code(line, &mut in_code);
-            for target in targets(&line).filter(|target| !resolves(&page.path, target)) {
+        for (number, target) in links(&page.text) {
+            if !resolves(&page.path, &target) {
                 findings.push(format!("{}:{number}: broken link `{target}`", page.path));
             }
         }
     }
     findings
+}
+
+/// Returns the line number and the target of each relative link.
+fn links(text: &str) -> Vec<(usize, String)> {
+    let (mut links, mut in_code) = (Vec::new(), false);
+    for (number, line) in prose(text) {
+        let line = without_code(line, &mut in_code);
+        links.extend(targets(&line).map(|target| (number, target.to_owned())));
+    }
+    links
 }
 
 /// Returns the numbered lines outside fenced code blocks.
@@ -136,6 +167,22 @@ mod tests {
             assert_eq!(findings(&format!("`a\nb` [ok](a.md) [x]({target})")), expected);
             assert_eq!(findings(&format!("\n[x]: {target}")), expected);
         }
+    }
+
+    #[test]
+    fn unlisted_pages_of_the_manual_and_linked_pages_are_found() {
+        let files = [
+            (SUMMARY, "- [A](a.md)"),
+            ("docs/a.md", "[top](#top) [b](../b.md#part) [code](../main.rs)"),
+            ("docs/c.md", ""),
+            ("d.md", ""),
+        ];
+        let files = files.map(|(path, text)| File {
+            path: path.to_owned(),
+            text: text.to_owned(),
+        });
+        let expected = ["b.md", "docs/c.md"].map(|path| format!("{SUMMARY}:1: lacks the chapter `{path}`"));
+        assert_eq!(missing_chapters(&files), expected);
     }
 
     #[test]

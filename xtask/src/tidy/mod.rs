@@ -8,7 +8,7 @@ mod files;
 mod glossary;
 mod layers;
 mod lexer;
-mod links;
+pub(crate) mod links;
 mod metrics;
 mod operators;
 mod sources;

@@ -69,7 +69,7 @@ fn summarize(values: &KGroupedStream<String, i64>, windows: TimeWindows, name: &
     })
 }
 
-/// The first topology of the README.
+/// Flags a card that makes three small payments in one window.
 fn alerts(payments: &Payments) -> Rows {
     payments
         .map_values(|payment| payment.cents)

@@ -1,0 +1,152 @@
+//! The topology of the README, and the service that `docs/fraud.md` builds step by step.
+use std::path::Path;
+
+use millstream::{prelude::*, replay::Replay};
+use millstream_files::{FileInput, FileOutput};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Payment {
+    cents: i64,
+}
+#[derive(Clone, Serialize, Deserialize)]
+struct Decision {
+    approved: bool,
+    cents_30d: i64,
+}
+millstream::json_serde!(Payment, Decision);
+
+fn topology(payments: Consumed<String, Payment>, limit: i64) -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered().slack(seconds(5)));
+
+    let mut features = Rolling::<Payment>::named("card");
+    let [burst] = features.count("payments", [minutes(1)]);
+    let [month] = features.sum("cents", [days(30)], |payment| payment.cents);
+
+    let payments = builder.requests(payments.max_ahead(minutes(1)), "verdicts");
+    let decisions = payments.group_by_key().rolling(features, move |_, recent| Decision {
+        approved: recent[burst] <= 5 && recent[month] <= limit,
+        cents_30d: recent[month],
+    });
+    decisions.reply();
+    decisions.to("decisions");
+    builder.build()
+}
+
+fn history(file: &Path) -> FileInput<Payment> {
+    FileInput::<Payment>::open(file).key_column("card").time_column("time")
+}
+
+fn back_test(payments: &Path, decisions: &Path) -> Result<(), BoxError> {
+    let output = FileOutput::<Decision>::create(decisions).key_column("card");
+    Replay::new(&topology(Consumed::topic("payments"), 100_000)?)
+        .input("payments", history(payments))
+        .output("decisions", output)
+        .run()?;
+    Ok(())
+}
+
+async fn start(cluster: MemoryCluster, data: &Path, cut_over_ms: i64, limit: i64) -> Result<KafkaStreams, BoxError> {
+    let topology = topology(Consumed::topic("payments").history_before(cut_over_ms), limit)?;
+    let app = KafkaStreams::builder("fraud")
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .commit_when_idle(true)
+        .state_dir(data.join("state"))
+        .history("payments", history(&data.join("payments.csv")))
+        .start_on(cluster, topology)
+        .await?;
+    app.until_caught_up(minutes(10)).await?;
+    Ok(app)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a_new_version() -> Result<(), BoxError> {
+    let folder = tempfile::tempdir()?;
+    let data = folder.path();
+    let cut_over_ms = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())? - 3_600_000;
+    let [first, second, third] = [20, 10, 9].map(|days| cut_over_ms - days * 86_400_000);
+    let rows = format!("card,time,cents\nann,{first},60000\nann,{second},30000\nbob,{third},250000\n");
+    std::fs::write(data.join("payments.csv"), rows)?;
+
+    back_test(&data.join("payments.csv"), &data.join("decisions.csv"))?;
+    let decisions = std::fs::read_to_string(data.join("decisions.csv"))?;
+    assert_eq!(
+        decisions,
+        "card,approved,cents_30d\nann,true,60000\nann,true,90000\nbob,false,250000\n"
+    );
+
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["payments", "verdicts", "decisions"], 3)?;
+    let app = start(cluster.clone(), data, cut_over_ms, 100_000).await?;
+
+    let client = cluster.requester::<String, Payment, Decision>("payments", "verdicts")?;
+    let pay = |id: &str, cents| client.request("ann", Payment { cents }).id(id).timeout(seconds(30));
+
+    // The limit is 100,000 cents, and the file has 90,000 for this card.
+    assert!(pay("p1", 8_000).await?.approved);
+    assert!(pay("p1", 8_000).await?.approved, "a retry is not counted");
+    assert!(!pay("p2", 8_000).await?.approved);
+
+    app.close(CloseOptions::default()).await?;
+    let app = start(cluster.clone(), data, cut_over_ms, 120_000).await?;
+    assert!(pay("p3", 8_000).await?.approved);
+    assert!(!pay("p4", 8_000).await?.approved, "the state was kept");
+
+    app.until_caught_up(minutes(1)).await?;
+    let logged = cluster.read("decisions", StringSerde, json::<Decision>())?;
+    let totals: Vec<_> = logged.iter().map(|(_, decision)| decision.cents_30d).collect();
+    assert_eq!(totals, [98_000, 106_000, 114_000, 122_000]);
+    Ok(app.close(CloseOptions::default()).await?)
+}
+
+fn card_testing() -> Result<Topology, BuildError> {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered()); // the same alerts live and on a backlog
+    let mut features = Rolling::<i64>::named("small-payments");
+    let [recent] = features.count("count", [minutes(5)]);
+    builder
+        .stream(Consumed::<String, i64>::topic("payments").max_ahead(minutes(1)))
+        .filter(|_card, cents| *cents < 200)
+        .group_by_key()
+        .rolling(features, move |_cents, features| features[recent])
+        .filter(|_card, count| *count >= 3)
+        .to("alerts");
+    builder.build()
+}
+
+#[test]
+fn the_readme_topology_has_no_warning_and_flags_a_burst_across_a_window_boundary() -> Result<(), BoxError> {
+    let topology = card_testing()?;
+    assert!(topology.warnings().is_empty(), "{:?}", topology.warnings());
+    let driver = TopologyTestDriver::builder(&topology)
+        .initial_wall_clock_ms(420_000)
+        .build()?;
+    for minute in 4..7 {
+        driver.pipe_at("payments", "stolen".to_owned(), 100_i64, minute * 60_000)?;
+        driver.pipe_at("payments", "honest".to_owned(), 4_500_i64, minute * 60_000)?;
+    }
+    assert_eq!(driver.read::<String, i64>("alerts")?, [("stolen".to_owned(), 3)]);
+    Ok(())
+}
+
+#[test]
+fn the_pages_quote_this_file() {
+    let unindented = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let source = unindented(include_str!("manual_examples.rs"));
+    for (page, start, end) in [
+        (include_str!("../../../docs/fraud.md"), "```rust\n", "```"),
+        (
+            include_str!("../../../README.md"),
+            "~~~rust\nuse millstream::prelude::*;\n",
+            "~~~",
+        ),
+    ] {
+        let blocks = page.split(start).skip(1).filter_map(|rest| rest.split(end).next());
+        let blocks: Vec<_> = blocks.map(unindented).collect();
+        assert!(!blocks.is_empty());
+        for block in blocks {
+            assert!(source.contains(&block), "this file lacks:\n{block}");
+        }
+    }
+}
