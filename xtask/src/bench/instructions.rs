@@ -13,7 +13,7 @@ use crate::run::{Result, quietly};
 /// Options of `bench instructions`.
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Regular expressions of benchmarks (default: those in the table of `docs/performance.md`).
+    /// Regular expressions of benchmarks (default: those in the table of `bench/README.md`).
     filter: Vec<String>,
     /// The duration of each benchmark under valgrind. Compare only results with similar record counts.
     #[arg(long, default_value_t = 3)]

@@ -1,4 +1,4 @@
-//! Best and median of several runs as the tables of `docs/performance.md`, in thousand records per CPU second.
+//! Best and median of several runs as the tables of `bench/README.md`, in thousand records per CPU second.
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
