@@ -3,6 +3,7 @@
 
 mod api;
 mod bench;
+mod book;
 mod broker;
 mod card_features;
 mod chaos;
@@ -41,6 +42,8 @@ enum Task {
     Test(test::Options),
     /// Run benchmarks; `bench peer` compares with Kafka Streams.
     Bench(bench::Options),
+    /// Render the manual as a book; needs `mdbook` and `mdbook-mermaid`.
+    Book,
     /// Check the architecture rules.
     Tidy,
     /// Run applications on a simulated cluster under faults, seed by seed.
@@ -70,6 +73,7 @@ fn main() -> ExitCode {
         Task::Demo(options) => demo::run(&options),
         Task::Test(options) => test::run(&options),
         Task::Bench(options) => bench::run(&options),
+        Task::Book => book::run(),
         Task::Tidy => tidy::run(),
         Task::Simulate(_) => simulate::run(),
         Task::Chaos(options) => chaos::run(&options),
