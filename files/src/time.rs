@@ -16,6 +16,8 @@ const BILLION: i128 = 1_000_000_000;
 /// The years 1980 to 2286, in seconds. The ranges of different units do not overlap, and exclude digits such as
 /// 20250304 and 202503041030.
 const PLAUSIBLE_SECONDS: std::ops::Range<i128> = 315_532_800..10_000_000_000;
+/// Digits such as 2025030410, for the years 2000 to 2029. As seconds, they are in 2033 or 2034.
+const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;
 
 /// Milliseconds since the epoch, as a field of a row.
 ///
@@ -155,8 +157,8 @@ impl TimeParser {
         }
         calendar(text).ok_or_else(|| match has_ambiguous_date(text) {
             true => Problem::setting(
-                "the date is ambiguous, because the day or the month may come first",
-                "set the time format (`time_format`), such as \"%d/%m/%Y %H:%M:%S\" or \"%m/%d/%Y %H:%M\"",
+                "the date is ambiguous, because the day or the month may come first, or a year of two digits",
+                "set the time format (`time_format`), such as \"%d/%m/%Y %H:%M:%S\", \"%m/%d/%Y %H:%M\" or \"%d.%m.%y\"",
             ),
             false => Problem::row("expected an ISO 8601 time or an epoch number (other forms need `time_format`)"),
         })
@@ -166,10 +168,18 @@ impl TimeParser {
         if whole == 0 && billionths == 0 {
             return Ok(0);
         }
+        if self.unit.is_none() && DATE_AND_HOUR.contains(&whole) && formatted("%Y%m%d%H", &whole.to_string()).is_some()
+        {
+            return Err(Problem::setting(
+                "the time is ambiguous, because it may be epoch seconds, or a date and an hour",
+                "set the time unit (`time_unit`), or the time format (`time_format`) \"%Y%m%d%H\"",
+            ));
+        }
         let unit = self.unit.or_else(|| TimeUnit::of(whole)).ok_or_else(|| {
             Problem::setting(
                 "the unit of the time is ambiguous, because no unit puts it between 1980 and 2286",
-                "set the time unit (`time_unit`), or a time format (`time_format`) such as \"%Y%m%d\"",
+                "set the time unit (`time_unit`), or a time format (`time_format`) such as \"%Y%m%d\"; save a \
+                 spreadsheet's day numbers as dates",
             )
         })?;
         let exact = whole.checked_mul(BILLION).and_then(|n| n.checked_add(billionths));

@@ -24,6 +24,8 @@ pub(super) enum Cell<'a> {
     Text(Cow<'a, str>),
     /// A CSV field, which may be of any type.
     Untyped(&'a str, Mark),
+    /// A value of a Parquet text column, with the decimal mark that it has if it is read as a number.
+    Marked(&'a str, Mark),
     Bytes(&'a [u8]),
     List(Vec<Cell<'a>>),
     Map(Vec<(Cell<'a>, Cell<'a>)>),
@@ -45,7 +47,7 @@ impl<'a> Cell<'a> {
     pub(super) fn as_str(&self) -> Option<&str> {
         match self {
             Self::Number(text) | Self::Text(text) => Some(text),
-            Self::Untyped(text, _) => Some(text),
+            Self::Untyped(text, _) | Self::Marked(text, _) => Some(text),
             Self::Bytes(bytes) => str::from_utf8(bytes).ok(),
             _ => None,
         }
@@ -64,7 +66,7 @@ impl<'a> Cell<'a> {
     fn plain_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
         match self {
             Self::Number(text) => Ok(Some(Cow::Borrowed(text))),
-            Self::Untyped(text, mark) => number::plain(text, *mark),
+            Self::Untyped(text, mark) | Self::Marked(text, mark) => number::plain(text, *mark),
             _ => self
                 .as_str()
                 .map_or(Ok(None), |text| number::plain(text, Mark::LikelyPoint)),
@@ -91,7 +93,12 @@ impl<'a> Cell<'a> {
             Self::Float(value) => (value.fract() == 0.0 && value.abs() <= EXACT).then_some(*value as i128),
             _ => self.plain_number()?.and_then(|plain| number::integer(&plain)),
         };
-        integer.ok_or_else(|| self.unexpected("an integer"))
+        integer.ok_or_else(|| match self.to_float() {
+            Ok(float) if float.is_finite() && float.fract() == 0.0 && float.abs() > 1e11 => Problem::row(
+                "expected an integer, but it was saved as a floating-point number, which may have lost digits",
+            ),
+            _ => self.unexpected("an integer"),
+        })
     }
 
     /// A 64-bit field also takes a time in text, as milliseconds.

@@ -65,7 +65,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             Cell::Float(value) => visitor.visit_f64(value),
             Cell::Time(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
-            Cell::Untyped(text, _) => visitor.visit_str(text),
+            Cell::Untyped(text, _) | Cell::Marked(text, _) => visitor.visit_str(text),
             // Older Parquet writers do not mark text as such.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),

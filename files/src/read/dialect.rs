@@ -1,12 +1,7 @@
 //! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
 use std::cmp::Reverse;
 
-use super::{
-    binding::same_name,
-    number::{self, Mark},
-    records::Records,
-    settings::Settings,
-};
+use super::{binding::same_name, number::Mark, records::Records, settings::Settings};
 use crate::{MAX_ROW_BYTES, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
@@ -128,13 +123,12 @@ fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -
     if let Some(mark) = settings.decimal_mark {
         return Mark::Set(mark);
     }
-    let mut proven = rows
-        .iter()
-        .filter_map(|row| number::proven_mark(row.fields.get(column)?));
-    match proven.next() {
-        Some(first) if proven.all(|mark| mark == first) => Mark::Seen(first),
-        // Spreadsheets use semicolons where the decimal mark is a comma.
-        None if delimiter != b';' => Mark::LikelyPoint,
-        _ => Mark::Unknown,
-    }
+    let values = rows.iter().filter_map(|row| row.fields.get(column));
+    // Spreadsheets use semicolons where the decimal mark is a comma.
+    let default = if delimiter == b';' {
+        Mark::Unknown
+    } else {
+        Mark::LikelyPoint
+    };
+    Mark::of(values.map(String::as_str), default)
 }

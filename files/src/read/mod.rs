@@ -175,7 +175,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
-    /// Sets the decimal mark of CSV to `'.'` or `','`. By default, it is detected.
+    /// Sets the decimal mark of CSV, or of the text columns of Parquet, to `'.'` or `','`. By default, it is detected.
     pub fn decimal_mark(mut self, mark: char) -> Self {
         self.decoder.settings.decimal_mark = Some(mark);
         self

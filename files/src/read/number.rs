@@ -48,8 +48,20 @@ fn evidence(text: &str) -> Evidence {
     }
 }
 
+impl Mark {
+    /// Returns what the first values of a column show, or `default` if none of them shows its mark.
+    pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
+        let mut proven = values.filter_map(proven_mark);
+        match proven.next() {
+            Some(first) if proven.all(|mark| mark == first) => Self::Seen(first),
+            Some(_) => Self::Unknown,
+            None => default,
+        }
+    }
+}
+
 /// Returns the decimal mark that a number proves, if any.
-pub(super) fn proven_mark(text: &str) -> Option<char> {
+fn proven_mark(text: &str) -> Option<char> {
     let Evidence::Decimal(mark) = evidence(text.trim()) else {
         return None;
     };

@@ -1,5 +1,6 @@
 //! Reads the rows of a Parquet file, in batches of the columns that are needed.
 use std::{
+    borrow::Cow,
     fmt,
     fs::File,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -19,14 +20,17 @@ use parquet::{
     basic::Type,
     errors::ParquetError,
 };
+use percent_encoding::percent_decode_str;
 
-use super::{binding::Bindings, cell::Cell, settings::Settings, source::Source, text::too_wide};
+use super::{binding::Bindings, cell::Cell, number::Mark, settings::Settings, source::Source, text::too_wide};
 use crate::{
     MAX_COLUMNS,
     problem::{EXPORT_AGAIN, Problem},
 };
 
 const BATCH_ROWS: usize = 4096;
+/// The rows that decide the decimal mark of a text column.
+const SAMPLE_ROWS: usize = 200;
 const DAY_MS: i64 = 86_400_000;
 
 pub(super) struct ParquetSource {
@@ -35,6 +39,10 @@ pub(super) struct ParquetSource {
     projection: Vec<usize>,
     /// The current batch, by the column's index in the file.
     columns: Vec<Option<ArrayRef>>,
+    /// The values of the names after those of the file's own columns.
+    partition_values: Vec<Option<String>>,
+    /// By column. A text column has one from its first batch on.
+    marks: Vec<Option<Mark>>,
     batch_rows: usize,
     index: usize,
     /// The current row, from 1.
@@ -48,19 +56,29 @@ impl ParquetSource {
         let file = File::open(path).map_err(Problem::reading)?;
         let total_bytes = file.metadata().map_err(Problem::reading)?.len();
         let metadata = guarded(|| metadata(&file))?;
-        let names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
+        let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
             return Err(too_wide());
         }
+        let (width, mut partition_values) = (names.len(), Vec::new());
+        for (name, value) in partition_columns(path) {
+            if !names.contains(&name) {
+                names.push(name);
+                partition_values.push(value);
+            }
+        }
         // The first row reports an error of the bindings. A file without rows needs no columns.
-        let projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
+        projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
         let groups = metadata.metadata().row_groups().iter();
         let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         Ok(Self {
             batches: guarded(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
-            columns: vec![None; names.len()],
+            columns: vec![None; width],
+            partition_values,
+            marks: vec![settings.decimal_mark.map(Mark::Set); width],
             names,
             projection,
             batch_rows: 0,
@@ -70,6 +88,19 @@ impl ParquetSource {
             total_bytes,
         })
     }
+}
+
+/// Returns the columns that Hive, Spark and pandas keep in the names of directories, as `name=value`, innermost first.
+fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String>)> {
+    let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+    let directories = path.ancestors().skip(1).filter_map(|path| path.file_name()?.to_str());
+    let columns = directories.filter_map(|name| name.split_once('='));
+    columns.map(move |(name, value)| {
+        (
+            decoded(name),
+            (value != "__HIVE_DEFAULT_PARTITION__").then(|| decoded(value)),
+        )
+    })
 }
 
 /// Ignores the writer's Arrow schema, so that each Parquet type has one Arrow type. Reads INT96 as microseconds, like
@@ -127,6 +158,10 @@ impl Source for ParquetSource {
                 };
             };
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
+                if let Some(texts) = column.as_string_opt::<i32>() {
+                    let sample = texts.iter().flatten().take(SAMPLE_ROWS);
+                    self.marks[index].get_or_insert_with(|| Mark::of(sample, Mark::LikelyPoint));
+                }
                 self.columns[index] = Some(column.clone());
             }
             (self.index, self.batch_rows) = (0, batch.num_rows());
@@ -139,11 +174,16 @@ impl Source for ParquetSource {
     }
 
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
-        let column = self.columns[index].as_deref();
-        cell(
-            column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?,
-            self.index,
-        )
+        let Some(column) = self.columns.get(index) else {
+            let value = self.partition_values[index - self.columns.len()].as_deref();
+            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, Mark::LikelyPoint)));
+        };
+        let column = column.as_deref();
+        let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;
+        Ok(match (cell(column, self.index)?, self.marks[index]) {
+            (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::Marked(text, mark),
+            (other, _) => other,
+        })
     }
 
     fn position(&self) -> String {

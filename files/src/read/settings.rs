@@ -54,10 +54,12 @@ impl Settings {
     }
 
     pub(super) fn check(&self, format: Format) -> Result<(), Problem> {
-        let has_csv_option = self.delimiter.is_some() || self.decimal_mark.is_some() || self.header_line.is_some();
+        let has_csv_option = self.delimiter.is_some() || self.header_line.is_some();
         let is_unknown = |field: &str| self.shape != Shape::Map && !self.fields().contains(&field);
         let cause = if has_csv_option && format != Format::Csv {
-            "`delimiter`, `decimal_mark` and `header_line` apply only to CSV".to_owned()
+            "`delimiter` and `header_line` apply only to CSV".to_owned()
+        } else if self.decimal_mark.is_some() && format == Format::JsonLines {
+            "`decimal_mark` applies only to CSV and to the text columns of Parquet".to_owned()
         } else if self.delimiter.is_some_and(|c| !c.is_ascii() || "\"\r\n".contains(c)) {
             "the delimiter must be an ASCII character other than a quote or a line break".to_owned()
         } else if self.decimal_mark.is_some_and(|c| c != '.' && c != ',') {

@@ -35,11 +35,50 @@ fn other_types(folder: &Folder) -> std::path::PathBuf {
         ("label", Arc::new(Int8Array::from(vec![1]))),
         ("map", Arc::new(map.finish())),
     ];
-    let (batch, path) = (RecordBatch::try_from_iter(columns).unwrap(), folder.path("types"));
+    saved(folder, "types", columns)
+}
+
+fn saved<const N: usize>(folder: &Folder, name: &str, columns: [(&str, ArrayRef); N]) -> std::path::PathBuf {
+    let (batch, path) = (RecordBatch::try_from_iter(columns).unwrap(), folder.file(name, ""));
     let mut writer = ArrowWriter::try_new(File::create(&path).unwrap(), batch.schema(), None).unwrap();
     writer.write(&batch).unwrap();
     writer.close().unwrap();
     path
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct Sale {
+    amount: f64,
+    shop: Option<String>,
+}
+
+#[test]
+fn a_text_column_has_one_decimal_mark() {
+    let folder = Folder::new();
+    let file = |amounts: [&str; 2]| {
+        let column: ArrayRef = Arc::new(StringArray::from(amounts.to_vec()));
+        Parquet::<Sale>::open(saved(&folder, "sales", [("amount", column)])).time(|_| 0)
+    };
+    let amounts = |input| Vec::from_iter(values(input).iter().map(|sale: &Sale| sale.amount));
+    assert_eq!(amounts(file(["1.250", "57,55"])), [1250.0, 57.55]);
+    assert_eq!(amounts(file(["1.250", "57.55"])), [1.25, 57.55]);
+    fails(file(["1,250", "7"]), &["row 1, column `amount`", "decimal_mark"]);
+    assert_eq!(amounts(file(["1,250", "7"]).decimal_mark('.')), [1250.0, 7.0]);
+}
+
+#[test]
+fn partition_directories_are_columns() {
+    let folder = Folder::new();
+    for name in [
+        "day=1/shop=A%2FB/0.parquet",
+        "day=2/shop=__HIVE_DEFAULT_PARTITION__/0.parquet",
+    ] {
+        saved(&folder, name, [("amount", Arc::new(Float64Array::from(vec![7.5])))]);
+    }
+    let input = Parquet::<Sale>::open(folder.path("**/*.parquet"));
+    let found = rows(input.key_column("day").time(|_| 0)).into_iter();
+    let found = Vec::from_iter(found.map(|row| (row.key.unwrap(), row.value.unwrap().shop)));
+    assert_eq!(found, [("1".into(), Some("A/B".into())), ("2".into(), None)]);
 }
 
 #[test]

@@ -58,6 +58,14 @@ fn all_certain_forms_are_read() {
 }
 
 #[test]
+fn date_with_an_hour_is_not_taken_for_epoch_seconds() {
+    let folder = Folder::new();
+    let file = || input::<Timestamp>(&folder, "2025030410");
+    fails(file(), &["line 2, column `at`", "ambiguous", "%Y%m%d%H"]);
+    assert_eq!(rows(file().time_format("%Y%m%d%H"))[0].timestamp, T - 1_800_000);
+}
+
+#[test]
 fn ambiguous_time_names_the_option() {
     let folder = Folder::new();
     for text in ["03/04/2025", "03-04-2025 10:30", "03/04/25", "03.04.25"] {
