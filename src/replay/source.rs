@@ -241,8 +241,8 @@ impl Reader {
     }
 }
 
-const UNSORTED: &str = "let the input sort its rows (RowOrder::Sort), or keep their order and accept late rows \
-    (RowOrder::Arrival)";
+const UNSORTED: &str = "let the input sort its rows (`sort()`, or RowOrder::Sort in an input of your own), or keep their \
+    order and accept late rows (`arrival_order()`, RowOrder::Arrival)";
 
 #[cold]
 fn no_time(source: &Source, error: &ProcessError, timestamp: i64) -> Error {

@@ -137,7 +137,7 @@ fn read(source: Source, settings: &SourceSettings, progress: &SourceProgress, se
             "the history lacks the unreadable rows of its input"
         );
     }
-    // Nobody waits for it if another instance has completed the load.
+    // The receiver is gone if another instance has completed the load.
     sender.send(outcome.map(|()| None)).ok();
 }
 
