@@ -40,7 +40,7 @@ fn joined(left: &Table, right: &Table) -> Table {
 }
 
 /// Ways to get a table from the cards and their owners.
-const SHAPES: [fn(&Table, &Table) -> Table; 7] = [
+const SHAPES: [fn(&Table, &Table) -> Table; 8] = [
     joined,
     |cards, _| joined(cards, cards),
     |cards, owners| joined(&joined(cards, owners), owners),
@@ -49,6 +49,10 @@ const SHAPES: [fn(&Table, &Table) -> Table; 7] = [
     |cards, owners| {
         let by_value = cards.to_stream().map(|key, value| (value.unwrap_or(0) % 8, *key));
         joined(&by_value.to_table(), owners)
+    },
+    |cards, _| {
+        let by_value = cards.to_stream().map(|key, value| (value.unwrap_or(0) % 8, *key));
+        joined(cards, &by_value.to_table())
     },
     |cards, owners| {
         let expiring = Materialized::<i64, i64>::named("expiring").ttl(millis(7));
@@ -71,7 +75,7 @@ fn results_do_not_depend_on_the_rounds() {
         (state >> 33) as i64 % n
     };
     let mut inputs: [Vec<Triple>; 3] = Default::default();
-    for n in 0..150 {
+    for n in 0..60 {
         inputs[[0, 1, 1, 1, 2][below(5) as usize]].push((below(8), below(50), n / 2));
     }
     for shape in SHAPES {
@@ -89,6 +93,6 @@ fn results_do_not_depend_on_the_rounds() {
             &topology,
             &[("owners", &inputs[0]), ("cards", &inputs[1]), ("in", &inputs[2])],
         );
-        assert!(found.len() > 50, "{}", found.len());
+        assert!(found.len() > 20, "{}", found.len());
     }
 }

@@ -36,7 +36,8 @@ pub struct Lane {
     pub topics: Vec<TopicRef>,
     /// Its sub-topology has due work, async calls or a processor of the user.
     pub acts_on_time: bool,
-    /// No operator gets the records of both this lane and another.
+    /// Its records affect only their own keys: no operator also gets those of another lane, and its only repartition topics
+    /// are those in which a foreign-key join subscribes.
     pub is_separate: bool,
 }
 
@@ -204,6 +205,8 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
         plan.lanes[lane].topics.extend_from_slice(&source.topics);
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
+        let subscribes = |sink: &TopicRef| sink.name().contains("-subscription-registration-");
+        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes);
         plan.sources.extend_from_slice(&source.topics);
     }
     for topic in &plan.sources {
