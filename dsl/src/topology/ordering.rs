@@ -205,7 +205,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
         plan.lanes[lane].topics.extend_from_slice(&source.topics);
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
-        let subscribes = |sink: &TopicRef| sink.name().contains("-subscription-registration-");
+        let subscribes = |sink: &TopicRef| sink.name().to_lowercase().contains("-subscription-registration-");
         plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes);
         plan.sources.extend_from_slice(&source.topics);
     }
