@@ -59,6 +59,8 @@ pub struct TaskContext {
     /// Whether the record fills a global table: it belongs to no task's stream time and, by default, to no handler.
     pub(super) in_global: Cell<bool>,
     keeps_source: bool,
+    /// Whether stores hold keys in the encoding of the input; see `topology::input_partitioning`.
+    pub(crate) keeps_input_keys: bool,
     /// Whether the task has a user processor, which can change headers.
     headers_may_change: Cell<bool>,
     /// The bytes of the current record, if they are kept. Cached updates share them.
@@ -135,6 +137,7 @@ impl TaskContext {
             collector: environment.collector,
             state: environment.state,
             keeps_source: has_dead_letters || handlers.keep_source_bytes,
+            keeps_input_keys: false,
             handlers_fail: always_fail && !source_errors.has_handlers(),
             handlers,
             source_errors,

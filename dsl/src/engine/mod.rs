@@ -20,6 +20,7 @@ pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
 pub(crate) mod history;
+mod key_reuse;
 pub(crate) mod marks;
 #[doc(hidden)]
 pub mod mutants;
@@ -56,6 +57,7 @@ pub use handlers::{
     DeserializationHandler, ErrorContext, ErrorHandler, Handlers, LogAndContinue, LogAndFail, ProcessingHandler,
     ProductionHandler, Response,
 };
+pub(crate) use key_reuse::KeyReuse;
 pub use punctuation::{Cancellable, PunctuationType, Punctuator};
 pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};

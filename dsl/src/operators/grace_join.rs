@@ -13,7 +13,7 @@ use millstream_state::{LoggedHeaders, RecordBuffer, StoreBackend, StoreKind, Sto
 
 use crate::{
     engine::{
-        DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
+        DropReason, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
@@ -59,7 +59,7 @@ impl Grace {
         Waiting {
             store,
             grace_ms,
-            reuse_key_bytes: reuse_key_bytes && key.has_unique_encoding(),
+            reuse_key_bytes: KeyReuse::of(&key, reuse_key_bytes),
             key,
             value,
         }
@@ -72,7 +72,7 @@ pub(super) struct Waiting<K, V> {
     grace_ms: i64,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
-    reuse_key_bytes: bool,
+    reuse_key_bytes: KeyReuse,
 }
 impl<K, V> Clone for Waiting<K, V> {
     fn clone(&self) -> Self {
@@ -226,7 +226,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
         let key = match record.key_bytes {
-            Some(bytes) if *reuse_key_bytes => bytes,
+            Some(bytes) if reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&**key_serde, record.key, key_buffer)
                     .map_err(|e| faults::write("key", &self.join.node, e))?;
@@ -250,7 +250,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             value: &value,
             timestamp: row.context.timestamp,
             headers: &row.context.headers,
-            key_bytes: self.waiting.key.has_unique_encoding().then_some(row.key),
+            key_bytes: cx.passes_key_bytes(&self.waiting.key).then_some(row.key),
             is_copy: true,
         };
         cx.with_buffered(row.context, row.key, || self.join.join_record(cx, &record))

@@ -106,7 +106,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             found,
         } = buffers;
         let key = match record.key_bytes {
-            Some(bytes) if self.plan.reuse_key_bytes => bytes,
+            Some(bytes) if self.plan.reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&*self.plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()

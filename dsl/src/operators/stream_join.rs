@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
-    engine::{BoxError, port},
+    engine::{BoxError, KeyReuse, port},
     options::StreamJoined,
     serde::SharedSerde,
     store::StoreSerdes,
@@ -331,7 +331,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             return stream;
         };
         // A record's key bytes come from its own stream's serde.
-        let reuse = |own: &Option<SharedSerde<K>>| joined.key.is_none() && own.is_some() && key.has_unique_encoding();
+        let reuse = |own: &Option<SharedSerde<K>>| KeyReuse::of(&key, joined.key.is_none() && own.is_some());
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
         let time = |windows| (names.this_store.clone(), windows);
         let remember = remember_factory(

@@ -9,7 +9,8 @@ use millstream_state::{Headers, RowList, WindowList, WindowStore};
 
 use crate::{
     engine::{
-        BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext,
+        BoxError, Children, DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
+        TaskContext,
         grace::Grace,
         port,
         receiver::settle,
@@ -35,7 +36,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     /// As seen from this side.
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
-    pub(crate) reuse_key_bytes: bool,
+    pub(crate) reuse_key_bytes: KeyReuse,
     pub(crate) value: SharedSerde<V>,
     pub(crate) other_value: SharedSerde<VO>,
     pub(crate) other_store: Arc<str>,
@@ -167,7 +168,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             ..
         } = buffers;
         let key = match record.key_bytes {
-            Some(bytes) if plan.reuse_key_bytes => bytes,
+            Some(bytes) if plan.reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()
@@ -431,7 +432,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     value: &result,
                     timestamp: place.time,
                     headers,
-                    key_bytes: plan.reuse_key_bytes.then_some(place.key),
+                    key_bytes: plan.reuse_key_bytes.applies(cx).then_some(place.key),
                     is_copy: true,
                 };
                 self.children.forward(cx, unmatched)
@@ -474,7 +475,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
 struct Remember<K, V> {
     node: Arc<str>,
     key: SharedSerde<K>,
-    reuse_key_bytes: bool,
+    reuse_key_bytes: KeyReuse,
     value: SharedSerde<V>,
     store: Rc<WindowStore>,
     late: Option<Children<K, V>>,
@@ -487,7 +488,7 @@ struct Remember<K, V> {
 
 pub(crate) fn remember_factory<K: 'static, V: 'static>(
     key: SharedSerde<K>,
-    reuse_key_bytes: bool,
+    reuse_key_bytes: KeyReuse,
     value: SharedSerde<V>,
     store: Arc<str>,
     (join, windows): (Arc<str>, JoinWindows),
@@ -513,7 +514,7 @@ impl<K, V> Remember<K, V> {
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
         let key = match record.key_bytes {
-            Some(bytes) if self.reuse_key_bytes => bytes,
+            Some(bytes) if self.reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&*self.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()

@@ -7,7 +7,7 @@ use millstream_state::{WindowList, WindowStore};
 
 use crate::{
     engine::{
-        Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
+        Children, DropReason, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext, port,
     },
     serde::{SharedSerde, read_into, write_key},
@@ -22,7 +22,7 @@ use super::stream_join_side::Joiner;
 pub(crate) struct SelfJoinPlan<K, V, VO, VR> {
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
-    pub(crate) reuse_key_bytes: bool,
+    pub(crate) reuse_key_bytes: KeyReuse,
     pub(crate) value: SharedSerde<V>,
     pub(crate) other_value: SharedSerde<VO>,
     pub(crate) store: Arc<str>,
@@ -116,7 +116,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let expired = record.timestamp <= now.saturating_sub(plan.windows.retention_ms()).saturating_add(1);
         let mut itself_is_out = expired;
         let key = match record.key_bytes {
-            Some(bytes) if plan.reuse_key_bytes => bytes,
+            Some(bytes) if plan.reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 key_buffer.as_slice()

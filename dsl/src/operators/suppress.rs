@@ -14,7 +14,8 @@ use millstream_state::{BufferTotals, Evicted, LoggedHeaders, StoreBackend, Store
 
 use crate::{
     engine::{
-        Change, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver, TaskContext,
+        Change, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver,
+        TaskContext,
         backfill::{Position, Switch, TableRole},
         table_port,
         time::{Clock, HasTime, TimedOperator, Timing},
@@ -61,7 +62,7 @@ impl<K> Rule<K> {
 struct Serdes<K, V> {
     key: SharedSerde<K>,
     value: SharedSerde<V>,
-    reuse_key_bytes: bool,
+    reuse_key_bytes: KeyReuse,
 }
 impl<K, V> Clone for Serdes<K, V> {
     fn clone(&self) -> Self {
@@ -117,7 +118,7 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
 impl<K: 'static, V: 'static> Suppress<K, V> {
     fn keep(&self, cx: &TaskContext, change: &Change<'_, K, V>, buffers: &mut Buffers) -> ProcessResult {
         let key = match change.key_bytes {
-            Some(bytes) if self.serdes.reuse_key_bytes => bytes,
+            Some(bytes) if self.serdes.reuse_key_bytes.applies(cx) => bytes,
             _ => {
                 write_key(&*self.serdes.key, change.key, &mut buffers.key)
                     .map_err(|e| faults::write("key", &self.node, e))?;
@@ -202,7 +203,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             is_latest: true,
             timestamp: row.context.timestamp,
             headers: &row.context.headers,
-            key_bytes: self.serdes.key.has_unique_encoding().then_some(row.key),
+            key_bytes: cx.passes_key_bytes(&self.serdes.key).then_some(row.key),
         };
         cx.with_buffered(row.context, row.key, || self.children.forward(cx, change))
     }
@@ -367,7 +368,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let key = builder.resolve_serde(&name, None, self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, None, self.value_serde.as_ref());
         let serdes = key.zip(value).map(|(key, value)| Serdes {
-            reuse_key_bytes: self.key_serde.is_some() && key.has_unique_encoding(),
+            reuse_key_bytes: KeyReuse::of(&key, self.key_serde.is_some()),
             key,
             value,
         });

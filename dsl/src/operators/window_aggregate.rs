@@ -8,7 +8,7 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming,
+        DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming,
         grace::Grace,
         port,
         time::{Clock, Emitted, HasTime, TimedOperator},
@@ -74,7 +74,9 @@ impl<K: 'static, V: 'static, A: 'static> Receiver<K, V> for WindowAggregate<K, V
             .iter()
             .zip(starts)
             .filter_map(|(record, start)| Some((record.key, start?)));
-        self.results.plan.reuse_key_bytes && self.windows.tumbles() && self.results.store.expect_reads(windows)
+        self.results.plan.reuse_key_bytes == KeyReuse::Always
+            && self.windows.tumbles()
+            && self.results.store.expect_reads(windows)
     }
 }
 

@@ -95,7 +95,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let Scratch { key, value } = &mut *scratch;
         self.last_is_current.set(false);
         self.taken.set(false);
-        let mut result = self.key_bytes(record, key).and_then(|key| {
+        let mut result = self.key_bytes(cx, record, key).and_then(|key| {
             self.closed.clock.observe(record.timestamp);
             f(key, value)
         });
@@ -108,9 +108,14 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
         result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
-    fn key_bytes<'a>(&self, record: &Record<'a, K, V>, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], Box<ProcessError>> {
+    fn key_bytes<'a>(
+        &self,
+        cx: &TaskContext,
+        record: &Record<'a, K, V>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], Box<ProcessError>> {
         match record.key_bytes {
-            Some(bytes) if self.plan.reuse_key_bytes => Ok(bytes),
+            Some(bytes) if self.plan.reuse_key_bytes.applies(cx) => Ok(bytes),
             _ => {
                 write_key(&*self.plan.key, record.key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
                 Ok(buffer)

@@ -5,6 +5,7 @@ use millstream_state::{LoggedHeaders, RowOrder, StoreBackend, StoreKind, StoreSp
 
 use super::store_options::store_options;
 use crate::{
+    engine::KeyReuse,
     serde::{SharedSerde, serde_options},
     store::{StoreSerdes, check_segments, default_segment_ms},
     stream::Named,
@@ -391,7 +392,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             ),
             plan: RowsPlan {
                 store: store.clone(),
-                reuse_key_bytes: self.key.is_none() && inherited_key.is_some() && key.has_unique_encoding(),
+                reuse_key_bytes: KeyReuse::of(&key, self.key.is_none() && inherited_key.is_some()),
                 key,
                 value,
                 versioned: self.is_versioned(),
@@ -479,7 +480,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             store,
             plan: WindowPlan {
                 store: store_name.clone(),
-                reuse_key_bytes: self.key.is_none() && inherited_key.is_some() && key.has_unique_encoding(),
+                reuse_key_bytes: KeyReuse::of(&key, self.key.is_none() && inherited_key.is_some()),
                 key,
                 value,
                 size_ms: extent.size_ms,

@@ -143,15 +143,17 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
 
 impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
+        let (by_input, has_input_keys) = (scope.by_input.contains(&self.topic), scope.context().keeps_input_keys);
         Ok(port(Sink {
             name: scope.name().clone(),
             index: scope.sink(),
             topic: scope.sink_topic.clone().unwrap_or_else(|| self.topic.clone()),
             options: SinkOptions {
-                reuse_key_bytes: self.reuse_key_bytes && self.key.has_unique_encoding(),
+                reuse_key_bytes: self.reuse_key_bytes
+                    && (self.key.has_unique_encoding() || (by_input && has_input_keys)),
                 ..self.clone()
             },
-            by_input: scope.by_input.contains(&self.topic),
+            by_input: by_input && !has_input_keys,
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))

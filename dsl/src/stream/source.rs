@@ -283,7 +283,7 @@ fn new_source<K: 'static, V: 'static>(
             value: value.clone(),
             extractor: extractor.clone(),
             children: scope.source_children()?,
-            lend_key_bytes: lend_key_bytes && key.has_unique_encoding(),
+            lend_key_bytes: lend_key_bytes && scope.context().passes_key_bytes(&key),
             last: Cell::default(),
             ready: RefCell::default(),
         });

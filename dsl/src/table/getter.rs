@@ -189,7 +189,7 @@ where
                 store_name: name.clone(),
                 key: key.clone(),
                 value: value.clone(),
-                reuse_key_bytes: key.has_unique_encoding(),
+                reuse_key_bytes: scope.context().passes_key_bytes(&key),
                 buffers: RefCell::default(),
             }))
         }),

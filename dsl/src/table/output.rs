@@ -12,7 +12,8 @@ use millstream_state::{
 
 use crate::{
     engine::{
-        Change, DropReason, NodeScope, ProcessError, ProcessResult, TableChildren, TaskContext, deadlines::Expiry,
+        Change, DropReason, KeyReuse, NodeScope, ProcessError, ProcessResult, TableChildren, TaskContext,
+        deadlines::Expiry,
     },
     serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into, write, write_key},
     window::{Emission, EmitStrategy, SharedWindows, Window, Windowed},
@@ -222,7 +223,7 @@ pub(crate) struct RowsPlan<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key: SharedSerde<K>,
     pub(crate) value: SharedSerde<V>,
-    pub(crate) reuse_key_bytes: bool,
+    pub(crate) reuse_key_bytes: KeyReuse,
     /// Whether the store keeps history.
     pub(crate) versioned: bool,
 }
@@ -243,7 +244,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
     pub(crate) fn open(&self, scope: &mut NodeScope<'_>, send_old: bool) -> Result<OpenRows<K, V>, Box<ProcessError>> {
         let store = getter::table_store(scope, &self.store)?;
         let key = self.key.clone();
-        let lend_key_bytes = key.has_unique_encoding();
+        let lend_key_bytes = scope.context().passes_key_bytes(&key);
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
@@ -274,7 +275,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             store,
             key: self.key.clone(),
             value: self.value.clone(),
-            reuse_key_bytes: self.reuse_key_bytes,
+            reuse_key_bytes: self.reuse_key_bytes.applies(scope.context()),
             lend_key_bytes,
         };
         Ok((rows, forwarder))
@@ -488,7 +489,7 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) key: SharedSerde<K>,
     pub(crate) value: SharedSerde<V>,
-    pub(crate) reuse_key_bytes: bool,
+    pub(crate) reuse_key_bytes: KeyReuse,
     /// The window size, from which the end of a stored window is computed.
     pub(crate) size_ms: i64,
     /// The definition of aligned windows, which may give a row another end.
@@ -567,7 +568,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
     ) -> Result<OpenSession<K, V>, Box<ProcessError>> {
         let store = getter::session(scope, &self.store)?;
         let key = SessionWindowedSerde::new(self.key.clone());
-        let lend_key_bytes = key.has_unique_encoding();
+        let lend_key_bytes = scope.context().passes_key_bytes(&self.key);
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),

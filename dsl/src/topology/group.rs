@@ -35,6 +35,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     Topology {
         merges: Arc::default(),
         by_input: Vec::new(),
+        input_key_holders: Vec::new(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
             asked_copartitions: asked_copartitions(&writer),

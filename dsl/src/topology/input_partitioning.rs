@@ -1,7 +1,9 @@
 //! Repartition topics that are partitioned by the key bytes of the input records, as earlier releases did.
 //!
 //! The runtime selects this for an upgraded application whose rows cannot move, because they are joined with a topic that
-//! another producer partitions by the same bytes.
+//! another producer partitions by the same bytes. Where a store or another repartition topic lies between the source and such a
+//! topic, the source record is gone when the key is written. The sub-topologies upstream then keep the input bytes in their
+//! stores and topics, also as earlier releases did, and their keys are not migrated.
 use std::sync::Arc;
 
 use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};
@@ -14,36 +16,66 @@ impl TopologyWriter {
 }
 
 impl Topology {
-    /// Returns the inputs of a sub-topology that can be partitioned by input bytes: each of their records is written while the
-    /// source record with its key is being processed.
+    /// Returns the inputs of a sub-topology that earlier releases partitioned by input bytes.
     #[doc(hidden)]
     pub fn inputs_with_source_keys<'a>(&self, part: &'a Subtopology) -> Vec<&'a TopicRef> {
-        let nodes = &self.inner.nodes;
-        let is_direct = |index: &usize| {
-            let writes = |store: &Arc<str>| node::users(nodes, store).next() == Some(*index);
-            let mut topics = nodes[*index].source_topics().into_iter();
-            !nodes[*index].stores.iter().any(writes) && !topics.any(|topic| matches!(topic, TopicRef::Internal(_)))
-        };
-        let passes = |input: &&TopicRef| {
-            let TopicRef::Internal(input) = input else {
-                return false;
-            };
-            let sinks = self.inner.passing_sinks.iter();
-            let mut sinks = sinks.filter(|(_, topic)| *topic == input.name);
-            let sink = sinks.find_map(|(sink, _)| nodes.iter().position(|node| node.name == *sink));
-            sink.is_some_and(|sink| self.ancestors(sink).iter().all(is_direct))
-        };
-        part.sources.iter().filter(passes).collect()
+        let inputs = part.sources.iter();
+        inputs.filter(|input| self.passing_sink(input).is_some()).collect()
     }
 
-    /// Partitions those inputs of a sub-topology by input bytes. Its stores then have no route.
+    fn passing_sink(&self, topic: &TopicRef) -> Option<usize> {
+        let TopicRef::Internal(topic) = topic else {
+            return None;
+        };
+        let mut sinks = self.inner.passing_sinks.iter().filter(|(_, name)| *name == topic.name);
+        sinks.find_map(|(sink, _)| self.inner.nodes.iter().position(|node| node.name == *sink))
+    }
+
+    /// Returns whether each record of a sink is written while the source record with its key is being processed.
+    fn is_direct(&self, sink: usize) -> bool {
+        let nodes = &self.inner.nodes;
+        self.ancestors(sink).into_iter().all(|index| {
+            let writes = |store: &Arc<str>| node::users(nodes, store).next() == Some(index);
+            let mut topics = nodes[index].source_topics().into_iter();
+            !nodes[index].stores.iter().any(writes) && !topics.any(|topic| matches!(topic, TopicRef::Internal(_)))
+        })
+    }
+
+    /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that these reach the inputs of `part`.
+    #[doc(hidden)]
+    pub fn input_key_holders(&self, part: &Subtopology) -> Vec<&Subtopology> {
+        let is_indirect = |input: &&TopicRef| self.passing_sink(input).is_some_and(|sink| !self.is_direct(sink));
+        let mut topics: Vec<&TopicRef> = part.sources.iter().filter(is_indirect).collect();
+        let mut holders: Vec<&Subtopology> = Vec::new();
+        while let Some(topic) = topics.pop() {
+            for writer in self.subtopologies().iter().filter(|s| s.sinks.contains(topic)) {
+                if holders.iter().all(|holder| holder.id != writer.id) {
+                    holders.push(writer);
+                    topics.extend(writer.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_))));
+                }
+            }
+        }
+        holders
+    }
+
+    /// Partitions the [inputs](Self::inputs_with_source_keys) of a sub-topology by input bytes. Its stores then have no route.
     #[doc(hidden)]
     pub fn partition_by_input(&mut self, part: &Subtopology) {
-        for input in self.inputs_with_source_keys(part) {
+        let topology = self.clone();
+        let holders = topology.input_key_holders(part);
+        let upstream = holders.iter().flat_map(|holder| &holder.sources);
+        for input in topology.inputs_with_source_keys(part).into_iter().chain(upstream) {
             if let TopicRef::Internal(topic) = input {
                 self.by_input.push(topic.name.clone());
             }
         }
+        self.input_key_holders.extend(holders.iter().map(|holder| holder.id));
+    }
+
+    /// Returns whether the stores of a node's sub-topology hold keys in the encoding of the input.
+    pub(super) fn keeps_input_keys(&self, node: usize) -> bool {
+        let mut parts = self.subtopologies().iter();
+        parts.any(|part| self.input_key_holders.contains(&part.id) && part.nodes.contains(&node))
     }
 
     /// Returns whether a repartition topic is partitioned by input bytes.

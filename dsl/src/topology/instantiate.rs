@@ -92,7 +92,7 @@ pub(super) fn assemble(
     is_backfilling: bool,
 ) -> Result<TaskGraph, Box<ProcessError>> {
     let (data, application_id) = (&*topology.inner, environment.application_id.clone());
-    let context = new_context(data, members, environment);
+    let context = new_context(topology, members, environment);
     let deadlines = super::deadlines::open(data, members, &context);
     let mut hooks: Vec<Hooks> = data.nodes.iter().map(|_| Hooks::default()).collect();
     let mut ports: Vec<Option<AnyPort>> = data.nodes.iter().map(|_| None).collect();
@@ -185,9 +185,12 @@ fn operator(
     Ok(port.gated(context, &node.name))
 }
 
-fn new_context(data: &TopologyData, members: &[usize], environment: TaskEnvironment) -> Rc<TaskContext> {
+fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironment) -> Rc<TaskContext> {
+    let data = &*topology.inner;
     let source_errors = super::source_errors::by_topic(&data.nodes, members, &environment.application_id);
-    let context = Rc::new(TaskContext::new(environment, source_errors));
+    let mut context = TaskContext::new(environment, source_errors);
+    context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
+    let context = Rc::new(context);
     context.time.exact.set(data.event_time != super::EventTime::default());
     context.time.prompt.set(context.time.exact.get());
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));

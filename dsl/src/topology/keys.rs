@@ -162,6 +162,9 @@ impl Topology {
     #[doc(hidden)]
     pub fn store_keys(&self, spec: &StoreSpec, application_id: &str) -> Option<StoreKeys> {
         let keys = self.key_format(&spec.name)?;
+        if users(&self.inner.nodes, &spec.name).any(|node| self.keeps_input_keys(node)) {
+            return None;
+        }
         let upstream = self.upstream_of(&spec.name);
         let sources = upstream
             .iter()

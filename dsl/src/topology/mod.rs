@@ -136,6 +136,8 @@ pub struct Topology {
     merges: Arc<HashMap<Arc<str>, keys::Merge>>,
     /// The repartition topics that are partitioned by the key bytes of the input records.
     by_input: Vec<Arc<str>>,
+    /// The sub-topologies whose stores hold keys in the encoding of the input.
+    input_key_holders: Vec<u32>,
 }
 const _: () = {
     const fn shared<T: Send + Sync>() {}

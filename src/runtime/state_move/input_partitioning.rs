@@ -10,9 +10,9 @@ use super::{
 };
 use crate::{
     dsl::engine::Subtopology,
-    error::Result,
+    error::{Error, ErrorKind, Result},
     runtime::updater::soft,
-    task::{MovePhase, is_partitioned_by_input, predates_key_checks},
+    task::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks},
 };
 
 impl Request<'_> {
@@ -56,9 +56,44 @@ impl Request<'_> {
             }
         }
         if is_kept {
+            self.check_holders(part, &candidates)?;
             self.topology.partition_by_input(part);
         }
         self.is_required = was_required;
+        Ok(())
+    }
+
+    /// Fails if stores that must hold the input bytes have already been migrated to the application's encoding.
+    fn check_holders(&mut self, part: &Subtopology, topics: &[String]) -> Result<()> {
+        let (id, holders) = (
+            &self.reader.config.application_id,
+            self.topology.input_key_holders(part),
+        );
+        if holders.is_empty() {
+            return Ok(());
+        }
+        let inputs = holders.iter().flat_map(|holder| &holder.sources);
+        let inputs: Vec<String> = inputs.map(|topic| topic.full_name(id)).collect();
+        let partitions = self.reader.admin.partitions(&inputs, REQUEST_LIMIT).map_err(soft)?;
+        let committed = self.reader.committed(partitions, false)?;
+        if committed.values().any(|offset| has_checked_keys(&offset.metadata)) {
+            let message = format!(
+                "{} must stay partitioned by the key bytes of the input, but the stores upstream no longer have those bytes",
+                topics.join(", ")
+            );
+            return Err(Error::new(ErrorKind::TopologyChanged, message).advised(
+                "nothing was changed; give Repartitioned::partitioner a function that hashes the producer's encoding, or reset \
+                 the application; see docs/keys.md",
+            ));
+        }
+        let stores = holders.iter().flat_map(|holder| &holder.stores);
+        let stores: Vec<&str> = stores.map(|store| &*store.spec.name).collect();
+        if !stores.is_empty() {
+            tracing::warn!(
+                ?stores,
+                "these stores keep the key bytes of the input, so a key in another encoding does not find its row; see CHANGELOG.md"
+            );
+        }
         Ok(())
     }
 }

@@ -92,8 +92,12 @@ struct Request<'a> {
 impl Request<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
-        for part in self.topology.clone().subtopologies() {
+        let topology = self.topology.clone();
+        // First for all, because the decision for one sub-topology also keeps the rows of those upstream in place.
+        for part in topology.subtopologies() {
             self.keep_partitions(part)?;
+        }
+        for part in topology.subtopologies() {
             // Ordered tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;

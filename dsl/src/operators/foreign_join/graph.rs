@@ -9,7 +9,7 @@ use std::{
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
-    engine::{backfill::TableRole, partition_of_hash, port, table_port},
+    engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},
     operators::table_source::result_rows,
     options::{Materialized, TableJoined},
     serde::{OptionSerde, SharedSerde, read},
@@ -124,7 +124,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let names = &self.names;
         let (left, versioned, extractor) = (self.left, self.versioned, self.extractor.clone());
         let (key, value, foreign_key) = (self.key.clone(), self.value.clone(), self.foreign_key.clone());
-        let reuse_key_bytes = self.reuse_key_bytes && key.has_unique_encoding();
+        let reuse_key_bytes = KeyReuse::of(&key, self.reuse_key_bytes);
         let id = names.store.clone();
         let subscribe = factory(move |scope| {
             scope.set_table_role(TableRole::Consumer {
@@ -142,7 +142,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 versioned,
                 extractor: extractor.clone(),
                 key: key.clone(),
-                reuse_key_bytes,
+                reuse_key_bytes: reuse_key_bytes.applies(scope.context()),
                 latest: (!value.has_unique_encoding()).then(|| scope.context().shared(scope.name())),
                 value: value.clone(),
                 foreign_key: foreign_key.clone(),
@@ -191,7 +191,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             Ok(port(Keep {
                 node: scope.name().clone(),
                 store: key_value(scope, &store)?,
-                primary_key: primary_key.clone(),
+                primary_key: primary_key.clone().filter(|_| !scope.context().keeps_input_keys),
                 foreign_key: foreign_key.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, path::Path};
 use millstream::prelude::*;
 
 use super::{
-    recording::{Format, Snapshot, T0, append, copy},
+    recording::{self, Format, Snapshot, T0, append, copy},
     repartitioned::{instance, settle},
     tied::{IDS, STREAMS, rename_customer, send, topology},
+    tied_through_stores,
 };
 use crate::support::Outcome;
 
@@ -54,6 +55,62 @@ async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after
             }
             app.close(CloseOptions::default()).await?;
         }
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn so_do_joins_of_records_that_have_passed_a_store_or_another_topic() -> Outcome {
+    let folder = Path::new("tests/files/keys-cd8736c/tied-through-stores");
+    let snapshot: Snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
+    let [(_, format), _] = Format::all();
+    for (guarantee, has_state) in [
+        (ProcessingGuarantee::AtLeastOnce, true),
+        (ProcessingGuarantee::ExactlyOnce, false),
+    ] {
+        let (cluster, dir) = (snapshot.cluster(), tempfile::tempdir()?);
+        if has_state {
+            copy(&folder.join("state"), dir.path());
+        }
+        for (minute, name) in (0..).zip(["Ann", "Bea", "Cat"]) {
+            let builder = recording::application(dir.path()).processing_guarantee(guarantee);
+            let topology = tied_through_stores::topology(&format);
+            let app = builder.start_on(cluster.clone(), topology).await?;
+            app.until_running(seconds(120)).await?;
+            if minute > 0 {
+                tied_through_stores::send_minute(&cluster, &format, minute);
+                recording::rename_customer(&cluster, name);
+                settle(&app).await;
+                check_named(&cluster, minute, name)?;
+            }
+            app.close(CloseOptions::default()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails unless every result has found its name, and continues the state from before the upgrade.
+fn check_named(cluster: &MemoryCluster, minute: i64, customer: &str) -> Outcome {
+    let results = cluster.read("out", StringSerde, StringSerde)?;
+    assert!(
+        results.iter().all(|(_, value)| value.ends_with("Some(row))")),
+        "{results:?}"
+    );
+    for id in tied_through_stores::IDS {
+        let of = |label: &str| {
+            let found = results.iter().filter(|(key, _)| *key == format!("{label} {id}"));
+            Vec::from_iter(found.map(|(_, value)| value.replace(", Some(row))", "").replace('(', "")))
+        };
+        let count = (minute + 1).to_string();
+        assert_eq!([of("count").last(), of("visit").last()], [Some(&count); 2], "key {id}");
+        assert!(!of("held").is_empty(), "key {id}");
+        assert_eq!(of("price"), vec!["9"; minute as usize], "key {id}");
+        assert_eq!(
+            of("alone"),
+            Vec::from_iter((0..minute).map(|n| n.to_string())),
+            "key {id}"
+        );
+        assert_eq!(of("order").last().map(String::as_str), Some(customer), "key {id}");
     }
     Ok(())
 }

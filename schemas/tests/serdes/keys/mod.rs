@@ -9,3 +9,4 @@ mod own_schema;
 mod recording;
 mod repartitioned;
 mod tied;
+mod tied_through_stores;

@@ -1,0 +1,35 @@
+//! Decides whether an operator may use the key bytes of a record instead of serializing its key.
+use super::TaskContext;
+use crate::serde::SharedSerde;
+
+/// When the key bytes of a record are those that an operator would store or send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyReuse {
+    Never,
+    /// Equal keys can have several encodings, so only in a task that keeps the encoding of its input.
+    WithInputKeys,
+    Always,
+}
+
+impl KeyReuse {
+    /// `is_same_serde`: whether the bytes come from the serde `key`.
+    pub(crate) fn of<K>(key: &SharedSerde<K>, is_same_serde: bool) -> Self {
+        match (is_same_serde, key.has_unique_encoding()) {
+            (false, _) => Self::Never,
+            (true, false) => Self::WithInputKeys,
+            (true, true) => Self::Always,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn applies(self, cx: &TaskContext) -> bool {
+        self == Self::Always || (self == Self::WithInputKeys && cx.keeps_input_keys)
+    }
+}
+
+impl TaskContext {
+    /// Returns whether keys that `key` has read or written can be passed on as bytes.
+    pub(crate) fn passes_key_bytes<K>(&self, key: &SharedSerde<K>) -> bool {
+        KeyReuse::of(key, true).applies(self)
+    }
+}
