@@ -8,12 +8,14 @@ use crate::{
     MetricsHandle,
     client::Progress,
     clock::Clock,
+    connect::status::Role,
     dsl::{store::Queryable, topology::Topology, window::Windowed},
     error::{Error, ErrorKind, Result},
     metrics::{StoreReport, counters::Metrics},
     queries::{Local, Queries},
     runtime::{
         Stall, State,
+        connect::{CatchUp, Connectors},
         spawn::{ThreadControls, blocking},
         state_machine::StateMachine,
     },
@@ -34,6 +36,7 @@ pub(crate) struct Running {
     pub(crate) progress: Arc<Progress>,
     pub(crate) queries: Arc<Queries>,
     pub(crate) controls: ThreadControls,
+    pub(crate) connectors: Arc<Connectors>,
 }
 
 /// A non-owning handle to an instance, for interactive queries, health probes and waiting. Cheap to clone.
@@ -189,7 +192,8 @@ impl StreamsHandle {
     }
 
     /// Waits until the whole application has processed and committed all input, for example after a backfill or in a
-    /// test. Instances in this process commit early. Requires a tokio runtime with time enabled.
+    /// test. That includes what its sources have now, and publishing the results to its sinks. Instances in this process
+    /// commit early. Requires a tokio runtime with time enabled.
     ///
     /// # Errors
     /// The error that stopped the application, or `Timeout` with the remaining lag.
@@ -201,13 +205,11 @@ impl StreamsHandle {
             }
             tokio::time::sleep(BETWEEN_LOOKS).await;
         }
+        self.until_copied(Role::Source, start, timeout).await?;
         // Fixed when the lag is first zero, because live input would keep the clock behind the newest record for ever.
         let mut target = None;
         loop {
-            self.until_running(timeout.saturating_sub(start.elapsed())).await?;
-            if self.state().is_final() {
-                return Err(Error::new(ErrorKind::IllegalState, "the application has been closed"));
-            }
+            self.until_open(timeout.saturating_sub(start.elapsed())).await?;
             // Before the lag, which must include what the tasks emit on their way to the cut-over.
             let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
@@ -215,7 +217,8 @@ impl StreamsHandle {
             target = target.or(remaining.seen.filter(|_| left == 0));
             if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
                 self.until_seen().await?;
-                return self.until_readable().await;
+                self.until_readable().await?;
+                return self.until_copied(Role::Sink, start, timeout).await;
             }
             if start.elapsed() > timeout {
                 let message = match left {
@@ -229,6 +232,37 @@ impl StreamsHandle {
             }
             self.running()?.controls.request_commit();
             tokio::time::sleep(BETWEEN_LOOKS).await;
+        }
+    }
+
+    async fn until_open(&self, timeout: Duration) -> Result<()> {
+        self.until_running(timeout).await?;
+        match self.state().is_final() {
+            true => Err(Error::new(ErrorKind::IllegalState, "the application has been closed")),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until all sources have stored what their systems have now, or all sinks have published what their topics have.
+    async fn until_copied(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
+        let running = self.running()?;
+        let (connectors, statuses) = (running.connectors.clone(), running.metrics.registry.connectors.clone());
+        if role == Role::Source && connectors.sources.is_empty() || role == Role::Sink && connectors.sinks.is_empty() {
+            return Ok(());
+        }
+        let (application, now_ms) = (running.progress.application(), running.clock.now().wall_ms);
+        let mut wait = blocking(move || CatchUp::new(connectors, statuses, application, now_ms)).await?;
+        loop {
+            self.until_open(timeout.saturating_sub(start.elapsed())).await?;
+            let behind;
+            (behind, wait) = blocking(move || Ok((wait.poll(role)?, wait))).await?;
+            match behind {
+                None => return Ok(()),
+                Some(what) if start.elapsed() > timeout => {
+                    return Err(Error::new(ErrorKind::Timeout, format!("after {timeout:?}, {what}")));
+                }
+                Some(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
+            }
         }
     }
 

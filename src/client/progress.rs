@@ -105,6 +105,11 @@ impl Progress {
         })
     }
 
+    /// Returns the cluster and the application ID.
+    pub(crate) fn application(&self) -> (Arc<dyn Cluster>, String) {
+        (self.cluster.clone(), self.application_id.clone())
+    }
+
     fn with_clients<T>(&self, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
         self.with(&self.clients, ask)
     }

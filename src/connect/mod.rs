@@ -4,9 +4,12 @@
 //! its system: the runtime decides which instance runs it, commits its progress and retries after a failure.
 
 mod error;
+mod options;
 mod sink;
 mod source;
+pub(crate) mod status;
 
 pub use error::{ConnectError, ConnectErrorKind};
+pub use options::{SinkOptions, SourceOptions};
 pub use sink::{Sink, SinkPartition, SinkRecord, SinkWriter};
 pub use source::{Batch, Limit, Message, Recovery, Source, SourceReader};

@@ -100,6 +100,6 @@ pub struct Message {
     pub timestamp: Option<i64>,
     /// The headers or attributes. Numbers are decimal text.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
-    /// Why the adapter could not convert the message, without its content. The runtime applies the source's error handler.
+    /// Why the adapter could not convert the message, without its content. The message then counts as invalid.
     pub error: Option<String>,
 }

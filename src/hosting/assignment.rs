@@ -92,6 +92,12 @@ impl Assignment {
             .any(|(id, at_ms)| *id == member && *at_ms >= since_ms)
     }
 
+    /// Returns whether the task is active here according to a request from this time or later.
+    pub(crate) fn is_active_since(&self, task: TaskId, since_ms: i64) -> bool {
+        let mut members = self.members.keys();
+        members.any(|member| self.is_active_on(task, *member) && self.is_confirmed_since(*member, since_ms))
+    }
+
     pub(crate) fn is_active_on(&self, task: TaskId, member: u64) -> bool {
         self.members
             .get(&member)

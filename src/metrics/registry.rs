@@ -20,6 +20,7 @@ pub(crate) struct Registry {
     #[cfg(feature = "http")]
     pub(crate) history: super::history::History,
     pub(crate) read_failures: ReadFailures,
+    pub(crate) connectors: crate::connect::status::Statuses,
     /// The records dropped by the global thread.
     globals_dropped: Mutex<DroppedRecords>,
     pub(crate) limits: OnceLock<MemoryReport>,

@@ -79,6 +79,7 @@ pub(crate) struct Blueprint {
     pub(crate) stop: Arc<StopFlags>,
     pub(crate) pace: Arc<dyn Pace>,
     pub(crate) calls: Arc<CallRuntime>,
+    pub(crate) connectors: Arc<super::connect::Connectors>,
     /// The store views for interactive queries.
     pub(crate) views: Arc<Views>,
     pub(crate) places: Arc<PartitionOwners>,

@@ -1,4 +1,4 @@
-//! Runs the calls of async operators on the application's tokio runtime.
+//! Runs the calls of async operators and adapters on the application's tokio runtime.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,10 +13,14 @@ struct Tokio {
 
 /// Uses the runtime of the calling task.
 pub(crate) fn on_current_runtime() -> Arc<CallRuntime> {
-    CallRuntime::new(Arc::new(Tokio {
+    CallRuntime::new(current_executor())
+}
+
+pub(crate) fn current_executor() -> Arc<dyn Spawn> {
+    Arc::new(Tokio {
         handle: Handle::current(),
         start: Instant::now(),
-    }))
+    })
 }
 
 impl Spawn for Tokio {

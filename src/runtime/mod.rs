@@ -9,6 +9,7 @@
 
 pub(crate) mod assembly;
 pub(crate) mod calls;
+pub(crate) mod connect;
 pub(crate) mod control;
 pub(crate) mod deployment;
 #[cfg(feature = "rocksdb")]

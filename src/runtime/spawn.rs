@@ -11,7 +11,8 @@ use std::{
 
 use super::{
     Next,
-    assembly::{Assembly, Blueprint, ServiceWakers, Services, StreamRunner},
+    assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
+    connect::Runner,
     globals::GlobalRunner,
     state_machine::{State, ThreadState},
     stream::StopFlags,
@@ -98,12 +99,9 @@ impl Instance {
             leader: leader_waker.clone(),
         };
         let (assembly, machines) = Assembly::new(blueprint, wakers)?;
-        let Services {
-            mut control,
-            mut updater,
-            leader,
-        } = machines;
+        let (mut control, mut updater, leader) = (machines.control, machines.updater, machines.leader);
         let (b, name) = (assembly.b.clone(), assembly.client_id.clone());
+        let connectors = Runner::all::<ThreadWaker>(&b, &name)?;
         let mut services = vec![
             spawn(&format!("{name}-control"), move || {
                 drive(clock, &control_waker, |now| control.step(now));
@@ -123,6 +121,10 @@ impl Instance {
                 let mut runner = GlobalRunner::new(maker);
                 drive(clock, &global_waker, |now| runner.step(now));
             })?);
+        }
+        for (mut runner, waker) in connectors {
+            let name = runner.name().to_owned();
+            services.push(spawn(&name, move || drive(clock, &waker, |now| runner.step(now)))?);
         }
         b.state.become_(State::Rebalancing);
         let controls = ThreadControls {

@@ -11,13 +11,17 @@ use crate::{
     clock::Clock,
     cluster::{Admin, Cluster},
     config::StreamsConfig,
-    dsl::engine::{Topology, calls::CallRuntime},
+    dsl::engine::{
+        Topology,
+        calls::{CallRuntime, Spawn},
+    },
     error::{Error, ErrorKind, Result},
-    handle::Running,
+    handle::{Running, StreamsHandle},
     metrics::counters::Metrics,
     queries::Queries,
     runtime::{
         assembly::{Blueprint, stream_threads},
+        connect::Setup,
         deployment::Deployment,
         output_topics,
         pace::Ticks,
@@ -73,7 +77,7 @@ impl KafkaStreamsBuilder {
         for warning in topology.warnings().iter() {
             tracing::warn!("{warning}");
         }
-        let calls = crate::runtime::calls::on_current_runtime();
+        let calls = crate::runtime::calls::current_executor();
         blocking(move || application_scope::within(id, || self.launch_blocking(cluster, topology, calls, &cancelled)))
             .await
     }
@@ -82,22 +86,24 @@ impl KafkaStreamsBuilder {
         self,
         cluster: Arc<dyn Cluster>,
         topology: Topology,
-        calls: Arc<CallRuntime>,
+        executor: Arc<dyn Spawn>,
         cancelled: &AtomicBool,
     ) -> Result<KafkaStreams> {
         let config = self.config;
         let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
+        let mut setup = Setup::new(self.connectors, &topology, &config, &executor)?;
         let engine = state_of(&config, &topology)?;
-        let (process_id, clock) = (engine.process_id().to_owned(), Clock::new());
+        let clock = Clock::new();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
         let steps = Startup { clock, cancelled };
         steps.repeat(|now| check.step(admin.as_mut(), now))?;
+        steps.repeat(|now| setup.check_adapters(now))?;
         state_dir::belong_to_cluster(&engine, admin.as_mut())?;
         output_topics::request(&topology, admin.as_mut());
         let (config, deployment) = deploy(&steps, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
-        let join_timeout = join_timeout(&config);
+        steps.repeat(|now| setup.create_topics(admin.as_mut(), now))?;
         steps.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
         let topology = state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
         let counts = Arc::default();
@@ -113,7 +119,6 @@ impl KafkaStreamsBuilder {
         drop(admin);
         let state = StateMachine::new(&config.application_id, stream_threads(&topology, &config));
         let metrics = Arc::new(Metrics::default());
-        let commit_interval = config.effective_commit_interval();
         let blueprint = Blueprint {
             config,
             topology,
@@ -123,20 +128,38 @@ impl KafkaStreamsBuilder {
             cluster,
             engine,
             on_error: self.on_error,
-            state: state.clone(),
+            state,
             metrics: metrics.clone(),
             stop: Arc::new(StopFlags::default()),
             pace: Arc::new(Ticks::new(clock)),
-            calls: metrics.registry.calls.get_or_init(|| calls).clone(),
+            calls: metrics
+                .registry
+                .calls
+                .get_or_init(|| CallRuntime::new(executor))
+                .clone(),
+            connectors: setup.finish(),
             views: metrics.registry.views.get_or_init(Arc::default).clone(),
             places: Arc::default(),
             sources: Arc::new(SourceCounts::new(check.into_counts())),
             counts,
         };
+        KafkaStreams::spawn(blueprint, clock, progress, self.handle)
+    }
+}
+
+impl KafkaStreams {
+    fn spawn(blueprint: Blueprint, clock: Clock, progress: Arc<Progress>, handle: StreamsHandle) -> Result<Self> {
         let wall_ms = move || clock.now().wall_ms;
         let queries = Arc::new(Queries::new(&blueprint, Some(progress.clone()), wall_ms));
+        let (state, metrics) = (blueprint.state.clone(), blueprint.metrics.clone());
+        let (process_id, connectors) = (blueprint.engine.process_id().to_owned(), blueprint.connectors.clone());
+        let (commit_interval, join_timeout) = (
+            blueprint.config.effective_commit_interval(),
+            join_timeout(&blueprint.config),
+        );
         let instance = Instance::start(blueprint, clock)?;
-        self.handle.set(Running {
+        handle.set(Running {
+            connectors,
             state: state.clone(),
             metrics: metrics.clone(),
             clock,
@@ -145,18 +168,16 @@ impl KafkaStreamsBuilder {
             queries,
             controls: instance.controls().clone(),
         });
-        Ok(KafkaStreams {
+        Ok(Self {
             instance,
             state,
             metrics,
             process_id,
             join_timeout,
-            handle: self.handle,
+            handle,
         })
     }
-}
 
-impl KafkaStreams {
     /// Waits until the instance has joined the group or has failed. Returns false after a timeout.
     pub(super) async fn until_joined(&self) -> bool {
         let over = |s: &StateMachine| s.error().is_some() || s.state().is_final();

@@ -1,5 +1,6 @@
 //! The running application: [`KafkaStreams`] and its builder.
 
+mod connectors;
 mod finish;
 mod history;
 mod launch;
@@ -93,6 +94,7 @@ impl KafkaStreams {
             config,
             on_error: Arc::new(|_| UncaughtAction::default()),
             histories: history::Inputs::default(),
+            connectors: Default::default(),
             handle: StreamsHandle::default(),
         }
     }
@@ -292,6 +294,7 @@ pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
     on_error: ErrorHandler,
     histories: history::Inputs,
+    connectors: crate::runtime::connect::Declared,
     handle: StreamsHandle,
 }
 

@@ -14,6 +14,7 @@ use crate::{
     runtime::{
         Next,
         assembly::StreamRunner,
+        connect::Runner,
         control::{Control, GroupLeader},
         globals::GlobalRunner,
         updater::StateUpdater,
@@ -53,6 +54,7 @@ pub(super) enum Machine {
     Leader(GroupLeader),
     Global(GlobalRunner),
     Stream(StreamRunner),
+    Connector(Runner),
     Calls(crate::dsl::engine::calls::Stepped),
 }
 
@@ -101,6 +103,7 @@ impl Actor {
             Machine::Leader(machine) => machine.step(now),
             Machine::Global(machine) => machine.step(now),
             Machine::Stream(machine) => machine.step(now),
+            Machine::Connector(machine) => machine.step(now),
             Machine::Calls(executor) => {
                 executor.run(now.elapsed);
                 Next::WaitUntil(executor.next_run().unwrap_or(Duration::MAX))

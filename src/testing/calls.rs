@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     cluster::Waker,
-    dsl::engine::calls::{BoxFuture, CallRuntime, Spawn, Stepped},
+    dsl::engine::calls::{BoxFuture, Spawn, Stepped},
 };
 
 struct Simulated {
@@ -22,22 +22,17 @@ struct Simulated {
 }
 
 /// Returns the executor of one incarnation of an instance, and the actor that steps it.
-pub(super) fn executor(
-    instance: usize,
-    world: &SharedWorld,
-    plan: &Plan,
-    started_us: u64,
-) -> (Arc<CallRuntime>, Actor) {
+pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, started_us: u64) -> (Arc<dyn Spawn>, Actor) {
     let flag = Arc::new(Flag::default());
     let woken = flag.clone();
     let stepped = Stepped::new(Arc::new(move || woken.wake()));
-    let runtime = CallRuntime::new(Arc::new(Simulated {
+    let runtime = Arc::new(Simulated {
         executor: stepped.spawner(),
         world: world.clone(),
         started_us,
         faults_end_us: micros(plan.lasting),
         loses_responses: plan.faults.losses,
-    }));
+    });
     (
         runtime,
         Actor::new(format!("{instance}.calls"), Machine::Calls(stepped), flag),

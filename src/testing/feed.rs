@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{
+    external::External,
     random::Random,
     report::SeenRecord,
     run::micros,
@@ -26,6 +27,8 @@ pub(super) struct Feed {
     /// The pending records with their send times, in reverse order.
     ahead: Vec<(u64, Input)>,
     aborts_per_mille: u32,
+    /// Takes the input instead of the topics.
+    pub(super) external: Option<External>,
 }
 
 impl Feed {
@@ -62,6 +65,7 @@ impl Feed {
             aborting,
             ahead,
             aborts_per_mille,
+            external: None,
         })
     }
 
@@ -83,6 +87,10 @@ impl Feed {
         let (mut written, mut aborted) = (Vec::new(), 0);
         while self.next_us() <= now_us {
             let Some((_, input)) = self.ahead.pop() else { break };
+            if let Some(external) = &self.external {
+                external.publish(input, now_us);
+                continue;
+            }
             if random.chance(self.aborts_per_mille) {
                 self.aborting.begin_transaction()?;
                 send(self.aborting.as_mut(), &input)?;

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     actor::{Actor, Flag, Machine},
+    external::External,
     network::InstanceNetwork,
     pace::SlowFunctions,
     simulator::Plan,
@@ -13,7 +14,13 @@ use crate::{
     clock::Now,
     cluster::TaskId,
     cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
-    dsl::{engine::Topology, topology::manifest::Manifest},
+    dsl::{
+        engine::{
+            Topology,
+            calls::{CallRuntime, Spawn},
+        },
+        topology::manifest::Manifest,
+    },
     error::{Error, Result},
     hosting::views::Role,
     metrics::{MetricsSnapshot, counters::Metrics},
@@ -21,6 +28,7 @@ use crate::{
     runtime::{
         State,
         assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
+        connect::{Connectors, Runner, Setup},
         deployment::{Deployment, Operator},
         globals::GlobalRunner,
         history::WarmStart,
@@ -47,6 +55,7 @@ pub(super) struct Instance {
     pub(super) disk: MemoryDisk,
     /// An earlier snapshot of the disk, for rollbacks.
     pub(super) old_disk: Option<DiskCopy>,
+    pub(super) external: Option<External>,
     cluster: MemoryCluster,
     world: SharedWorld,
     pub(super) life: Life,
@@ -108,6 +117,7 @@ impl Instance {
             old_disk: None,
             topology: topology.clone(),
             held: false,
+            external: None,
             cluster: cluster.through(Arc::new(network)),
             world: world.clone(),
             life: Life::Down,
@@ -273,7 +283,7 @@ impl Instance {
         unrecorded: Option<Manifest>,
     ) -> Result<Machines> {
         let threads = plan.config.stream_threads;
-        let (calls, executor) = super::calls::executor(self.index, &self.world, plan, now_us);
+        let (calls, mut executor) = super::calls::executor(self.index, &self.world, plan, now_us);
         let blueprint = Blueprint {
             config: plan.config.clone(),
             topology: self.topology.clone(),
@@ -291,12 +301,34 @@ impl Instance {
                 world: self.world.clone(),
                 started_us: now_us,
             }),
-            calls,
+            connectors: self.connectors(plan, &calls, &mut executor)?,
+            calls: CallRuntime::new(calls),
             views: Arc::default(),
             places: Arc::default(),
             sources: Arc::default(),
             counts: Arc::default(),
         };
+        self.actors(blueprint, executor, now_us)
+    }
+
+    /// The adapters answer the checks of start-up at once.
+    fn connectors(&self, plan: &Plan, executor: &Arc<dyn Spawn>, actor: &mut Actor) -> Result<Arc<Connectors>> {
+        let Some(external) = &self.external else {
+            return Ok(Arc::default());
+        };
+        let declared = external.adapters(executor, &self.world);
+        let (mut setup, now) = (
+            Setup::new(declared, &self.topology, &plan.config, executor)?,
+            self.now(0, 0),
+        );
+        while setup.check_adapters(now)?.is_some() {
+            actor.step(now, 0);
+        }
+        Ok(setup.finish())
+    }
+
+    fn actors(&self, blueprint: Blueprint, executor: Actor, now_us: u64) -> Result<Machines> {
+        let threads = blueprint.config.stream_threads;
         let [for_control, for_updater, for_leader] = [(); 3].map(|()| Arc::new(Flag::default()));
         let wakers = ServiceWakers {
             control: for_control.clone(),
@@ -327,7 +359,10 @@ impl Instance {
                 flag,
             ));
         }
-        actors.extend(self.topology.has_async().then_some(executor));
+        for (runner, flag) in Runner::all::<Flag>(&assembly.b, &self.index.to_string())? {
+            actors.push(Actor::new(runner.name().to_owned(), Machine::Connector(runner), flag));
+        }
+        actors.extend((self.topology.has_async() || self.external.is_some()).then_some(executor));
         Ok(Machines {
             actors,
             assembly,

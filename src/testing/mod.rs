@@ -39,6 +39,7 @@ mod changes;
 mod checks;
 #[cfg(feature = "mutants")]
 mod client_bugs;
+mod external;
 mod faults;
 mod feed;
 mod history;

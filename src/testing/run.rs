@@ -9,6 +9,7 @@ use std::{sync::Arc, time::Duration};
 use super::{
     changes::{Change, Changes, is_denial},
     checks::Checker,
+    external::External,
     faults::{
         Faults,
         schedule::{Consequence, FaultKind, inject_fault, kinds},
@@ -83,7 +84,9 @@ impl<'a> Simulation<'a> {
         }
         let aborts = if plan.config.exactly_once() { 50 } else { 0 };
         let feed = Feed::new(&cluster, plan, micros(plan.lasting), aborts, &mut random);
-        let feed = feed.map_err(|e| e.to_string())?;
+        let mut feed = feed.map_err(|e| e.to_string())?;
+        let external = plan.adapters.as_ref().map(|a| External::new(plan, a, &cluster, seed));
+        feed.external = external.transpose().map_err(|e| e.to_string())?;
         let fault_kinds = kinds(faults);
         let mut world = World::new(random, plan.instances, keep_trace);
         draw_network_conditions(&mut world, faults);
@@ -97,13 +100,10 @@ impl<'a> Simulation<'a> {
         let instances = starts.iter().enumerate();
         let instances = instances
             .map(|(index, at)| {
-                Instance::new(
-                    index,
-                    plan.version(0),
-                    &cluster,
-                    &world,
-                    if index == 0 { 0 } else { *at },
-                )
+                let start_at_us = if index == 0 { 0 } else { *at };
+                let mut instance = Instance::new(index, plan.version(0), &cluster, &world, start_at_us);
+                instance.external.clone_from(&feed.external);
+                instance
             })
             .collect();
         Ok(Self {
@@ -173,16 +173,7 @@ impl<'a> Simulation<'a> {
         let within = faults_ended_at + self.plan.recovery_bound_us();
         let (mut left, mut idle_since) = (None, None);
         let recovered = self.advance(within, |sim| {
-            left = sim.checker.unfinished_work(sim.plan, true)?;
-            // A killed instance's write is not fenced, and may add records to a repartition topic.
-            if left.is_none() && !sim.plan.config.exactly_once() && lock(&sim.world).has_writes_in_flight() {
-                left = Some("a produce request has not arrived".into());
-            }
-            if left.is_none() && !sim.plan.earlier.is_empty() {
-                left = sim
-                    .unopened_task()?
-                    .map(|task| format!("task {} is not running", task_name(task)));
-            }
+            left = sim.unfinished_work()?;
             let is_idle = left.is_none() && sim.feed.next_us() == u64::MAX;
             let is_idle = is_idle && sim.instances.iter().all(Instance::is_running);
             Ok(is_idle && sim.now() >= *idle_since.get_or_insert(sim.now()) + micros(sim.plan.settling))
@@ -211,6 +202,9 @@ impl<'a> Simulation<'a> {
         let disks = self.instances.iter().map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(self.plan, disks, self.compacted)?;
         self.count(rows)?;
+        if let Some(external) = &self.feed.external {
+            external.finish(&self.checker)?;
+        }
         if self.plan.sorted {
             let compared = super::sorted::compare(self.plan, &records)?;
             lock(&self.world)
@@ -218,6 +212,22 @@ impl<'a> Simulation<'a> {
                 .insert("result compared with the test driver", compared);
         }
         Ok((records, recovery_ms))
+    }
+
+    fn unfinished_work(&mut self) -> Step<Option<String>> {
+        let mut left = self.checker.unfinished_work(self.plan, true)?;
+        if let Some(external) = &self.feed.external {
+            left = external.unfinished_work(&self.checker)?.or(left);
+        }
+        // A killed instance's write is not fenced, and may add records to a repartition topic.
+        if left.is_none() && !self.plan.config.exactly_once() && lock(&self.world).has_writes_in_flight() {
+            left = Some("a produce request has not arrived".into());
+        }
+        if left.is_none() && !self.plan.earlier.is_empty() {
+            let task = self.unopened_task()?;
+            left = task.map(|task| format!("task {} is not running", task_name(task)));
+        }
+        Ok(left)
     }
 
     /// Returns a task with stores that no instance has opened. It may have a migration to do, which no offset shows.

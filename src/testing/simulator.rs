@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
+    external::Adapters,
     faults::Faults,
     report::{Failure, Run, SeenRecord},
     run::{SESSION_TIMEOUT_MS, Simulation, Stage, micros},
@@ -60,6 +61,7 @@ pub(super) struct Plan {
     pub(super) settling: Duration,
     /// The time that user functions take for each record during the fault period.
     pub(super) record_cost: Duration,
+    pub(super) adapters: Option<Adapters>,
     /// The first invalid setting.
     refused: Option<String>,
     #[cfg(feature = "mutants")]
@@ -110,6 +112,7 @@ impl Simulator {
                 sorted: false,
                 settling: Duration::ZERO,
                 record_cost: Duration::ZERO,
+                adapters: None,
                 refused: None,
                 #[cfg(feature = "mutants")]
                 mutant: None,
@@ -236,6 +239,19 @@ impl Simulator {
     #[must_use]
     pub fn record_cost(mut self, cost: Duration) -> Self {
         self.plan.record_cost = cost;
+        self
+    }
+
+    /// Feeds all input through sources, publishes these topics through sinks, and compares both ends. The production handler
+    /// then skips rejected records. With `keeps_order`, each topic gets its input in the given order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn through_adapters(mut self, outputs: &[&str], keeps_order: bool) -> Self {
+        let outputs = outputs.iter().map(|topic| (*topic).to_owned()).collect();
+        self.plan.adapters = Some(Adapters { outputs, keeps_order });
+        let config = Arc::make_mut(&mut self.plan.config);
+        config.read_committed = true;
+        Arc::make_mut(&mut config.handlers).production = Arc::new(crate::dsl::engine::LogAndContinue);
         self
     }
 

@@ -32,6 +32,9 @@ fn main() -> ExitCode {
     if options.event_time && !options.mutants {
         (options.combinations, options.mode) = (true, Some("ordered".into()));
     }
+    if options.connectors {
+        (options.operators, options.suite) = (true, Some("connectors".into()));
+    }
     if options.lifecycle {
         options.from += lifecycle::FIRST_SEED;
     }

@@ -7,6 +7,6 @@
 mod positions;
 mod writer;
 
-pub(super) use positions::PositionReader;
+pub(super) use positions::{PositionReader, create_positions_topic};
 pub(crate) use writer::SourceRecord;
-pub(super) use writer::SourceWriter;
+pub(super) use writer::{SourceWriter, pending, resolve};

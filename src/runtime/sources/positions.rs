@@ -1,10 +1,27 @@
 //! Follows the position of one source in the application's positions topic.
 
 use crate::{
-    cluster::{Admin, Cluster, Isolation},
+    cluster::{self, Admin, Cluster, Isolation, TopicInfo},
+    config::StreamsConfig,
     dsl::topology::HistoryPlan,
-    runtime::deployment::{Attempt, Failure, REQUEST_LIMIT, Scan, retry_if_missing},
+    runtime::deployment::{Attempt, Failure, REQUEST_LIMIT, Scan, create_topic, retry_if_missing},
 };
+
+pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: &StreamsConfig) -> cluster::Result<()> {
+    // A new owner reads the whole topic, and only closed segments are compacted.
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("segment.bytes", "52428800"),
+        ("segment.ms", "3600000"),
+    ];
+    let topic = TopicInfo {
+        name: HistoryPlan::positions_topic(&config.application_id),
+        partitions: 1,
+        replication_factor: config.replication_factor.unwrap_or(-1),
+        configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+    };
+    create_topic(admin, topic)
+}
 
 pub(in crate::runtime) struct PositionReader {
     application_id: String,
@@ -36,6 +53,17 @@ impl PositionReader {
     /// Succeeds once it has read the committed positions up to the end of the topic. Under `ReadCommitted` that end is the
     /// last stable offset, which never waits but can miss the last commit.
     pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
+        self.poll_with(cluster, admin, end, |_, _| {})
+    }
+
+    /// Like `poll`, and passes the key and value of every record to `visit`, whatever its source.
+    pub(in crate::runtime) fn poll_with(
+        &mut self,
+        cluster: &dyn Cluster,
+        admin: &mut dyn Admin,
+        end: Isolation,
+        mut visit: impl FnMut(&[u8], Option<&[u8]>),
+    ) -> Attempt {
         let (mut scan, end) = match self.scan.take() {
             Some(running) => running,
             None => {
@@ -56,6 +84,7 @@ impl PositionReader {
             if record.key == Some(self.source.as_bytes()) {
                 self.last = record.value.map(|value| (record.offset, value.to_vec()));
             }
+            visit(record.key.unwrap_or_default(), record.value);
             self.next = record.offset + 1;
             true
         });

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, sync::Arc};
 use super::PositionReader;
 use crate::{
     cluster::{
-        Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, Producer, ProducerConfig, ProducerRecord,
-        Sent, Step, TopicHandle,
+        self, Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, Producer, ProducerConfig,
+        ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
     },
     config::StreamsConfig,
     dsl::{prelude::Headers, topology::HistoryPlan},
@@ -24,6 +24,23 @@ pub(crate) struct SourceRecord {
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) timestamp: i64,
     pub(crate) headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl SourceRecord {
+    pub(in crate::runtime) fn send(&self, producer: &mut dyn Producer, topic: TopicHandle) -> cluster::Result<Sent> {
+        let headers = Headers::new();
+        for (name, value) in &self.headers {
+            headers.add(name, value.as_deref());
+        }
+        producer.send(&ProducerRecord {
+            topic,
+            partition: self.partition,
+            key: self.key.as_deref(),
+            value: self.value.as_deref(),
+            timestamp: Some(self.timestamp),
+            headers: Some(&headers).filter(|headers| !headers.is_empty()),
+        })
+    }
 }
 
 /// The owner of a source. Its methods are polled while they fail with `Pending` or `Unfinished`. After any other failure the
@@ -46,6 +63,17 @@ impl SourceWriter {
         source: &str,
         topic: &str,
     ) -> Attempt<Self> {
+        Self::waking(cluster, config, source, topic, Arc::new(ThreadWaker::default()))
+    }
+
+    /// Like `new`, for a caller that sleeps until the producer has a result.
+    pub(in crate::runtime) fn waking(
+        cluster: &dyn Cluster,
+        config: &StreamsConfig,
+        source: &str,
+        topic: &str,
+        waker: Arc<dyn Waker>,
+    ) -> Attempt<Self> {
         // No application ID contains `@`, so the ID differs from those of other applications. It does not end with a number, as
         // those of stream threads do.
         let id = format!("{}-@{source}-source", config.application_id);
@@ -58,7 +86,7 @@ impl SourceWriter {
             application_id: config.application_id.clone(),
             source: source.to_owned(),
             topic: topic.to_owned(),
-            producer: cluster.producer(&settings, Arc::new(ThreadWaker::default()))?,
+            producer: cluster.producer(&settings, waker)?,
             handles: None,
             sent: None,
         })
@@ -71,6 +99,12 @@ impl SourceWriter {
         admin: &mut dyn Admin,
         positions: &mut PositionReader,
     ) -> Attempt {
+        self.fence(positions)?;
+        positions.poll(cluster, admin, Isolation::ReadUncommitted)
+    }
+
+    /// The first half of `claim`.
+    pub(in crate::runtime) fn fence(&mut self, positions: &mut PositionReader) -> Attempt {
         if self.handles.is_none() {
             let positions_topic = HistoryPlan::positions_topic(&self.application_id);
             let handles = [
@@ -83,7 +117,21 @@ impl SourceWriter {
             self.handles = Some(handles);
             positions.cancel();
         }
-        positions.poll(cluster, admin, Isolation::ReadUncommitted)
+        Ok(())
+    }
+
+    /// Returns the producer, for records that the next `commit` includes.
+    pub(in crate::runtime) fn transaction(&mut self) -> Attempt<&mut dyn Producer> {
+        if self.sent.is_none() {
+            self.producer.begin_transaction()?;
+            self.sent = Some(0);
+        }
+        Ok(self.producer.as_mut())
+    }
+
+    /// After a failure, returns the records that brokers have rejected.
+    pub(in crate::runtime) fn into_refused(mut self) -> Vec<RefusedRecord> {
+        self.producer.take_refused()
     }
 
     /// Commits records together with the position after them. Each poll must have the same arguments.
@@ -92,38 +140,21 @@ impl SourceWriter {
             let error = Error::new(ErrorKind::IllegalState, "the source has not been claimed");
             return Err(Failure::Fatal(error));
         };
-        if self.sent.is_none() {
-            self.producer.begin_transaction()?;
-        }
+        self.transaction()?;
         let sent = self.sent.get_or_insert(0);
         while *sent <= batch.len() {
-            let headers = Headers::new();
-            for (name, value) in batch.get(*sent).iter().flat_map(|record| &record.headers) {
-                headers.add(name, value.as_deref());
-            }
-            let record = match batch.get(*sent) {
-                Some(record) => ProducerRecord {
-                    topic,
-                    partition: record.partition,
-                    key: record.key.as_deref(),
-                    value: record.value.as_deref(),
-                    timestamp: Some(record.timestamp),
-                    headers: Some(&headers).filter(|headers| !headers.is_empty()),
-                },
-                None => ProducerRecord {
+            let outcome = match batch.get(*sent) {
+                Some(record) => record.send(self.producer.as_mut(), topic),
+                None => self.producer.send(&ProducerRecord {
                     topic: positions,
                     partition: 0,
                     key: Some(self.source.as_bytes()),
                     value: Some(position),
                     timestamp: None,
                     headers: None,
-                },
+                }),
             };
-            if let Sent::Full = self
-                .producer
-                .send(&record)
-                .map_err(|error| refused(error, &self.topic))?
-            {
+            if let Sent::Full = outcome.map_err(|error| refused(error, &self.topic))? {
                 self.producer.serve()?;
                 return Err(pending("the brokers accept no more records"));
             }
@@ -146,7 +177,7 @@ impl SourceWriter {
 }
 
 /// Brokers learn of a new topic one by one.
-fn resolve(producer: &mut dyn Producer, name: &str) -> Attempt<TopicHandle> {
+pub(in crate::runtime) fn resolve(producer: &mut dyn Producer, name: &str) -> Attempt<TopicHandle> {
     let handle = producer.topic(name)?;
     match producer.partition_count(handle) {
         Err(error) if error.is_unknown_topic() => Err(Failure::Pending(error.into())),
@@ -162,6 +193,6 @@ fn refused(error: ClusterError, topic: &str) -> Failure {
     Failure::Fatal(Error::new(ErrorKind::Production, message).caused_by(error))
 }
 
-pub(super) fn pending(what: &str) -> Failure {
+pub(in crate::runtime) fn pending(what: &str) -> Failure {
     Failure::Pending(Error::new(ErrorKind::BrokerUnavailable, what))
 }

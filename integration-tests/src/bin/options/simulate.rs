@@ -26,6 +26,9 @@ pub(crate) struct Options {
     /// With --operators: run only this suite.
     #[arg(long, requires = "operators")]
     pub(crate) suite: Option<String>,
+    /// Simulate sources and sinks. The same as --operators --suite connectors.
+    #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators", "combinations"])]
+    pub(crate) connectors: bool,
     /// Compare random combinations of all operators with a model. Each mode runs all the seeds.
     #[arg(long, conflicts_with_all = ["classic", "history", "lifecycle", "event_time", "operators"])]
     pub(crate) combinations: bool,

@@ -1,6 +1,7 @@
 //! Compares operators with naive models under all faults. Each suite draws a case from the seed.
 
 mod asynchronous;
+mod connectors;
 mod requests;
 mod rolling;
 mod timers;
@@ -18,7 +19,13 @@ use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle
 const FIRST_SEED: u64 = 4 * CLASSIC_SEEDS;
 
 /// Add new suites at the end, so that the others keep their seeds.
-pub const SUITES: &[Suite] = &[asynchronous::SUITE, timers::SUITE, rolling::SUITE, requests::SUITE];
+pub const SUITES: &[Suite] = &[
+    asynchronous::SUITE,
+    timers::SUITE,
+    rolling::SUITE,
+    requests::SUITE,
+    connectors::SUITE,
+];
 
 pub(super) const MUST_HAPPEN: [&str; 4] = [
     "abort",

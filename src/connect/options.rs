@@ -1,0 +1,156 @@
+//! The settings that all sources or all sinks have, whatever their adapter.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{Message, Sink, Source};
+
+type KeyOf = Arc<dyn Fn(&Message) -> Option<Vec<u8>> + Send + Sync>;
+/// The second argument is the time of arrival.
+type TimeOf = Arc<dyn Fn(&Message, i64) -> Option<i64> + Send + Sync>;
+
+/// A [`Source`] with options for [`KafkaStreamsBuilder::source`](crate::KafkaStreamsBuilder::source). An adapter converts
+/// into one with the defaults.
+#[derive(Clone)]
+#[must_use]
+pub struct SourceOptions {
+    pub(crate) adapter: Arc<dyn Source>,
+    pub(crate) name: Option<String>,
+    pub(crate) key: KeyOf,
+    pub(crate) allows_null_keys: bool,
+    pub(crate) time: TimeOf,
+    pub(crate) max_disorder: Duration,
+    pub(crate) at_least_once: bool,
+    pub(crate) dead_letter_topic: Option<String>,
+    pub(crate) max_lag: Option<u64>,
+}
+
+impl SourceOptions {
+    /// Starts from the defaults.
+    pub fn new(adapter: impl Source) -> Self {
+        Self {
+            adapter: Arc::new(adapter),
+            name: None,
+            key: Arc::new(|message| message.key.clone()),
+            allows_null_keys: false,
+            time: Arc::new(|message, _| message.timestamp),
+            max_disorder: Duration::from_secs(1),
+            at_least_once: false,
+            dead_letter_topic: None,
+            max_lag: None,
+        }
+    }
+
+    /// Sets the name under which the source's positions are stored, so another name starts without them. Two sources of
+    /// one topic need different names. Default: the topic.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+
+    /// Computes the serialized key of each record. `None` makes the message invalid. Default: [`Message::key`].
+    pub fn key(mut self, key: impl Fn(&Message) -> Option<Vec<u8>> + Send + Sync + 'static) -> Self {
+        self.key = Arc::new(key);
+        self
+    }
+
+    /// Takes the key from a header.
+    pub fn key_header(self, name: impl Into<String>) -> Self {
+        let name = name.into();
+        self.key(move |message| header(message, &name).map(<[u8]>::to_vec))
+    }
+
+    /// Accepts messages without a key. They are spread over the partitions, so they lose their order.
+    pub fn allow_null_keys(mut self) -> Self {
+        self.allows_null_keys = true;
+        self
+    }
+
+    /// Computes the timestamp of each record, in milliseconds since the epoch. `None` makes the message invalid. Default:
+    /// [`Message::timestamp`].
+    pub fn time(mut self, time_ms: impl Fn(&Message) -> Option<i64> + Send + Sync + 'static) -> Self {
+        self.time = Arc::new(move |message, _| time_ms(message));
+        self
+    }
+
+    /// Takes the timestamp from a header that has the milliseconds since the epoch as decimal text.
+    pub fn time_header(self, name: impl Into<String>) -> Self {
+        let name = name.into();
+        self.time(move |message| str::from_utf8(header(message, &name)?).ok()?.parse().ok())
+    }
+
+    /// Uses the time at which a message is read as its timestamp.
+    pub fn arrival_time(mut self) -> Self {
+        self.time = Arc::new(|_, now_ms| Some(now_ms));
+        self
+    }
+
+    /// Sets how much older a message may be than an earlier one of its split, or than the clock once the source has caught
+    /// up. Event time stays this far behind the source. Default: 1 s.
+    pub fn max_disorder(mut self, disorder: Duration) -> Self {
+        self.max_disorder = disorder;
+        self
+    }
+
+    /// Accepts messages without an ID from a system that [redelivers](super::Recovery::Redelivery). A failure can store
+    /// them twice. By default they are invalid.
+    pub fn at_least_once(mut self) -> Self {
+        self.at_least_once = true;
+        self
+    }
+
+    /// Writes invalid messages, and those that Kafka rejects, to this topic and acknowledges them. By default such a message
+    /// stops the instance.
+    pub fn dead_letter_topic(mut self, topic: impl Into<String>) -> Self {
+        self.dead_letter_topic = Some(topic.into());
+        self
+    }
+
+    /// Pauses reading while the topic has more than this many records that the application has not processed. It is checked
+    /// twice a second. Default: no limit.
+    pub fn max_lag(mut self, records: u64) -> Self {
+        self.max_lag = Some(records);
+        self
+    }
+}
+
+impl<S: Source> From<S> for SourceOptions {
+    fn from(adapter: S) -> Self {
+        Self::new(adapter)
+    }
+}
+
+fn header<'a>(message: &'a Message, name: &str) -> Option<&'a [u8]> {
+    message.headers.iter().rfind(|(key, _)| key == name)?.1.as_deref()
+}
+
+/// A [`Sink`] with options for [`KafkaStreamsBuilder::sink`](crate::KafkaStreamsBuilder::sink). An adapter converts into
+/// one with the defaults.
+#[derive(Clone)]
+#[must_use]
+pub struct SinkOptions {
+    pub(crate) adapter: Arc<dyn Sink>,
+    pub(crate) name: Option<String>,
+}
+
+impl SinkOptions {
+    /// Starts from the defaults.
+    pub fn new(adapter: impl Sink) -> Self {
+        Self {
+            adapter: Arc::new(adapter),
+            name: None,
+        }
+    }
+
+    /// Sets the name under which the sink's offsets are stored, so another name publishes the topic from its beginning. Two
+    /// sinks of one topic need different names. Default: the topic.
+    pub fn named(mut self, name: impl Into<String>) -> Self {
+        self.name = Some(name.into());
+        self
+    }
+}
+
+impl<S: Sink> From<S> for SinkOptions {
+    fn from(adapter: S) -> Self {
+        Self::new(adapter)
+    }
+}

@@ -1,0 +1,183 @@
+//! Runs an adapter on the executor, and lets a state machine send it commands and poll its replies.
+
+use std::{
+    panic::AssertUnwindSafe,
+    pin::pin,
+    sync::{
+        Arc,
+        mpsc::{Receiver, Sender, TryRecvError, channel},
+    },
+    time::Duration,
+};
+
+use futures::{
+    FutureExt, StreamExt,
+    channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded},
+    future::{AbortHandle, Either, abortable, select},
+};
+
+use crate::{
+    cluster::Waker,
+    connect::{Batch, ConnectError, ConnectErrorKind, Limit, Sink, SinkPartition, SinkRecord, Source},
+    dsl::engine::calls::Spawn,
+};
+
+/// A call that takes longer has probably lost its connection.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) type Outcome<T = ()> = Result<T, ConnectError>;
+
+/// Handles its commands in order, until the first error. Dropping it cancels the current call, and drops the connection on
+/// the executor.
+pub(super) struct AdapterTask<C, R> {
+    commands: UnboundedSender<C>,
+    replies: Receiver<Outcome<R>>,
+    abort: AbortHandle,
+}
+
+/// The executor's end of an [`AdapterTask`].
+pub(super) struct Port<C, R> {
+    commands: UnboundedReceiver<C>,
+    replies: Sender<Outcome<R>>,
+    waker: Arc<dyn Waker>,
+    executor: Arc<dyn Spawn>,
+}
+
+impl<C, R> Port<C, R> {
+    pub(super) fn reply(&self, reply: R) {
+        self.replies.send(Ok(reply)).ok();
+        self.waker.wake();
+    }
+}
+
+impl<C: Send + 'static, R: Send + 'static> AdapterTask<C, R> {
+    pub(super) fn spawn<F: Future<Output = Outcome> + Send + 'static>(
+        executor: &Arc<dyn Spawn>,
+        waker: &Arc<dyn Waker>,
+        body: impl FnOnce(Port<C, R>) -> F,
+    ) -> Self {
+        let ((commands, received), (sender, replies)) = (unbounded(), channel());
+        let port = Port {
+            commands: received,
+            replies: sender.clone(),
+            waker: waker.clone(),
+            executor: executor.clone(),
+        };
+        let (body, abort) = abortable(AssertUnwindSafe(body(port)).catch_unwind());
+        let waker = waker.clone();
+        executor.spawn(Box::pin(async move {
+            let error = match body.await {
+                Ok(Ok(Err(error))) => error,
+                Ok(Err(_)) => ConnectError::fatal("the adapter has panicked"),
+                Ok(Ok(Ok(()))) | Err(_) => return,
+            };
+            sender.send(Err(error)).ok();
+            waker.wake();
+        }));
+        Self {
+            commands,
+            replies,
+            abort,
+        }
+    }
+
+    pub(super) fn send(&self, command: C) {
+        // If the task has ended, the next poll says why.
+        self.commands.unbounded_send(command).ok();
+    }
+
+    pub(super) fn poll(&self) -> Outcome<Option<R>> {
+        match self.replies.try_recv() {
+            Ok(reply) => reply.map(Some),
+            Err(TryRecvError::Empty) => Ok(None),
+            Err(TryRecvError::Disconnected) => Err(ConnectError::unavailable("the tokio runtime has shut down")),
+        }
+    }
+}
+
+impl<C, R> Drop for AdapterTask<C, R> {
+    fn drop(&mut self) {
+        self.abort.abort();
+    }
+}
+
+async fn within<T>(executor: &dyn Spawn, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+    match select(pin!(future), executor.sleep_until(executor.now() + limit)).await {
+        Either::Left((output, _)) => Some(output),
+        Either::Right(_) => None,
+    }
+}
+
+async fn call<T>(executor: &dyn Spawn, future: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    let timed_out = || {
+        Err(ConnectError::unavailable(format!(
+            "no response within {CALL_TIMEOUT:?}"
+        )))
+    };
+    within(executor, CALL_TIMEOUT, future).await.unwrap_or_else(timed_out)
+}
+
+pub(super) enum ToReader {
+    Read(Limit),
+    Acknowledge,
+}
+
+pub(super) enum FromReader {
+    Read(Batch),
+    Acknowledged,
+}
+
+pub(super) async fn read(
+    mut port: Port<ToReader, FromReader>,
+    source: Arc<dyn Source>,
+    split: String,
+    position: Option<Vec<u8>>,
+) -> Outcome {
+    let executor = port.executor.clone();
+    let mut reader = call(&*executor, source.open(&split, position.as_deref())).await?;
+    let mut unacknowledged = 0_usize;
+    loop {
+        match within(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
+            Some(Some(ToReader::Read(limit))) => {
+                let batch = call(&*executor, reader.read(limit)).await?;
+                unacknowledged += usize::from(!batch.messages.is_empty());
+                port.reply(FromReader::Read(batch));
+            }
+            Some(Some(ToReader::Acknowledge)) => {
+                call(&*executor, reader.acknowledge()).await?;
+                unacknowledged = unacknowledged.saturating_sub(1);
+                port.reply(FromReader::Acknowledged);
+            }
+            Some(None) => return Ok(()),
+            None if unacknowledged > 0 => call(&*executor, reader.keep_alive()).await?,
+            None => {}
+        }
+    }
+}
+
+pub(super) enum FromWriter {
+    /// Has the offset that is stored in the target.
+    Opened(Option<i64>),
+    Written(Vec<SinkRecord>),
+    Rejected(Vec<SinkRecord>, ConnectError),
+}
+
+pub(super) async fn write(
+    mut port: Port<Vec<SinkRecord>, FromWriter>,
+    sink: Arc<dyn Sink>,
+    partition: SinkPartition,
+) -> Outcome {
+    let executor = port.executor.clone();
+    let mut writer = call(&*executor, sink.open(&partition)).await?;
+    port.reply(FromWriter::Opened(writer.next_offset()));
+    while let Some(records) = port.commands.next().await {
+        let written = call(&*executor, writer.write(&records)).await;
+        port.reply(match written {
+            Ok(()) => FromWriter::Written(records),
+            Err(error) if error.kind() == ConnectErrorKind::Rejected => FromWriter::Rejected(records, error),
+            Err(error) => return Err(error),
+        });
+    }
+    Ok(())
+}

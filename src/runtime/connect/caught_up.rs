@@ -1,0 +1,210 @@
+//! Finds out whether the sources or the sinks of all instances have caught up.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    Connectors,
+    position::Position,
+    sink_offset::{SinkOffset, topic_id},
+};
+use crate::{
+    cluster::{Admin, Cluster, GroupClient, GroupRequest, GroupResponse, Isolation, TopicPartition},
+    connect::status::{Role, StatusKey, Statuses},
+    error::Result,
+    runtime::{
+        deployment::{Attempt, Failure, REQUEST_LIMIT},
+        sources::{PositionReader, pending},
+        wake::{Park, ThreadWaker},
+    },
+};
+
+/// One wait. Its methods block.
+pub(crate) struct CatchUp {
+    connectors: Arc<Connectors>,
+    statuses: Statuses,
+    cluster: Arc<dyn Cluster>,
+    application_id: String,
+    /// When the wait began.
+    since_ms: i64,
+    admin: Box<dyn Admin>,
+    positions: PositionReader,
+    /// When each split, by its key, had last caught up according to the positions topic.
+    stored: BTreeMap<Vec<u8>, Option<i64>>,
+    /// The offsets to reach. They are fixed once, so that live input cannot prolong the wait.
+    ends: Option<Vec<(TopicPartition, (i64, i64))>>,
+    groups: BTreeMap<String, Box<dyn GroupClient>>,
+    waker: Arc<ThreadWaker>,
+}
+
+impl CatchUp {
+    pub(crate) fn new(
+        connectors: Arc<Connectors>,
+        statuses: Statuses,
+        (cluster, application_id): (Arc<dyn Cluster>, String),
+        since_ms: i64,
+    ) -> Result<Self> {
+        Ok(Self {
+            connectors,
+            statuses,
+            admin: cluster.admin(&format!("{application_id}-progress"))?,
+            cluster,
+            positions: PositionReader::new(&application_id, ""),
+            application_id,
+            since_ms,
+            stored: BTreeMap::new(),
+            ends: None,
+            groups: BTreeMap::new(),
+            waker: Arc::default(),
+        })
+    }
+
+    /// Returns what is still behind.
+    pub(crate) fn poll(&mut self, role: Role) -> Result<Option<String>> {
+        let polled = match role {
+            Role::Source => self.sources(),
+            Role::Sink => self.sinks(),
+        };
+        match polled {
+            Ok(()) => Ok(None),
+            Err(Failure::Pending(error) | Failure::Retriable(error)) => Ok(Some(error.message().to_owned())),
+            Err(Failure::Unfinished(_)) => Ok(Some("the positions of the sources have not been read".to_owned())),
+            Err(Failure::Fatal(error)) => Err(error),
+        }
+    }
+
+    fn sources(&mut self) -> Attempt {
+        let connectors = self.connectors.clone();
+        for source in &connectors.sources {
+            for split in &source.splits {
+                let key = StatusKey {
+                    role: Role::Source,
+                    name: source.endpoint.name.clone(),
+                    part: split.clone(),
+                };
+                let local = self.statuses.lock().get(&key).map(|status| status.caught_up_ms);
+                let caught_up_ms = match local {
+                    Some(time) => time,
+                    None => self.stored_time(&source.key(split))?,
+                };
+                if caught_up_ms <= Some(self.since_ms) {
+                    return Err(self.behind(&key, format!("the split {split} of the source {}", key.name)));
+                }
+            }
+        }
+        // Brokers acknowledge a commit before its records are readable, and the lag would miss them.
+        let topics = connectors.sources.iter().map(|source| source.endpoint.topic.clone());
+        let (partitions, ends): (Vec<_>, Vec<_>) = self.ends(topics, Isolation::ReadUncommitted)?.into_iter().unzip();
+        let stable = self
+            .admin
+            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+        match stable.iter().zip(ends).all(|(stable, end)| stable.1 >= end.1) {
+            true => Ok(()),
+            false => Err(pending("the topic of a source has an open transaction")),
+        }
+    }
+
+    fn stored_time(&mut self, key: &str) -> Attempt<Option<i64>> {
+        let known = |stored: &BTreeMap<Vec<u8>, Option<i64>>| stored.get(key.as_bytes()).copied().flatten();
+        if known(&self.stored) <= Some(self.since_ms) {
+            let visit = |key: &[u8], value: Option<&[u8]>| {
+                if let Some(position) = value.filter(|_| !key.contains(&0)).and_then(Position::decode) {
+                    self.stored.insert(key.to_vec(), position.caught_up_ms);
+                }
+            };
+            (self.positions).poll_with(&*self.cluster, self.admin.as_mut(), Isolation::ReadCommitted, visit)?;
+        }
+        Ok(known(&self.stored))
+    }
+
+    fn sinks(&mut self) -> Attempt {
+        let connectors = self.connectors.clone();
+        let topics = connectors.sinks.iter().map(|sink| sink.endpoint.topic.clone());
+        let ends = self.ends(topics, Isolation::ReadCommitted)?;
+        for sink in &connectors.sinks {
+            let topic = &sink.endpoint.topic;
+            let own = || {
+                ends.iter()
+                    .filter(|(p, (first, end))| *p.topic == **topic && end > first)
+            };
+            let id = self.admin.topic_ids(std::slice::from_ref(topic), REQUEST_LIMIT)?.pop();
+            let id = topic_id(id.flatten(), topic);
+            let committed = self.committed(&sink.group, own().map(|(p, _)| p.clone()).collect())?;
+            for (partition, (_, end)) in own() {
+                if !committed
+                    .get(partition)
+                    .is_some_and(|o| o.belongs_to(&id) && o.next >= *end)
+                {
+                    let key = StatusKey {
+                        role: Role::Sink,
+                        name: sink.endpoint.name.clone(),
+                        part: partition.partition.to_string(),
+                    };
+                    return Err(self.behind(&key, format!("partition {} of the sink {}", key.part, key.name)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn ends(
+        &mut self,
+        topics: impl Iterator<Item = String>,
+        isolation: Isolation,
+    ) -> Attempt<Vec<(TopicPartition, (i64, i64))>> {
+        if self.ends.is_none() {
+            let topics = Vec::from_iter(std::collections::BTreeSet::from_iter(topics));
+            let partitions = self.admin.partitions(&topics, REQUEST_LIMIT)?;
+            let bounds = self.admin.offsets(&partitions, isolation, REQUEST_LIMIT)?;
+            self.ends = Some(partitions.into_iter().zip(bounds).collect());
+        }
+        Ok(self.ends.clone().unwrap_or_default())
+    }
+
+    fn committed(
+        &mut self,
+        group: &str,
+        partitions: Vec<TopicPartition>,
+    ) -> Attempt<BTreeMap<TopicPartition, SinkOffset>> {
+        const POLL: Duration = Duration::from_millis(50);
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let client = match self.groups.remove(group) {
+            Some(client) => client,
+            None => (self.cluster).group(&format!("{}-progress", self.application_id), group, self.waker.clone())?,
+        };
+        let client = self.groups.entry(group.to_owned()).or_insert(client);
+        let request = client.send(GroupRequest::FetchOffsets {
+            identity: None,
+            partitions,
+            require_stable: false,
+        });
+        for _ in 0..REQUEST_LIMIT.div_duration_f32(POLL) as u32 {
+            match client
+                .poll()
+                .filter(|(id, _)| *id == request)
+                .map(|(_, response)| response)
+                .transpose()?
+            {
+                Some(GroupResponse::FetchOffsets(offsets)) => {
+                    return Ok(offsets
+                        .iter()
+                        .map(|o| (o.partition.clone(), SinkOffset::of(o)))
+                        .collect());
+                }
+                _ => self.waker.wait(POLL),
+            }
+        }
+        Err(pending(&format!("the offsets of the group {group} cannot be read")))
+    }
+
+    fn behind(&self, key: &StatusKey, what: String) -> Failure {
+        let error = self
+            .statuses
+            .lock()
+            .get(key)
+            .and_then(|status| status.last_error.clone());
+        let cause = error.map(|error| format!(" (last error: {error})")).unwrap_or_default();
+        pending(&format!("{what} has not caught up{cause}"))
+    }
+}

@@ -1,0 +1,166 @@
+//! The IDs of the stored messages that a system may deliver again.
+//!
+//! Each batch has one record in the positions topic, which a later transaction deletes. The work for a batch is
+//! proportional to its size and to that of the batches that expire with it.
+
+use std::{collections::VecDeque, time::Duration};
+
+use rustc_hash::FxHashMap;
+use sha2::{Digest, Sha256};
+
+use crate::{clock::Now, dsl::engine::mutants::is_injected};
+
+const VERSION: u8 = 1;
+/// How long a previous reader may still hold messages, because its process is paused or its connection half open.
+const INHERITED_MS: i64 = 24 * 3_600_000;
+/// The number of a reader's last messages whose acknowledgement may not have arrived. It exceeds any prefetch limit.
+const IN_DOUBT: usize = 1 << 16;
+/// The number of a reader's last batches that outlast the window. An idle connection may be half open without any sign, and
+/// only further messages show that their acknowledgements have arrived.
+const UNCONFIRMED: usize = 4;
+/// The most batches of each kind that one transaction deletes.
+const MAX_EXPIRED: usize = 500;
+
+/// IDs have any length, and a publisher chooses them, so a collision must be infeasible.
+pub(super) fn digest(id: &[u8]) -> u128 {
+    let hash = Sha256::digest(id);
+    hash.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
+}
+
+/// Returns what the keys of a split's batches start with. Their sequence follows.
+pub(super) fn key_prefix(split_key: &str) -> Vec<u8> {
+    [split_key.as_bytes(), &[0]].concat()
+}
+
+/// The IDs of one batch, including redelivered ones, because their next acknowledgement can be lost too.
+pub(super) struct BatchIds {
+    /// The sequence of its position.
+    pub(super) sequence: u64,
+    /// Identifies the reader: the sequence that was stored when it was opened.
+    pub(super) reader: u64,
+    pub(super) written_ms: i64,
+    pub(super) ids: Vec<u128>,
+}
+
+impl BatchIds {
+    pub(super) fn key(&self, split_key: &str) -> Vec<u8> {
+        [key_prefix(split_key), self.sequence.to_be_bytes().to_vec()].concat()
+    }
+
+    /// The version, then the reader, the time and the digests, big-endian.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![VERSION];
+        bytes.extend(self.reader.to_be_bytes());
+        bytes.extend(self.written_ms.to_be_bytes());
+        bytes.extend(self.ids.iter().flat_map(|id| id.to_be_bytes()));
+        bytes
+    }
+
+    pub(super) fn decode(sequence: &[u8], value: &[u8]) -> Option<Self> {
+        let (reader, rest) = value.strip_prefix(&[VERSION])?.split_first_chunk()?;
+        let (written_ms, rest) = rest.split_first_chunk()?;
+        let (ids, rest) = rest.as_chunks::<16>();
+        rest.is_empty().then_some(Self {
+            sequence: u64::from_be_bytes(sequence.try_into().ok()?),
+            reader: u64::from_be_bytes(*reader),
+            written_ms: i64::from_be_bytes(*written_ms),
+            ids: ids.iter().map(|id| u128::from_be_bytes(*id)).collect(),
+        })
+    }
+}
+
+/// The numbers of the oldest acknowledged and inherited batches that have expired.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Expired(usize, usize);
+
+/// Changes only with a commit, so it equals the positions topic.
+#[derive(Default)]
+pub(super) struct StoredIds {
+    window: Duration,
+    /// The number of batches that have each ID.
+    counts: FxHashMap<u128, u32>,
+    unacknowledged: VecDeque<BatchIds>,
+    /// With the time at which each expires.
+    acknowledged: VecDeque<(Duration, BatchIds)>,
+    /// The last batches of previous readers.
+    inherited: VecDeque<BatchIds>,
+    opened_at: Duration,
+}
+
+impl StoredIds {
+    pub(super) fn new(window: Duration) -> Self {
+        Self {
+            window,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn contains(&self, id: u128) -> bool {
+        self.counts.contains_key(&id)
+    }
+
+    pub(super) fn insert(&mut self, batch: BatchIds) {
+        batch
+            .ids
+            .iter()
+            .for_each(|id| *self.counts.entry(*id).or_default() += 1);
+        self.unacknowledged.push_back(batch);
+    }
+
+    /// Starts the window of the oldest unacknowledged batch.
+    pub(super) fn acknowledge(&mut self, now: Duration) {
+        let batch = self.unacknowledged.pop_front();
+        self.acknowledged
+            .extend(batch.map(|batch| (now.saturating_add(self.window), batch)));
+    }
+
+    /// Call it for each new reader, while no transaction is open.
+    pub(super) fn inherit(&mut self, now: Duration) {
+        let mut all: Vec<BatchIds> = self.inherited.drain(..).chain(self.unacknowledged.drain(..)).collect();
+        all.extend(self.acknowledged.drain(..).map(|(_, batch)| batch));
+        all.sort_by_key(|batch| batch.sequence);
+        let (mut reader, mut newer) = (None, 0);
+        for batch in all.into_iter().rev() {
+            if reader.replace(batch.reader) != Some(batch.reader) {
+                newer = 0;
+            }
+            let is_in_doubt = newer < IN_DOUBT && !is_injected("InheritedIdsExpire");
+            newer += batch.ids.len();
+            match is_in_doubt {
+                true => self.inherited.push_front(batch),
+                false => self.acknowledged.push_front((now.saturating_add(self.window), batch)),
+            }
+        }
+        self.opened_at = now;
+    }
+
+    /// Returns what can be deleted with the batch of a read that began at this time. After a long downtime, an inherited
+    /// message may still be in the backlog, so its age is not enough.
+    pub(super) fn expired(&self, began: Now, caught_up: bool) -> Expired {
+        let is_drained = caught_up && began.elapsed >= self.opened_at.saturating_add(self.window);
+        let is_old = |batch: &&BatchIds| is_drained && began.wall_ms.saturating_sub(batch.written_ms) > INHERITED_MS;
+        let acknowledged = self.acknowledged.iter().take_while(|(at, _)| *at < began.elapsed);
+        Expired(
+            acknowledged
+                .take(MAX_EXPIRED.min(self.acknowledged.len().saturating_sub(UNCONFIRMED)))
+                .count(),
+            self.inherited.iter().take_while(is_old).take(MAX_EXPIRED).count(),
+        )
+    }
+
+    pub(super) fn batches(&self, expired: Expired) -> impl Iterator<Item = &BatchIds> {
+        let acknowledged = self.acknowledged.iter().take(expired.0).map(|(_, batch)| batch);
+        acknowledged.chain(self.inherited.iter().take(expired.1))
+    }
+
+    pub(super) fn remove(&mut self, expired: Expired) {
+        let acknowledged = self.acknowledged.drain(..expired.0).map(|(_, batch)| batch);
+        for batch in acknowledged.chain(self.inherited.drain(..expired.1)) {
+            for id in batch.ids {
+                if let Some(count) = self.counts.remove(&id).filter(|count| *count > 1) {
+                    self.counts.insert(id, count - 1);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Decides whether a source has reached its `max_lag`.
+
+use std::time::Duration;
+
+use super::runner::Context;
+use crate::{
+    cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, RequestId, TopicPartition},
+    error::Result,
+    runtime::deployment::REQUEST_LIMIT,
+    task::order::processed_below,
+};
+
+const INTERVAL: Duration = Duration::from_millis(500);
+/// Ordered tasks wait for the source's event time, which only advances with a read. So one is allowed if the lag has not
+/// changed for this long.
+const ORDERED_STALL: Duration = Duration::from_secs(3);
+
+pub(super) struct LagLimit {
+    topic: String,
+    max: u64,
+    partitions: Vec<TopicPartition>,
+    request: Option<RequestId>,
+    check_at: Duration,
+    /// The last known lag, and since when it has had that value.
+    lag: Option<(u64, Duration)>,
+    allows_one_read: bool,
+}
+
+impl LagLimit {
+    pub(super) fn new(topic: &str, max: u64) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            max,
+            partitions: Vec::new(),
+            request: None,
+            check_at: Duration::ZERO,
+            lag: None,
+            allows_one_read: false,
+        }
+    }
+
+    /// An unknown lag counts as too high.
+    pub(super) fn is_exceeded(&mut self, cx: &mut Context, now: Duration) -> Result<bool> {
+        match self.check(cx, now) {
+            Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
+            Err(error) => tracing::debug!(topic = self.topic, %error, "could not measure the lag"),
+            Ok(()) => {}
+        }
+        Ok(!self.allows_one_read && self.lag.is_none_or(|(lag, _)| lag > self.max))
+    }
+
+    pub(super) fn note_read(&mut self) {
+        self.allows_one_read = false;
+    }
+
+    fn check(&mut self, cx: &mut Context, now: Duration) -> cluster::Result<()> {
+        if let Some(GroupResponse::FetchOffsets(committed)) = cx.response(&mut self.request).transpose()? {
+            let bounds = cx
+                .admin
+                .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+            let lag_of = |(partition, (first, end)): (&TopicPartition, (i64, i64))| {
+                let offset = committed.iter().find(|offset| offset.partition == *partition);
+                let done = offset.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
+                u64::try_from(end - done).unwrap_or(0)
+            };
+            let lag = self.partitions.iter().zip(bounds).map(lag_of).sum();
+            let is_ordered = cx.b.topology.event_time().ordering_slack().is_some();
+            match self.lag.filter(|(known, _)| *known == lag) {
+                Some((_, since)) if !is_ordered || now < since + ORDERED_STALL => {}
+                stalled => (self.lag, self.allows_one_read) = (Some((lag, now)), stalled.is_some()),
+            }
+        }
+        // A response is lost if it arrives while the split is being claimed.
+        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_LIMIT;
+        if now >= self.check_at && !is_awaited {
+            self.check_at = now + INTERVAL;
+            self.partitions = cx.admin.partitions(std::slice::from_ref(&self.topic), REQUEST_LIMIT)?;
+            self.request = Some(cx.group.send(GroupRequest::FetchOffsets {
+                identity: None,
+                partitions: self.partitions.clone(),
+                require_stable: false,
+            }));
+        }
+        Ok(())
+    }
+}

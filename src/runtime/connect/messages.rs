@@ -1,0 +1,97 @@
+//! Turns a message into a record, or finds why it is invalid.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::{
+    cluster::{self, Admin, ErrorClass},
+    connect::{Message, SourceOptions},
+    log_throttle,
+    runtime::{deployment::REQUEST_LIMIT, sources::SourceRecord},
+};
+
+/// The timestamps that a topic accepts and keeps, relative to the clock.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TimeLimits {
+    retention_ms: Option<i64>,
+    future_ms: Option<i64>,
+}
+
+impl TimeLimits {
+    pub(super) fn of(admin: &mut dyn Admin, topic: &str) -> cluster::Result<Self> {
+        let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_LIMIT) {
+            Err(error) if error.class == ErrorClass::Fatal => {
+                if log_throttle::left_out(&format!("{topic} {error}")).is_some() {
+                    tracing::warn!(topic, %error, "a source cannot check messages against the retention of its topic");
+                }
+                Ok(None)
+            }
+            found => found.map(|mut values| values.pop().flatten()),
+        };
+        let limit = |value: Option<String>| value?.parse::<i64>().ok().filter(|ms| *ms >= 0);
+        if setting("message.timestamp.type")?.is_some_and(|kind| kind == "LogAppendTime") {
+            return Ok(Self::default());
+        }
+        let deletes = setting("cleanup.policy")?.is_none_or(|policy| policy.contains("delete"));
+        Ok(Self {
+            retention_ms: limit(setting("retention.ms")?).filter(|_| deletes),
+            future_ms: limit(setting("message.timestamp.after.max.ms")?),
+        })
+    }
+
+    fn check(self, time: i64, now_ms: i64) -> Result<i64, String> {
+        let problem = match time {
+            ..0 => "is negative",
+            // After the acknowledgement, Kafka would delete the only copy.
+            _ if self.retention_ms.is_some_and(|ms| now_ms - time > ms) => "is older than the topic's retention.ms",
+            _ if self.future_ms.is_some_and(|ms| time - now_ms > ms) => {
+                "exceeds the topic's message.timestamp.after.max.ms"
+            }
+            _ => return Ok(time),
+        };
+        Err(format!("its timestamp {time} {problem}"))
+    }
+}
+
+/// Returns the record, and why it is invalid. An invalid one keeps the key of its message.
+pub(super) fn convert(
+    options: &SourceOptions,
+    limits: TimeLimits,
+    (message, lacks_id): (Message, bool),
+    now_ms: i64,
+) -> (SourceRecord, Option<String>) {
+    let checked = match &message.error {
+        Some(error) => Err(error.clone()),
+        None if lacks_id && !options.at_least_once => {
+            Err("it has no ID; let the publisher set one, or accept duplicates with at_least_once()".to_owned())
+        }
+        None => catch_unwind(AssertUnwindSafe(|| key_and_time(options, limits, &message, now_ms)))
+            .unwrap_or_else(|_| Err("the function for its key or timestamp has panicked".to_owned())),
+    };
+    let (key, timestamp, problem) = match checked {
+        Ok((key, time)) => (key, time, None),
+        Err(problem) => (message.key, now_ms, Some(problem)),
+    };
+    let record = SourceRecord {
+        partition: 0,
+        key,
+        value: message.value,
+        timestamp,
+        headers: message.headers,
+    };
+    (record, problem)
+}
+
+fn key_and_time(
+    options: &SourceOptions,
+    limits: TimeLimits,
+    message: &Message,
+    now_ms: i64,
+) -> Result<(Option<Vec<u8>>, i64), String> {
+    let key = (options.key)(message);
+    if key.is_none() && !options.allows_null_keys {
+        return Err("it has no key; see key(), key_header() and allow_null_keys() of SourceOptions".to_owned());
+    }
+    let time = (options.time)(message, now_ms)
+        .ok_or("it has no timestamp; see time(), time_header() and arrival_time() of SourceOptions")?;
+    Ok((key, limits.check(time, now_ms)?))
+}

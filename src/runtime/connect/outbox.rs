@@ -1,0 +1,204 @@
+//! Sends records, and turns those that are invalid or that Kafka rejects into dead letters.
+//!
+//! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer fails. The outbox remembers
+//! what was rejected for the next producer. Each attempt takes a record one step further: it is sent alone, as a dead
+//! letter, without its value, and without key and headers. So the attempts end.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    cluster::{ErrorClass, Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        deployment::{Attempt, Failure},
+        sources::{SourceRecord, pending, resolve},
+    },
+    task::partition_of,
+};
+
+const OMITTED: &str = "millstream.payload.omitted";
+const ERROR_PREFIX: &str = "__streams.errors.";
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Target {
+    Topic,
+    DeadLetters,
+    Positions,
+}
+
+/// Where the records go, and what their dead letters say.
+pub(super) struct Route {
+    pub(super) topic: String,
+    pub(super) dead_letters: Option<String>,
+    pub(super) positions: String,
+    /// The provenance headers of KIP-1034, without their prefix.
+    pub(super) origin: Vec<(&'static str, String)>,
+    pub(super) now_ms: i64,
+    /// Chooses the partition of records without a key.
+    pub(super) rotation: u64,
+}
+
+impl Route {
+    fn name(&self, target: Target) -> &str {
+        match target {
+            Target::Topic => &self.topic,
+            Target::DeadLetters => self.dead_letters.as_deref().unwrap_or_default(),
+            Target::Positions => &self.positions,
+        }
+    }
+}
+
+struct Item {
+    target: Target,
+    record: SourceRecord,
+    /// Why it cannot be sent in its current form.
+    problem: Option<String>,
+    is_alone: bool,
+    omissions: u8,
+}
+
+impl Item {
+    /// Gives a record with a problem its next form.
+    fn divert(&mut self, route: &Route) -> Result<()> {
+        let Some(problem) = &self.problem else { return Ok(()) };
+        let record = &mut self.record;
+        let header = |name: String, value: &str| (name, Some(value.as_bytes().to_vec()));
+        match (self.target, self.omissions) {
+            (Target::Topic, _) if route.dead_letters.is_some() => {
+                tracing::warn!(topic = route.topic, problem, "a message goes to the dead-letter topic");
+                let origin = route.origin.iter().map(|(name, value)| (*name, value));
+                let all = origin.chain([("message", problem), ("topic", &route.topic)]);
+                (record.headers).extend(all.map(|(name, value)| header(format!("{ERROR_PREFIX}{name}"), value)));
+                // Its own timestamp may be the problem.
+                (self.target, record.timestamp) = (Target::DeadLetters, route.now_ms);
+            }
+            (Target::Topic, _) => {
+                let message = format!("a message cannot be written to {}: {problem}", route.topic);
+                return Err(Error::new(ErrorKind::Processing, message)
+                    .advised("remove the message from its system, or set SourceOptions::dead_letter_topic"));
+            }
+            (Target::DeadLetters, 0) => {
+                (record.value, self.omissions) = (None, 1);
+                record.headers.push(header(OMITTED.to_owned(), "value"));
+            }
+            (Target::DeadLetters, 1) => {
+                // A compacted topic needs a key.
+                (record.key, self.omissions) = (Some(Vec::new()), 2);
+                record.headers.retain(|(name, _)| name.starts_with(ERROR_PREFIX));
+                record
+                    .headers
+                    .iter_mut()
+                    .flat_map(|(_, value)| value)
+                    .for_each(|value| value.truncate(249));
+                record.headers.push(header(OMITTED.to_owned(), "key,value,headers"));
+            }
+            (target, _) => {
+                let message = format!("a record cannot be written to {}: {problem}", route.name(target));
+                return Err(Error::new(ErrorKind::Production, message));
+            }
+        }
+        self.problem = None;
+        Ok(())
+    }
+}
+
+pub(super) struct Outbox {
+    route: Route,
+    items: Vec<Item>,
+    /// The number of items that the current producer has.
+    sent: usize,
+    follows_lone_item: bool,
+    /// Whether the current producer has refused a record that has no further form.
+    has_refused: bool,
+    /// The handles of the current producer, with the partition counts.
+    handles: BTreeMap<Target, (TopicHandle, i32)>,
+}
+
+impl Outbox {
+    pub(super) fn new(route: Route) -> Self {
+        Self {
+            route,
+            items: Vec::new(),
+            sent: 0,
+            follows_lone_item: false,
+            has_refused: false,
+            handles: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn push(&mut self, target: Target, record: SourceRecord, problem: Option<String>) {
+        self.items.push(Item {
+            target,
+            record,
+            problem,
+            is_alone: false,
+            omissions: 0,
+        });
+    }
+
+    pub(super) fn count(&self, target: Target) -> u64 {
+        self.items.iter().filter(|item| item.target == target).count() as u64
+    }
+
+    /// Succeeds once the producer has all records.
+    pub(super) fn poll(&mut self, producer: &mut dyn Producer) -> Attempt {
+        let route = &self.route;
+        if self.sent == 0 {
+            // Before anything is sent, so that a failure leaves no transaction open.
+            let diverted = self.items.iter_mut().try_for_each(|item| item.divert(route));
+            diverted.map_err(Failure::Fatal)?;
+        }
+        while let Some(item) = self.items.get_mut(self.sent) {
+            if (item.is_alone || self.follows_lone_item) && matches!(producer.poll_flush()?, Step::Pending) {
+                return Err(pending("the brokers do not acknowledge records"));
+            }
+            let (topic, partitions) = match self.handles.get(&item.target) {
+                Some(known) => *known,
+                None => {
+                    let topic = resolve(producer, route.name(item.target))?;
+                    let partitions = producer.partition_count(topic)?.max(1);
+                    *self.handles.entry(item.target).or_insert((topic, partitions))
+                }
+            };
+            item.record.partition = match &item.record.key {
+                _ if item.target == Target::Positions => 0,
+                Some(key) => partition_of(key, partitions),
+                None => (route.rotation % partitions as u64) as i32,
+            };
+            match item.record.send(producer, topic) {
+                Ok(Sent::Queued) => (self.sent, self.follows_lone_item) = (self.sent + 1, item.is_alone),
+                Ok(Sent::Full) => {
+                    producer.serve()?;
+                    return Err(pending("the brokers accept no more records"));
+                }
+                Err(error) if error.class == ErrorClass::Refused => {
+                    item.problem = Some(error.message);
+                    // The next producer aborts the transaction before this error is final.
+                    let diverted = item.divert(route).inspect_err(|_| self.has_refused = true);
+                    diverted.map_err(Failure::Retriable)?;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares for another producer after a failure. Returns whether a rejected record was the cause.
+    pub(super) fn rewind(&mut self, refused: &[RefusedRecord]) -> bool {
+        let mut is_cause = std::mem::take(&mut self.has_refused);
+        let by_print: rustc_hash::FxHashMap<_, _> = (refused.iter())
+            .map(|refused| ((&*refused.partition.topic, refused.print), refused))
+            .collect();
+        for item in self.items.iter_mut().filter(|_| !refused.is_empty()) {
+            let record = &item.record;
+            let print = RecordPrint::of(record.key.as_deref(), record.value.as_deref(), Some(record.timestamp));
+            if let Some(refused) = by_print.get(&(self.route.name(item.target), print)) {
+                item.problem = (refused.certain || item.is_alone).then(|| refused.message.clone());
+                (item.is_alone, is_cause) = (true, true);
+            }
+        }
+        (self.sent, self.follows_lone_item) = (0, false);
+        self.handles.clear();
+        is_cause
+    }
+}

@@ -1,0 +1,61 @@
+//! The position record of a split.
+
+use crate::{
+    error::{Error, ErrorKind},
+    runtime::deployment::{Attempt, Failure},
+};
+
+const VERSION: u8 = 1;
+
+/// The default is that of a split without a commit.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// Counts the commits of all owners.
+    pub(crate) sequence: u64,
+    /// Every message with a timestamp up to this one is in the topic, within the allowed disorder. It never decreases.
+    pub(crate) complete_to: Option<i64>,
+    /// Every message that the split had at this time on the owner's wall clock is in the topic.
+    pub(crate) caught_up_ms: Option<i64>,
+    /// The adapter's position.
+    pub(super) resume: Option<Vec<u8>>,
+}
+
+impl Position {
+    /// The version; the sequence and both times, big-endian, with -1 for none; whether the adapter's position follows.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![VERSION];
+        bytes.extend(self.sequence.to_be_bytes());
+        for time in [self.complete_to, self.caught_up_ms] {
+            bytes.extend(time.unwrap_or(-1).to_be_bytes());
+        }
+        bytes.push(self.resume.is_some().into());
+        bytes.extend(self.resume.iter().flatten());
+        bytes
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (sequence, rest) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
+        let (complete_to, rest) = rest.split_first_chunk()?;
+        let (caught_up_ms, rest) = rest.split_first_chunk()?;
+        let (has_resume, rest) = rest.split_first()?;
+        let time = |bytes: &[u8; 8]| Some(i64::from_be_bytes(*bytes)).filter(|time| *time >= 0);
+        Some(Self {
+            sequence: u64::from_be_bytes(*sequence),
+            complete_to: time(complete_to),
+            caught_up_ms: time(caught_up_ms),
+            resume: (*has_resume != 0).then(|| rest.to_vec()),
+        })
+    }
+}
+
+pub(super) fn readable<T>(decoded: Option<T>) -> Attempt<T> {
+    decoded.ok_or_else(|| {
+        let error = Error::new(
+            ErrorKind::TopologyChanged,
+            "its position is corrupt, or from a newer release",
+        );
+        Failure::Fatal(
+            error.advised("upgrade Millstream, or start without a position by giving the source another name"),
+        )
+    })
+}

@@ -1,0 +1,124 @@
+//! Passes a record that a sink's target rejects to the production handler and the dead-letter topic.
+
+use super::{
+    Endpoint,
+    outbox::{Outbox, Route, Target},
+    runner::{Context, Turn},
+};
+use crate::{
+    cluster::{Headers, Producer, ProducerConfig, Step, TopicPartition},
+    connect::{ConnectError, SinkRecord},
+    dsl::engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
+    error::{Error, ErrorKind},
+    runtime::{
+        deployment::{Attempt, Failure},
+        sources::{SourceRecord, pending},
+    },
+    task::task_name,
+};
+
+pub(super) struct Rejection {
+    offset: i64,
+    /// The error that stops the instance, if the handler has decided so.
+    failure: Option<Error>,
+    dead_letter: Option<Outbox>,
+    producer: Option<Box<dyn Producer>>,
+}
+
+impl Rejection {
+    pub(super) fn handle(
+        cx: &Context,
+        turn: Turn,
+        sink: &Endpoint,
+        partition: &TopicPartition,
+        record: SinkRecord,
+        error: ConnectError,
+    ) -> Self {
+        let (handlers, headers, offset) = (&cx.b.config.handlers, Headers::new(), record.offset);
+        (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
+        let context = ErrorContext {
+            task_id: &task_name(turn.task),
+            node: &sink.name,
+            topic: Some(&sink.topic),
+            partition: partition.partition,
+            offset,
+            timestamp: record.timestamp,
+            headers: &headers,
+            source_key: record.key.as_deref(),
+            source_value: record.value.as_deref(),
+        };
+        let cause = ProcessError::caused(ProcessErrorKind::Production, &sink.name.as_str().into(), error.clone());
+        let failure = (handlers.production.on_production_error(&context, &cause) == Response::Fail).then(|| {
+            Error::new(ErrorKind::Production, format!("the target rejects a record: {error}"))
+                .offset(offset)
+                .advised("correct the target, or install a production handler that skips the record")
+        });
+        let dead_letter = handlers.dead_letter_topic.as_deref().map(|topic| {
+            let mut outbox = Outbox::new(Route {
+                topic: sink.topic.clone(),
+                dead_letters: Some(topic.to_owned()),
+                positions: String::new(),
+                origin: vec![
+                    ("exception", "Production".to_owned()),
+                    ("partition", partition.partition.to_string()),
+                    ("offset", offset.to_string()),
+                    ("sink", sink.name.clone()),
+                ],
+                now_ms: turn.now.wall_ms,
+                rotation: offset.cast_unsigned(),
+            });
+            let record = SourceRecord {
+                partition: 0,
+                key: record.key,
+                value: record.value,
+                timestamp: record.timestamp,
+                headers: record.headers,
+            };
+            outbox.push(Target::Topic, record, Some(error.to_string()));
+            outbox
+        });
+        Self {
+            offset,
+            failure,
+            dead_letter,
+            producer: None,
+        }
+    }
+
+    /// Returns the offset of the record once it may be skipped.
+    pub(super) fn poll(&mut self, cx: &mut Context) -> Attempt<i64> {
+        if let Some(outbox) = &mut self.dead_letter {
+            let mut producer = match self.producer.take().or_else(|| cx.idle_producer.take()) {
+                Some(producer) => producer,
+                None => {
+                    let config = ProducerConfig {
+                        client_id: cx.client_id.clone(),
+                        transactional_id: None,
+                        transaction_timeout: cx.b.config.transaction_timeout,
+                    };
+                    cx.b.cluster.producer(&config, cx.waker.clone())?
+                }
+            };
+            let flushed = outbox
+                .poll(producer.as_mut())
+                .and_then(|()| match producer.poll_flush()? {
+                    Step::Done(()) => Ok(()),
+                    Step::Pending => Err(pending("a dead letter is not acknowledged")),
+                });
+            match flushed {
+                Ok(()) => cx.idle_producer = Some(producer),
+                Err(failure @ Failure::Pending(_)) => {
+                    self.producer = Some(producer);
+                    return Err(failure);
+                }
+                Err(_) if outbox.rewind(&producer.take_refused()) => {
+                    return Err(Failure::Unfinished(Default::default()));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        self.failure
+            .take()
+            .map_or(Ok(self.offset), |error| Err(Failure::Fatal(error)))
+    }
+}

@@ -1,0 +1,62 @@
+//! The backoff of a split or sink partition, and the report of its errors.
+
+use std::time::Duration;
+
+use crate::{
+    connect::{
+        ConnectError, ConnectErrorKind,
+        status::{Activity, Role, StatusEntry},
+    },
+    error::{Error, ErrorKind},
+    log_throttle,
+    runtime::deployment::Failure,
+};
+
+const FIRST_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Retry {
+    /// The failures since the last progress.
+    pub(super) failures: u32,
+    /// When the next attempt is due.
+    pub(super) at: Duration,
+}
+
+impl Retry {
+    pub(super) fn failed(&mut self, status: &StatusEntry, error: &Error, now: Duration) {
+        self.at = now + (FIRST_BACKOFF * (1 << self.failures.min(8))).min(MAX_BACKOFF);
+        self.failures = self.failures.saturating_add(1);
+        report(status, error);
+        status.update(|status| status.activity = Activity::Retrying);
+    }
+}
+
+/// Counts and logs an error that the split or partition survives.
+pub(super) fn report(status: &StatusEntry, error: &Error) {
+    let (key, error) = (&status.key, error.message());
+    status.update(|status| {
+        status.errors += 1;
+        status.last_error = Some(error.to_owned());
+    });
+    if let Some(repeated) = log_throttle::left_out(&format!("{} {error}", key.name)) {
+        match key.role {
+            Role::Source => tracing::warn!(source = key.name, split = key.part, error, repeated, "a source retries"),
+            Role::Sink => tracing::warn!(sink = key.name, partition = key.part, error, repeated, "a sink retries"),
+        }
+    }
+}
+
+pub(super) fn of_adapter(error: ConnectError, kind: ErrorKind) -> Error {
+    Error::new(kind, error.to_string())
+        .advised("correct the adapter's settings or its system, then start again")
+        .caused_by(error)
+}
+
+/// `kind` is that of the error that stops the instance.
+pub(super) fn adapter_failure(error: ConnectError, kind: ErrorKind) -> Failure {
+    match error.kind() {
+        ConnectErrorKind::Unavailable => Failure::Retriable(of_adapter(error, kind)),
+        ConnectErrorKind::Rejected | ConnectErrorKind::Fatal => Failure::Fatal(of_adapter(error, kind)),
+    }
+}

@@ -1,0 +1,309 @@
+//! Starts and stops the splits of one source, or the partitions of one sink, as their tasks come and go.
+//!
+//! Part `i` runs where task `i mod n` of its sub-topology is active. This only decides who works: two owners at once are
+//! safe, because the protocols fence.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{Endpoint, SinkPlan, SourcePlan, sink::SinkWorker, source::SourceWorker};
+use crate::{
+    clock::Now,
+    cluster::{
+        self, Admin, Consumer, ConsumerConfig, ErrorClass, GroupClient, GroupResponse, Isolation, Producer, RequestId,
+        TaskId, Waker,
+    },
+    error::{Error, ErrorKind, Result},
+    log_throttle,
+    runtime::{Next, State, assembly::Blueprint, deployment::REQUEST_LIMIT, stream::UncaughtAction},
+};
+
+/// The interval at which the assignment is looked at.
+const TICK: Duration = Duration::from_millis(100);
+/// The interval at which partition counts are looked up. Instances must agree on them soon after a change.
+const REFRESH: Duration = Duration::from_secs(10);
+/// How long a worker may take to complete what it has begun.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A split of a source, or a partition of a sink.
+pub(super) trait Worker: Send {
+    /// Returns `Stopped` only when it is asked to stop. An error stops the instance.
+    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next>;
+
+    /// Releases what it has in the shared clients.
+    fn release(&mut self, _cx: &mut Context) {}
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    pub(super) now: Now,
+    /// The task that the worker moves with.
+    pub(super) task: TaskId,
+    /// Whether it must complete what it has begun, and stop.
+    pub(super) is_stopping: bool,
+}
+
+/// The clients that the workers share.
+pub(super) struct Context {
+    pub(super) b: Arc<Blueprint>,
+    pub(super) client_id: String,
+    pub(super) waker: Arc<dyn Waker>,
+    pub(super) admin: Box<dyn Admin>,
+    /// For the group of the sink, or that of the application.
+    pub(super) group: Box<dyn GroupClient>,
+    /// The responses that have arrived for this step.
+    responses: Vec<(RequestId, cluster::Result<GroupResponse>)>,
+    consumer: Option<Box<dyn Consumer>>,
+    /// For the next dead letter of a sink.
+    pub(super) idle_producer: Option<Box<dyn Producer>>,
+}
+
+impl Context {
+    /// Returns the response to `request` once it has arrived, and clears the request.
+    pub(super) fn response(&mut self, request: &mut Option<RequestId>) -> Option<cluster::Result<GroupResponse>> {
+        let index = self.responses.iter().position(|(id, _)| Some(*id) == *request)?;
+        *request = None;
+        Some(self.responses.swap_remove(index).1)
+    }
+
+    pub(super) fn consumer(&mut self) -> Result<&mut dyn Consumer> {
+        let consumer = match self.consumer.take() {
+            Some(consumer) => consumer,
+            None => {
+                let config = ConsumerConfig {
+                    client_id: self.client_id.clone(),
+                    isolation: Isolation::ReadCommitted,
+                };
+                self.b.consumer(&config, self.waker.clone())?
+            }
+        };
+        Ok(self.consumer.insert(consumer).as_mut())
+    }
+}
+
+enum Plan {
+    Source(Arc<SourcePlan>),
+    Sink(Arc<SinkPlan>),
+}
+
+impl Plan {
+    fn endpoint(&self) -> (&'static str, &Endpoint) {
+        match self {
+            Self::Source(source) => ("source", &source.endpoint),
+            Self::Sink(sink) => ("sink", &sink.endpoint),
+        }
+    }
+}
+
+struct Slot {
+    worker: Box<dyn Worker>,
+    task: TaskId,
+    stop_by: Option<Duration>,
+}
+
+pub(crate) struct Runner {
+    plan: Plan,
+    cx: Context,
+    slots: BTreeMap<usize, Slot>,
+    /// The numbers of parts and of tasks.
+    counts: Option<(usize, usize)>,
+    refresh_at: Duration,
+    tick_at: Duration,
+}
+
+impl Runner {
+    /// Returns one for each source and sink, with its waker.
+    pub(crate) fn all<W: Waker + Default + 'static>(
+        b: &Arc<Blueprint>,
+        client_id: &str,
+    ) -> Result<Vec<(Self, Arc<W>)>> {
+        let sources = b.connectors.sources.iter().cloned().map(Plan::Source);
+        let plans = sources.chain(b.connectors.sinks.iter().cloned().map(Plan::Sink));
+        let runner = |plan: Plan| {
+            let (role, endpoint) = plan.endpoint();
+            let (client_id, waker) = (format!("{client_id}-{role}-{}", endpoint.name), Arc::new(W::default()));
+            let group = match &plan {
+                Plan::Source(_) => &b.config.application_id,
+                Plan::Sink(sink) => &sink.group,
+            };
+            let cx = Context {
+                b: b.clone(),
+                waker: waker.clone(),
+                admin: b.cluster.admin(&client_id)?,
+                group: b.cluster.group(&client_id, group, waker.clone())?,
+                client_id,
+                responses: Vec::new(),
+                consumer: None,
+                idle_producer: None,
+            };
+            let runner = Self {
+                plan,
+                cx,
+                slots: BTreeMap::new(),
+                counts: None,
+                refresh_at: Duration::ZERO,
+                tick_at: Duration::ZERO,
+            };
+            Ok((runner, waker))
+        };
+        plans.map(runner).collect()
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.cx.client_id
+    }
+
+    pub(crate) fn step(&mut self, now: Now) -> Next {
+        let stepped = catch_unwind(AssertUnwindSafe(|| self.try_step(now)));
+        let stepped = stepped.unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "its thread has panicked")));
+        stepped.unwrap_or_else(|error| {
+            self.fail(error);
+            Next::Stopped
+        })
+    }
+
+    fn try_step(&mut self, now: Now) -> Result<Next> {
+        let b = &self.cx.b;
+        let is_closing = b.stop.requested() || matches!(b.state.state(), State::PendingShutdown | State::PendingError);
+        if b.stop.kill() || is_closing && self.slots.is_empty() {
+            return Ok(Next::Stopped);
+        }
+        if is_closing || now.elapsed >= self.tick_at {
+            self.tick_at = now.elapsed + TICK;
+            let owned = if is_closing { BTreeMap::new() } else { self.owned(now)? };
+            self.follow(&owned, now);
+        }
+        let cx = &mut self.cx;
+        cx.responses.clear();
+        cx.responses.extend(std::iter::from_fn(|| cx.group.poll()));
+        if let Some(Err(error)) = cx.consumer.as_mut().map(|consumer| consumer.serve())
+            && error.class == ErrorClass::Fatal
+        {
+            return Err(error.into());
+        }
+        let (mut wake_at, mut errors) = (self.tick_at, Vec::new());
+        self.slots.retain(|_, slot| {
+            let turn = Turn {
+                now,
+                task: slot.task,
+                is_stopping: slot.stop_by.is_some(),
+            };
+            match slot.worker.step(cx, turn) {
+                Err(error) => errors.push(error),
+                Ok(Next::Stopped) => {}
+                Ok(_) if slot.stop_by.is_some_and(|at| now.elapsed >= at) => {
+                    tracing::warn!(
+                        thread = cx.client_id,
+                        "stopped with a batch in flight; the next owner may repeat it"
+                    );
+                }
+                Ok(next) => {
+                    wake_at = wake_at.min(if let Next::WaitUntil(at) = next {
+                        at
+                    } else {
+                        now.elapsed
+                    });
+                    return true;
+                }
+            }
+            slot.worker.release(cx);
+            wake_at = now.elapsed;
+            false
+        });
+        // The other workers stop in order.
+        errors.into_iter().for_each(|error| self.fail(error));
+        Ok(match wake_at <= now.elapsed {
+            true => Next::Again,
+            false => Next::WaitUntil(wake_at),
+        })
+    }
+
+    /// Returns the parts that belong to this instance, with their tasks.
+    fn owned(&mut self, now: Now) -> Result<BTreeMap<usize, TaskId>> {
+        let subtopology = self.plan.endpoint().1.subtopology;
+        let active: BTreeSet<i32> = self.cx.b.places.assignment().partitions(subtopology, false).collect();
+        if active.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        if now.elapsed >= self.refresh_at {
+            match self.look_up_counts() {
+                Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH),
+                Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
+                missing => {
+                    self.refresh_at = now.elapsed + 5 * TICK;
+                    let cause = missing
+                        .err()
+                        .map_or("a topic is missing".to_owned(), |error| error.message);
+                    if log_throttle::left_out(&format!("{} {cause}", self.name())).is_some() {
+                        tracing::warn!(thread = self.name(), cause, "could not look up partition counts");
+                    }
+                }
+            }
+        }
+        let (parts, tasks) = self.counts.unwrap_or((0, 1));
+        let task_of = |part: usize| TaskId {
+            subtopology,
+            partition: (part % tasks) as i32,
+        };
+        let all = (0..parts).map(|part| (part, task_of(part)));
+        Ok(all.filter(|(_, task)| active.contains(&task.partition)).collect())
+    }
+
+    fn look_up_counts(&mut self) -> cluster::Result<Option<(usize, usize)>> {
+        let (b, endpoint) = (&self.cx.b, self.plan.endpoint().1);
+        let own = b
+            .topology
+            .subtopologies()
+            .iter()
+            .filter(|s| s.id == endpoint.subtopology);
+        let named = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
+        let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).collect();
+        let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().collect();
+        let found = self.cx.admin.partition_counts(&Vec::from_iter(topics), REQUEST_LIMIT)?;
+        let count = |topic: &String| found.iter().find(|(name, _)| name == topic).map(|(_, n)| *n as usize);
+        let tasks = inputs
+            .iter()
+            .try_fold(1, |most: usize, topic| Some(most.max(count(topic)?)));
+        let parts = match &self.plan {
+            Plan::Source(source) => Some(source.splits.len()),
+            Plan::Sink(_) => count(&endpoint.topic),
+        };
+        Ok(parts.zip(tasks))
+    }
+
+    fn follow(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
+        for (part, slot) in &mut self.slots {
+            match owned.get(part) {
+                Some(task) => (slot.task, slot.stop_by) = (*task, None),
+                None => slot.stop_by = slot.stop_by.or(Some(now.elapsed + STOP_TIMEOUT)),
+            }
+        }
+        for (&part, &task) in owned {
+            self.slots.entry(part).or_insert_with(|| Slot {
+                worker: match &self.plan {
+                    Plan::Source(source) => Box::new(SourceWorker::new(&self.cx, source, part, now)),
+                    Plan::Sink(sink) => Box::new(SinkWorker::new(&self.cx, sink, part as i32, now)),
+                },
+                task,
+                stop_by: None,
+            });
+        }
+    }
+
+    /// It is never replaced, because the same message would be delivered and fail again.
+    fn fail(&self, error: Error) {
+        let (b, (role, endpoint)) = (&self.cx.b, self.plan.endpoint());
+        let what = format!("the {role} {} ({}) has failed", endpoint.name, endpoint.description);
+        let error = error.after(&what).that_ends();
+        tracing::error!(%error, "stopping the instance");
+        if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
+            b.stop.request_of_all();
+        }
+        b.state.fail(error);
+        b.stop.request();
+    }
+}

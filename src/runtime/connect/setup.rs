@@ -1,0 +1,273 @@
+//! Checks the sources and sinks at start-up, and creates their topics.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use super::{
+    Connectors, Endpoint, SinkPlan, SourcePlan,
+    adapter::{AdapterTask, Outcome},
+    retry::of_adapter,
+};
+use crate::{
+    clock::Now,
+    cluster::{Admin, Isolation, Waker},
+    config::StreamsConfig,
+    connect::{ConnectError, ConnectErrorKind, SinkOptions, SourceOptions},
+    dsl::engine::{TopicRef, Topology, calls::Spawn},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        deployment::{Attempt, Failure, REQUEST_LIMIT},
+        sources::create_positions_topic,
+        topology::repartition_topics,
+        wake::ThreadWaker,
+    },
+};
+
+const POLL: Duration = Duration::from_millis(2);
+const BACKOFF: Duration = Duration::from_millis(200);
+/// How long the brokers get to create a missing topic.
+const TOPIC_CREATION: Duration = Duration::from_secs(2);
+
+/// The sources and sinks of a builder, with their topics.
+#[derive(Clone, Default)]
+pub(crate) struct Declared {
+    pub(crate) sources: Vec<(String, SourceOptions)>,
+    pub(crate) sinks: Vec<(String, SinkOptions)>,
+}
+
+/// Its steps return `None` when they are done, or else the backoff before the next one.
+pub(crate) struct Setup {
+    config: StreamsConfig,
+    sources: Vec<SourcePlan>,
+    sinks: Vec<SinkPlan>,
+    /// The number of adapters that have been checked, sources first.
+    checked: usize,
+    call: Option<AdapterTask<(), Vec<String>>>,
+    last_error: Option<ConnectError>,
+    /// When the current check began.
+    since: Option<Duration>,
+    has_topics: bool,
+}
+
+impl Setup {
+    /// Checks the declarations against the topology.
+    pub(crate) fn new(
+        declared: Declared,
+        topology: &Topology,
+        config: &StreamsConfig,
+        executor: &Arc<dyn Spawn>,
+    ) -> Result<Self> {
+        let id = &config.application_id;
+        let mut names = BTreeSet::new();
+        let mut endpoint = |role: &'static str, topic: String, name: Option<String>, description: String| {
+            let name = name.unwrap_or_else(|| topic.clone());
+            let is_first = names.insert((role, name.clone()));
+            let subtopology = validate(topology, id, (&topic, &name), is_first)
+                .map_err(|error| error.after(&format!("the {role} {name} cannot be used")))?;
+            Ok::<_, Error>(Endpoint {
+                name,
+                topic,
+                description,
+                subtopology,
+                executor: executor.clone(),
+            })
+        };
+        let (mut sources, mut sinks) = (Vec::new(), Vec::new());
+        for (topic, options) in declared.sources {
+            validate_source(topology, config, &topic, &options)?;
+            sources.push(SourcePlan {
+                endpoint: endpoint("source", topic, options.name.clone(), options.adapter.describe())?,
+                options,
+                splits: Vec::new(),
+            });
+        }
+        for (topic, SinkOptions { adapter, name }) in declared.sinks {
+            let endpoint = endpoint("sink", topic, name, adapter.describe())?;
+            let group = format!("{id}-sink-{}", endpoint.name);
+            sinks.push(SinkPlan {
+                endpoint,
+                adapter,
+                group,
+            });
+        }
+        Ok(Self {
+            config: config.clone(),
+            sources,
+            sinks,
+            checked: 0,
+            call: None,
+            last_error: None,
+            since: None,
+            has_topics: false,
+        })
+    }
+
+    /// Lets each adapter check its settings, and finds the splits of the sources.
+    pub(crate) fn check_adapters(&mut self, now: Now) -> Result<Option<Duration>> {
+        while let Some(endpoint) = self.unchecked() {
+            let what = format!("{} ({})", endpoint.name, endpoint.description);
+            let timeout = self.config.startup_timeout;
+            let is_late = now.elapsed >= *self.since.get_or_insert(now.elapsed) + timeout;
+            let outcome = match self.poll_call() {
+                Ok(Some(splits)) => Ok(splits),
+                Ok(None) if !is_late => return Ok(Some(POLL)),
+                Ok(None) => Err((self.last_error.take())
+                    .unwrap_or_else(|| ConnectError::unavailable(format!("no response within {timeout:?}")))),
+                Err(error) => Err(error),
+            };
+            self.call = None;
+            let is_transient = |error: &ConnectError| error.kind() == ConnectErrorKind::Unavailable;
+            match (self.sources.get_mut(self.checked), outcome) {
+                (Some(source), Ok(splits)) => source.splits = sorted(splits, &what)?,
+                (Some(_), Err(error)) if is_transient(&error) && !is_late => {
+                    self.last_error = Some(error);
+                    return Ok(Some(BACKOFF));
+                }
+                (Some(_), Err(error)) => return Err(not_started(error, &format!("the source {what}"))),
+                (None, Ok(_)) => {}
+                (None, Err(error)) if is_transient(&error) => {
+                    tracing::warn!(sink = what, %error, "a sink is unavailable, so its settings are unchecked");
+                }
+                (None, Err(error)) => return Err(not_started(error, &format!("the sink {what}"))),
+            }
+            (self.checked, self.since, self.last_error) = (self.checked + 1, None, None);
+        }
+        Ok(None)
+    }
+
+    fn unchecked(&self) -> Option<&Endpoint> {
+        self.endpoints().nth(self.checked)
+    }
+
+    fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
+        let sinks = self.sinks.iter().map(|sink| &sink.endpoint);
+        self.sources.iter().map(|source| &source.endpoint).chain(sinks)
+    }
+
+    fn poll_call(&mut self) -> Outcome<Option<Vec<String>>> {
+        if let Some(endpoint) = self.unchecked().filter(|_| self.call.is_none()) {
+            let source = self.sources.get(self.checked).map(|s| s.options.adapter.clone());
+            let sink = self.checked.checked_sub(self.sources.len());
+            let sink = sink.and_then(|n| self.sinks.get(n)).map(|s| s.adapter.clone());
+            let waker: Arc<dyn Waker> = Arc::new(ThreadWaker::default());
+            self.call = Some(AdapterTask::spawn(&endpoint.executor, &waker, |port| async move {
+                if let Some(sink) = sink {
+                    sink.check().await?;
+                }
+                let splits = match source {
+                    Some(source) => source.splits().await?,
+                    None => Vec::new(),
+                };
+                port.reply(splits);
+                Ok(())
+            }));
+        }
+        self.call.as_ref().map_or(Ok(None), AdapterTask::poll)
+    }
+
+    /// Creates the positions topic, and lets the brokers create the others if they are configured to.
+    pub(crate) fn create_topics(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
+        if self.has_topics || self.endpoints().next().is_none() {
+            return Ok(None);
+        }
+        let waited = now.elapsed - *self.since.get_or_insert(now.elapsed);
+        match self.try_create_topics(admin) {
+            Ok(()) => self.has_topics = true,
+            Err(Failure::Pending(_)) if waited < TOPIC_CREATION => return Ok(Some(BACKOFF)),
+            Err(Failure::Retriable(_)) if waited < self.config.startup_timeout => return Ok(Some(BACKOFF)),
+            Err(Failure::Unfinished(backoff)) => return Ok(Some(backoff)),
+            Err(Failure::Pending(error) | Failure::Retriable(error) | Failure::Fatal(error)) => return Err(error),
+        }
+        Ok(None)
+    }
+
+    fn try_create_topics(&self, admin: &mut dyn Admin) -> Attempt {
+        let dead_letters = self.sources.iter().filter_map(|s| s.options.dead_letter_topic.clone());
+        let topics = self.endpoints().map(|endpoint| endpoint.topic.clone());
+        let topics: BTreeSet<String> = topics.chain(dead_letters).collect();
+        let missing = admin.auto_create_topics(&Vec::from_iter(topics), REQUEST_LIMIT)?;
+        if !missing.is_empty() {
+            let message = format!("topics of sources or sinks are missing: {}", missing.join(", "));
+            let error = Error::new(ErrorKind::MissingSourceTopic, message);
+            return Err(Failure::Pending(
+                error.advised("create the topics or correct their names"),
+            ));
+        }
+        if !self.sources.is_empty() {
+            create_positions_topic(admin, &self.config)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(&mut self) -> Arc<Connectors> {
+        Arc::new(Connectors {
+            sources: self.sources.drain(..).map(Arc::new).collect(),
+            sinks: self.sinks.drain(..).map(Arc::new).collect(),
+        })
+    }
+}
+
+fn invalid(message: impl Into<String>, advice: &'static str) -> Error {
+    Error::new(ErrorKind::Configuration, message).advised(advice)
+}
+
+fn has(topics: &[TopicRef], topic: &str) -> bool {
+    topics
+        .iter()
+        .any(|t| matches!(t, TopicRef::External(name) if **name == *topic))
+}
+
+/// Returns the first sub-topology that reads or writes the topic, or else the first of all.
+fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &str), is_first: bool) -> Result<u32> {
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    if name.is_empty() || !name.chars().all(is_legal) {
+        return Err(invalid("its name is invalid", "use letters, digits, '.', '_' and '-'"));
+    }
+    if !is_first {
+        return Err(invalid("another has the same name", "give each a name with named()"));
+    }
+    if repartition_topics(topology, application_id).any(|internal| internal == topic) {
+        let message = "a repartition topic is purged, and may have ordering markers";
+        return Err(invalid(message, "use an input or output topic"));
+    }
+    let all = topology.subtopologies();
+    let user = all.iter().find(|s| has(&s.sources, topic) || has(&s.sinks, topic));
+    let no_task = || {
+        invalid(
+            "it moves with a task, and the topology has none",
+            "add a stream or a table",
+        )
+    };
+    user.or(all.first()).map(|s| s.id).ok_or_else(no_task)
+}
+
+fn validate_source(topology: &Topology, config: &StreamsConfig, topic: &str, options: &SourceOptions) -> Result<()> {
+    if config.isolation() != Isolation::ReadCommitted {
+        let message =
+            format!("{topic} is written in transactions, and the application would also read the aborted ones");
+        return Err(invalid(message, "remove read_committed(false)"));
+    }
+    if options.max_lag.is_some() && !topology.subtopologies().iter().any(|s| has(&s.sources, topic)) {
+        let message = format!("the source of {topic} has a max_lag, but no stream or table reads that topic by name");
+        return Err(invalid(message, "remove max_lag"));
+    }
+    if options.dead_letter_topic.as_deref() == Some(topic) {
+        let message = format!("the source of {topic} has that topic as its dead-letter topic");
+        return Err(invalid(message, "choose another dead-letter topic"));
+    }
+    Ok(())
+}
+
+/// Orders numbered splits by their number, so that a new one does not move the others.
+fn sorted(mut splits: Vec<String>, source: &str) -> Result<Vec<String>> {
+    splits.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
+    splits.dedup();
+    if splits.is_empty() || splits.iter().any(|split| split.contains('\0')) {
+        let message = format!("the source {source} has no split, or one with a NUL in its name");
+        return Err(invalid(message, "correct the adapter's settings"));
+    }
+    Ok(splits)
+}
+
+fn not_started(error: ConnectError, what: &str) -> Error {
+    of_adapter(error, ErrorKind::Configuration).after(&format!("{what} cannot start"))
+}

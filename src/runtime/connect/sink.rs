@@ -1,0 +1,346 @@
+//! Publishes one partition of a topic.
+//!
+//! The worker reads its group's offset, opens a writer, and resumes from that offset or the target's. It collects the next
+//! batch while one is written, and commits only what has been written. After a failure it starts over, and holds no record
+//! until the target is back.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    SinkPlan,
+    adapter::{self, AdapterTask, FromWriter},
+    rejection::Rejection,
+    retry::{Retry, adapter_failure, report},
+    runner::{Context, Turn, Worker},
+    sink_offset::{SinkOffset, topic_id},
+};
+use crate::{
+    clock::Now,
+    cluster::{
+        ErrorClass, Fetched, GroupIdentity, GroupRequest, GroupResponse, Headers, Isolation, RequestId, StartOffset,
+        TopicPartition,
+    },
+    connect::{
+        SinkPartition, SinkRecord,
+        status::{Role, StatusEntry, StatusKey},
+    },
+    dsl::engine::RawRecord,
+    dsl::engine::mutants::is_injected,
+    error::{ErrorKind, Result},
+    failpoint::fail_point,
+    runtime::{
+        Next,
+        deployment::{Attempt, Failure, REQUEST_LIMIT, retry_if_missing},
+    },
+};
+
+const BATCH_RECORDS: usize = 1_000;
+const BATCH_BYTES: usize = 4 << 20;
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+/// An unchanged offset is committed again, because it would expire, and because a previous owner can overwrite it.
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(5);
+
+type Writer = AdapterTask<Vec<SinkRecord>, FromWriter>;
+
+enum Stage {
+    Backoff,
+    /// Fetches the group's offset.
+    Fetching(Option<RequestId>),
+    /// Has the ID of the topic.
+    Opening(Writer, String),
+    Publishing(Box<Pipeline>),
+}
+
+struct Pipeline {
+    writer: Writer,
+    is_writing: bool,
+    /// The rest of a rejected batch, with the first part at the end.
+    parts: Vec<Vec<SinkRecord>>,
+    rejection: Option<Rejection>,
+    /// The next batch, with its size.
+    next: (Vec<SinkRecord>, usize),
+    /// The consumer's position.
+    position: i64,
+}
+
+pub(super) struct SinkWorker {
+    plan: Arc<SinkPlan>,
+    partition: TopicPartition,
+    status: StatusEntry,
+    stage: Stage,
+    retry: Retry,
+    offset: Option<SinkOffset>,
+    /// The offset of the last commit, unless that has failed.
+    committed: Option<i64>,
+    commit: Option<RequestId>,
+    commit_sent_at: Duration,
+}
+
+impl SinkWorker {
+    pub(super) fn new(cx: &Context, plan: &Arc<SinkPlan>, partition: i32, now: Now) -> Self {
+        let endpoint = &plan.endpoint;
+        let key = StatusKey {
+            role: Role::Sink,
+            name: endpoint.name.clone(),
+            part: partition.to_string(),
+        };
+        let statuses = &cx.b.metrics.registry.connectors;
+        Self {
+            plan: plan.clone(),
+            partition: TopicPartition::new(endpoint.topic.as_str(), partition),
+            status: statuses.register(key, &endpoint.topic, &endpoint.description, now.elapsed),
+            stage: Stage::Backoff,
+            retry: Retry::default(),
+            offset: None,
+            committed: None,
+            commit: None,
+            commit_sent_at: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether there is more to do at once.
+    fn advance(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
+        match &mut self.stage {
+            Stage::Publishing(_) => return self.publish(cx, turn),
+            _ if turn.is_stopping => self.stage = Stage::Backoff,
+            Stage::Backoff if turn.now.elapsed < self.retry.at => {}
+            Stage::Backoff => {
+                self.stage = Stage::Fetching(Some(cx.group.send(GroupRequest::FetchOffsets {
+                    identity: None,
+                    partitions: vec![self.partition.clone()],
+                    require_stable: false,
+                })));
+                return Ok(true);
+            }
+            Stage::Fetching(request) => {
+                if let Some(GroupResponse::FetchOffsets(offsets)) = cx.response(request).transpose()? {
+                    self.open(cx, offsets.first().map(SinkOffset::of))?;
+                }
+            }
+            Stage::Opening(writer, _) => {
+                let reply = writer.poll().map_err(|e| adapter_failure(e, ErrorKind::Production))?;
+                if let Some(FromWriter::Opened(stored)) = reply {
+                    self.resume(cx, stored)?;
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    fn bounds(&self, cx: &mut Context) -> Attempt<(i64, i64)> {
+        let partitions = std::slice::from_ref(&self.partition);
+        let bounds = cx.admin.offsets(partitions, Isolation::ReadUncommitted, REQUEST_LIMIT);
+        Ok(bounds.map_err(retry_if_missing)?.pop().unwrap_or_default())
+    }
+
+    fn open(&mut self, cx: &mut Context, committed: Option<SinkOffset>) -> Attempt {
+        let (endpoint, (first, end)) = (&self.plan.endpoint, self.bounds(cx)?);
+        let mut ids = cx
+            .admin
+            .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_LIMIT)?;
+        let topic_id = topic_id(ids.pop().flatten(), &endpoint.topic);
+        let known = self.offset.take().into_iter().chain(committed);
+        self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
+        let lag = end - self.offset.as_ref().map_or(first, |offset| offset.next);
+        self.status.update(|status| status.lag = u64::try_from(lag).ok());
+        let partition = SinkPartition {
+            name: format!("{}-{}", self.plan.group, self.partition.partition),
+            topic: endpoint.topic.clone(),
+            topic_id: topic_id.clone(),
+            partition: self.partition.partition,
+        };
+        // Committed while the target is down, so that it is an error if retention deletes these records.
+        if self.offset.is_none() {
+            self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
+        }
+        let body = |port| adapter::write(port, self.plan.adapter.clone(), partition);
+        self.stage = Stage::Opening(AdapterTask::spawn(&endpoint.executor, &cx.waker, body), topic_id);
+        Ok(())
+    }
+
+    fn resume(&mut self, cx: &mut Context, stored: Option<i64>) -> Attempt {
+        let Stage::Opening(writer, topic_id) = std::mem::replace(&mut self.stage, Stage::Backoff) else {
+            return Ok(());
+        };
+        let log = self.bounds(cx)?;
+        let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
+        let consumer = cx.consumer().map_err(Failure::Fatal)?;
+        (consumer.assign(&self.partition, StartOffset::At(offset.next))).map_err(retry_if_missing)?;
+        self.stage = Stage::Publishing(Box::new(Pipeline {
+            writer,
+            is_writing: false,
+            parts: Vec::new(),
+            rejection: None,
+            next: Default::default(),
+            position: offset.next,
+        }));
+        self.offset = Some(offset);
+        Ok(())
+    }
+
+    fn publish(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
+        let (Stage::Publishing(pipeline), Some(offset)) = (&mut self.stage, &mut self.offset) else {
+            return Ok(false);
+        };
+        let now = turn.now.elapsed;
+        match (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))? {
+            Some(FromWriter::Written(records)) => {
+                fail_point("sink-written");
+                let end = records.last().map_or(offset.next, |last| last.offset + 1);
+                (offset.written, offset.next, pipeline.is_writing, self.retry.failures) = (end, end, false, 0);
+                self.status
+                    .advance(now, |status| status.records += records.len() as u64);
+            }
+            Some(FromWriter::Rejected(mut records, error)) => {
+                pipeline.is_writing = false;
+                if records.len() > 1 {
+                    let second = records.split_off(records.len() / 2);
+                    pipeline.parts.extend([second, records]);
+                } else {
+                    let handle =
+                        |record| Rejection::handle(cx, turn, &self.plan.endpoint, &self.partition, record, error);
+                    pipeline.rejection = records.pop().map(handle);
+                }
+            }
+            Some(FromWriter::Opened(_)) | None => {}
+        }
+        if let Some(rejection) = &mut pipeline.rejection {
+            offset.next = rejection.poll(cx)? + 1;
+            pipeline.rejection = None;
+            self.status.advance(now, |status| status.rejected += 1);
+        }
+        if turn.is_stopping {
+            return Ok(false);
+        }
+        let end = pipeline.fetch(cx, &self.partition)?;
+        if !pipeline.is_writing {
+            let records = (pipeline.parts.pop()).unwrap_or_else(|| std::mem::take(&mut pipeline.next).0);
+            pipeline.is_writing = !records.is_empty();
+            if !pipeline.is_writing || is_injected("SinkOffsetBeforeWrite") {
+                offset.next = pipeline.position;
+            }
+            if pipeline.is_writing {
+                pipeline.writer.send(records);
+            } else if end == Some(offset.next) {
+                self.retry.failures = 0;
+                self.status.advance(now, |_| {});
+            }
+        }
+        if let Some(end) = end {
+            self.status
+                .update(|status| status.lag = Some(u64::try_from(end - offset.next).unwrap_or(0)));
+        }
+        Ok(false)
+    }
+
+    /// Returns when the next commit is due, if the offset is not committed yet.
+    fn commit(&mut self, cx: &mut Context, turn: Turn) -> Result<Option<Duration>> {
+        let now = turn.now.elapsed;
+        let has_failed = match cx.response(&mut self.commit) {
+            Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
+            Some(Err(error)) => {
+                report(&self.status, &error.into());
+                self.committed = None;
+                true
+            }
+            Some(Ok(_)) => {
+                fail_point("sink-committed");
+                false
+            }
+            None => false,
+        };
+        let Some(offset) = &self.offset else { return Ok(None) };
+        let is_new = self.committed != Some(offset.next);
+        let due = match is_new {
+            true if turn.is_stopping && !has_failed => now,
+            true => self.commit_sent_at + COMMIT_INTERVAL,
+            // While it fails, it may be a zombie.
+            false if matches!(self.stage, Stage::Publishing(_)) && !turn.is_stopping => {
+                self.commit_sent_at + RECOMMIT_INTERVAL
+            }
+            false => Duration::MAX,
+        };
+        if self.commit.is_none() && now >= due {
+            (self.committed, self.commit_sent_at) = (Some(offset.next), now);
+            self.commit = Some(cx.group.send(GroupRequest::CommitOffsets {
+                identity: GroupIdentity::non_member(&self.plan.group),
+                offsets: vec![offset.to_commit(&self.partition)],
+            }));
+        }
+        Ok(match self.commit {
+            Some(_) => Some(now + COMMIT_INTERVAL),
+            None => is_new.then_some(due),
+        })
+    }
+}
+
+impl Pipeline {
+    /// Fills the next batch. Returns the end of the partition, if it is known.
+    fn fetch(&mut self, cx: &mut Context, partition: &TopicPartition) -> Attempt<Option<i64>> {
+        let consumer = cx.consumer().map_err(Failure::Fatal)?;
+        let (records, bytes) = &mut self.next;
+        while records.len() < BATCH_RECORDS && *bytes < BATCH_BYTES {
+            // An offset that is out of range is examined when the worker starts over.
+            match (consumer.fetch(partition, BATCH_RECORDS - records.len())).map_err(retry_if_missing)? {
+                Fetched::Records(batch) if !batch.is_empty() => {
+                    for record in (0..batch.len()).map(|n| batch.get(n)) {
+                        *bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+                        self.position = record.offset + 1;
+                        records.push(owned(&record));
+                    }
+                }
+                Fetched::End { position } => {
+                    self.position = self.position.max(position);
+                    return Ok(Some(self.position));
+                }
+                Fetched::Records(_) | Fetched::Nothing => break,
+            }
+        }
+        Ok(consumer.end(partition))
+    }
+}
+
+fn owned(record: &RawRecord<'_>) -> SinkRecord {
+    let (decoded, mut headers) = (Headers::new(), Vec::new());
+    record.headers.read_into(&decoded);
+    decoded.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
+    SinkRecord {
+        offset: record.offset,
+        timestamp: record.timestamp,
+        key: record.key.map(<[u8]>::to_vec),
+        value: record.value.map(<[u8]>::to_vec),
+        headers,
+    }
+}
+
+impl Worker for SinkWorker {
+    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next> {
+        let again = match self.advance(cx, turn) {
+            Ok(again) => again,
+            Err(Failure::Pending(_)) => false,
+            Err(Failure::Unfinished(_)) => true,
+            Err(Failure::Retriable(error)) => {
+                self.release(cx);
+                self.retry.failed(&self.status, &error, turn.now.elapsed);
+                false
+            }
+            Err(Failure::Fatal(error)) => return Err(error.at(self.partition.topic.clone(), self.partition.partition)),
+        };
+        let commit_at = self.commit(cx, turn)?;
+        let is_busy = matches!(&self.stage, Stage::Publishing(p) if p.is_writing || p.rejection.is_some());
+        Ok(match commit_at {
+            _ if again => Next::Again,
+            None if turn.is_stopping && !is_busy => Next::Stopped,
+            _ => Next::WaitUntil(commit_at.unwrap_or(Duration::MAX)),
+        })
+    }
+
+    fn release(&mut self, cx: &mut Context) {
+        if let Stage::Publishing(_) = std::mem::replace(&mut self.stage, Stage::Backoff)
+            && let Ok(consumer) = cx.consumer()
+        {
+            consumer.unassign(&self.partition);
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The progress of a sink partition as its group stores it, and where a writer resumes.
+
+use crate::{
+    cluster::{OffsetToCommit, TopicId, TopicPartition},
+    error::{Error, ErrorKind, Result},
+};
+
+const PREFIX: &str = "millstream-sink:1:";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct SinkOffset {
+    /// Empty for an offset that an operator has set.
+    pub(super) topic_id: String,
+    /// The offset after the last written record.
+    pub(super) written: i64,
+    /// The next offset to read. From `written` up to it there are only markers, aborted records and skipped ones.
+    pub(super) next: i64,
+}
+
+/// Falls back on the name for brokers that have no IDs.
+pub(super) fn topic_id(id: Option<TopicId>, topic: &str) -> String {
+    id.map_or_else(|| topic.to_owned(), |id| format!("{:032x}", id.bits()))
+}
+
+impl SinkOffset {
+    pub(super) fn of(committed: &OffsetToCommit) -> Self {
+        let fields = committed
+            .metadata
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.split_once(':'));
+        let (topic_id, written) = fields.unwrap_or_default();
+        Self {
+            topic_id: topic_id.to_owned(),
+            written: written.parse().unwrap_or(0),
+            next: committed.offset,
+        }
+    }
+
+    pub(super) fn to_commit(&self, partition: &TopicPartition) -> OffsetToCommit {
+        OffsetToCommit {
+            partition: partition.clone(),
+            offset: self.next,
+            metadata: format!("{PREFIX}{}:{}", self.topic_id, self.written),
+        }
+    }
+
+    pub(super) fn belongs_to(&self, topic_id: &str) -> bool {
+        self.topic_id.is_empty() || self.topic_id == topic_id
+    }
+
+    /// `stored` is the offset in the target, and `first..end` the log.
+    pub(super) fn resume(known: Option<&Self>, stored: Option<i64>, topic_id: &str, log: (i64, i64)) -> Result<Self> {
+        let (first, end) = log;
+        let (written, next) = match (stored, known) {
+            (Some(stored), Some(known)) if stored >= known.written => (stored, stored.max(known.next)),
+            // The target may have lost its last writes, together with their offset.
+            (Some(stored), _) => (stored, stored),
+            (None, Some(known)) => (known.written, known.next),
+            (None, None) => (first, first),
+        };
+        if next < first {
+            let message = format!("the records from offset {next} to {first} were deleted before they were published");
+            return Err(Error::new(ErrorKind::OffsetsLost, message).advised(
+                "raise the topic's retention; to accept the loss, reset the sink's group with kafka-consumer-groups \
+                 --reset-offsets --to-earliest",
+            ));
+        }
+        if next > end {
+            let message = format!("it has published up to offset {next}, but the log ends at {end}");
+            return Err(Error::new(ErrorKind::OffsetsLost, message)
+                .advised("check whether the topic was truncated; another name for the sink publishes it again"));
+        }
+        Ok(Self {
+            topic_id: topic_id.to_owned(),
+            written,
+            next,
+        })
+    }
+}

@@ -1,0 +1,377 @@
+//! Copies one split of a source to its topic.
+//!
+//! The worker fences the previous owner, reads what is stored, and opens a reader. It commits one batch while it reads the
+//! next, and acknowledges a batch after its commit. If the outcome of a commit is unknown it starts over: the stored
+//! position or IDs then say which messages are new.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    SourcePlan,
+    adapter::{self, AdapterTask, FromReader, ToReader},
+    ids::{BatchIds, StoredIds, key_prefix},
+    lag::LagLimit,
+    messages::TimeLimits,
+    position::{Position, readable},
+    retry::{Retry, adapter_failure, report},
+    runner::{Context, Turn, Worker},
+    transaction::{Read, Split, Stored, Transaction},
+};
+use crate::{
+    clock::Now,
+    cluster::Isolation,
+    connect::{
+        Limit, Recovery,
+        status::{Activity, Role, StatusEntry, StatusKey},
+    },
+    dsl::engine::mutants::is_injected,
+    error::{Error, ErrorKind, Result},
+    failpoint::fail_point,
+    runtime::{
+        Next,
+        deployment::{Attempt, Failure},
+        sources::{PositionReader, SourceWriter},
+    },
+};
+
+const BATCH_MESSAGES: usize = 10_000;
+const BATCH_BYTES: usize = 4 << 20;
+const IDLE_WAIT: Duration = Duration::from_millis(200);
+/// The wait of a read during a commit, and the least duration of an empty one. The acknowledgement is queued behind it.
+const SHORT_WAIT: Duration = Duration::from_millis(2);
+/// The longest pause after a batch that has emptied the split, so that a trickle does not cost a transaction per message.
+const LINGER: Duration = Duration::from_millis(100);
+/// The interval at which an idle source commits its position, if event time depends on it.
+const EVENT_TIME_INTERVAL: Duration = Duration::from_millis(500);
+/// Otherwise it only tells `until_caught_up` on other instances, and finds out whether it has been fenced.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// The scan of the positions topic has no waker.
+const SCAN_POLL: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(50);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
+
+/// A scan of the positions topic.
+struct Claim {
+    positions: PositionReader,
+    /// The encoded IDs, by the end of their key.
+    ids: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+struct Reader {
+    task: AdapterTask<ToReader, FromReader>,
+    /// See [`BatchIds::reader`].
+    id: u64,
+    /// When the read in flight was requested.
+    reading: Option<Now>,
+    /// The batch after the one that is being committed.
+    next: Option<Read>,
+    read_at: Duration,
+    acknowledging: usize,
+}
+
+pub(super) struct SourceWorker {
+    split: Split,
+    status: StatusEntry,
+    writer: Option<SourceWriter>,
+    /// Until the writer may be used.
+    claim: Option<Claim>,
+    stored: Option<Stored>,
+    /// A new one is opened only without a transaction, so a transaction belongs to this reader if there is one.
+    reader: Option<Reader>,
+    transaction: Option<Transaction>,
+    lag: Option<LagLimit>,
+    retry: Retry,
+    /// Since when Kafka's response is pending.
+    pending_since: Option<Duration>,
+    /// The group must accept a heartbeat from after this time before the split is claimed again. Otherwise a zombie and the
+    /// new owner would keep fencing each other.
+    doubted_ms: Option<i64>,
+    idle_commit_at: Duration,
+}
+
+impl SourceWorker {
+    pub(super) fn new(cx: &Context, plan: &Arc<SourcePlan>, index: usize, now: Now) -> Self {
+        let (endpoint, name) = (&plan.endpoint, plan.splits[index].clone());
+        let key = StatusKey {
+            role: Role::Source,
+            name: endpoint.name.clone(),
+            part: name.clone(),
+        };
+        let statuses = &cx.b.metrics.registry.connectors;
+        Self {
+            status: statuses.register(key, &endpoint.topic, &endpoint.description, now.elapsed),
+            split: Split {
+                plan: plan.clone(),
+                application_id: cx.b.config.application_id.clone(),
+                key: plan.key(&name),
+                name,
+                limits: TimeLimits::default(),
+            },
+            writer: None,
+            claim: None,
+            stored: None,
+            reader: None,
+            transaction: None,
+            lag: plan.options.max_lag.map(|max| LagLimit::new(&endpoint.topic, max)),
+            retry: Retry::default(),
+            pending_since: None,
+            doubted_ms: None,
+            idle_commit_at: Duration::ZERO,
+        }
+    }
+
+    fn receive(&mut self, linger: Duration, now: Now) -> Attempt {
+        let Some(reader) = &mut self.reader else { return Ok(()) };
+        while let Some(reply) = (reader.task.poll()).map_err(|error| adapter_failure(error, ErrorKind::Processing))? {
+            match reply {
+                FromReader::Read(batch) => {
+                    let began = reader.reading.take().unwrap_or(now);
+                    if batch.messages.is_empty() {
+                        reader.read_at = began.elapsed + SHORT_WAIT;
+                    } else {
+                        fail_point("source-read");
+                        reader.read_at = now.elapsed + if batch.caught_up { linger } else { Duration::ZERO };
+                    }
+                    reader.next = Some(Read {
+                        batch,
+                        began,
+                        reader: reader.id,
+                    });
+                }
+                FromReader::Acknowledged => {
+                    fail_point("source-acknowledged");
+                    (reader.acknowledging, self.retry.failures) = (reader.acknowledging - 1, 0);
+                    self.stored.iter_mut().for_each(|s| s.ids.acknowledge(now.elapsed));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Succeeds once it has a writer that is ready, and no batch to commit.
+    fn write(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
+        loop {
+            self.claim(cx, turn)?;
+            if self.transaction.is_none() && !turn.is_stopping {
+                self.begin(cx, turn.now)?;
+            }
+            let (Some(transaction), Some(writer)) = (&mut self.transaction, &mut self.writer) else {
+                return Ok(());
+            };
+            transaction.poll(writer)?;
+            self.writer.take_if(|writer| !writer.is_reusable());
+            self.committed(turn.now);
+        }
+    }
+
+    fn claim(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
+        let (b, split) = (&cx.b, &mut self.split);
+        if self.writer.is_none() {
+            let is_confirmed = |since_ms| b.places.assignment().is_active_since(turn.task, since_ms);
+            if turn.now.elapsed < self.retry.at || !self.doubted_ms.is_none_or(is_confirmed) || turn.is_stopping {
+                return Err(Failure::Unfinished(POLL));
+            }
+            let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
+            split.limits = TimeLimits::of(cx.admin.as_mut(), topic)?;
+            self.writer = Some(SourceWriter::waking(&*b.cluster, &b.config, &split.key, topic, waker)?);
+            self.claim = Some(Claim {
+                positions: PositionReader::new(&split.application_id, &split.key),
+                ids: BTreeMap::new(),
+            });
+        }
+        let (Some(writer), Some(Claim { positions, ids })) = (&mut self.writer, &mut self.claim) else {
+            return Ok(());
+        };
+        writer.fence(positions)?;
+        let prefix = key_prefix(&split.key);
+        let visit = |key: &[u8], value: Option<&[u8]>| match (key.strip_prefix(&prefix[..]), value) {
+            (Some(sequence), Some(value)) => drop(ids.insert(sequence.to_vec(), value.to_vec())),
+            (Some(sequence), None) => drop(ids.remove(sequence)),
+            (None, _) => {}
+        };
+        positions.poll_with(&*b.cluster, cx.admin.as_mut(), Isolation::ReadUncommitted, visit)?;
+        let last = positions
+            .last
+            .as_ref()
+            .map(|(_, bytes)| readable(Position::decode(bytes)));
+        let position = last.transpose()?.unwrap_or_default();
+        // If nothing was committed meanwhile, the batches in hand are still the next ones.
+        if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
+            let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
+                Recovery::Redelivery { window } => window,
+                Recovery::Position => Duration::ZERO,
+            });
+            for (sequence, value) in std::mem::take(ids) {
+                all.insert(readable(BatchIds::decode(&sequence, &value))?);
+            }
+            (self.stored, self.reader, self.transaction) = (Some(Stored { position, ids: all }), None, None);
+        }
+        (self.claim, self.doubted_ms, self.pending_since) = (None, None, None);
+        Ok(())
+    }
+
+    /// Makes a transaction of the next batch, unless there is nothing to store.
+    fn begin(&mut self, cx: &Context, now: Now) -> Attempt {
+        let (Some(reader), Some(stored)) = (&mut self.reader, &self.stored) else {
+            return Ok(());
+        };
+        let Some(read) = reader.next.take() else { return Ok(()) };
+        let batch = &read.batch;
+        if batch.messages.is_empty() {
+            self.retry.failures = 0;
+            let has_moved = batch.position.is_some() && batch.position != stored.position.resume;
+            if !has_moved && now.elapsed < self.idle_commit_at {
+                self.status.advance(now.elapsed, |status| {
+                    status.lag = batch.backlog;
+                    status.caught_up_ms = batch.caught_up.then_some(read.began.wall_ms).or(status.caught_up_ms);
+                });
+                return Ok(());
+            }
+        } else if is_injected("AcknowledgedBeforeCommit") {
+            reader.acknowledge();
+        }
+        let time = cx.b.topology.event_time();
+        let holds_time = time.ordering_slack().is_some() || time.idle_delay().is_some();
+        self.idle_commit_at = now.elapsed + if holds_time { EVENT_TIME_INTERVAL } else { IDLE_INTERVAL };
+        self.transaction = Some(Transaction::new(&self.split, stored, read, now.wall_ms)?);
+        Ok(())
+    }
+
+    fn committed(&mut self, now: Now) {
+        let (Some(transaction), Some(stored)) = (self.transaction.take(), &mut self.stored) else {
+            return;
+        };
+        self.pending_since = None;
+        self.status.advance(now.elapsed, |status| transaction.count(status));
+        if transaction.messages > 0 && !is_injected("AcknowledgedBeforeCommit") {
+            fail_point("source-committed");
+            self.reader.iter_mut().for_each(Reader::acknowledge);
+        }
+        transaction.apply(stored);
+    }
+
+    /// Handles a failure of [`write`](Self::write). Returns how long to wait.
+    fn recover(&mut self, cx: &Context, failure: Failure, now: Now) -> Result<Duration> {
+        // By then the coordinator has aborted the transaction, and the new owner may need the messages.
+        let timeout = cx.b.config.transaction_timeout + TIMEOUT_MARGIN;
+        let (error, is_fatal) = match failure {
+            Failure::Unfinished(wait) => {
+                self.pending_since = None;
+                return Ok(wait);
+            }
+            Failure::Pending(_) if now.elapsed < *self.pending_since.get_or_insert(now.elapsed) + timeout => {
+                return Ok(if self.claim.is_some() { SCAN_POLL } else { POLL });
+            }
+            Failure::Pending(error) | Failure::Retriable(error) => (error, false),
+            Failure::Fatal(error) => (error, true),
+        };
+        let refused = self.writer.take().map(SourceWriter::into_refused).unwrap_or_default();
+        (self.claim, self.pending_since) = (None, None);
+        if self.transaction.as_mut().is_some_and(|t| t.outbox.rewind(&refused)) {
+            // The reader stays, because the system would only deliver the same message again.
+            report(&self.status, &error);
+            return Ok(Duration::ZERO);
+        }
+        if is_fatal {
+            return Err(error);
+        }
+        if error.kind() == ErrorKind::Migrated || self.retry.failures > 0 {
+            self.doubted_ms = Some(now.wall_ms);
+        }
+        self.retry.failed(&self.status, &error, now.elapsed);
+        (self.reader, self.transaction) = (None, None);
+        Ok(POLL)
+    }
+
+    /// Opens a reader or requests a read, if one is due. Returns when to look again.
+    fn read(&mut self, cx: &mut Context, now: Now) -> Result<Duration> {
+        let later = now.elapsed + IDLE_INTERVAL;
+        let Some(stored) = self
+            .stored
+            .as_mut()
+            .filter(|_| self.writer.is_some() && self.claim.is_none())
+        else {
+            return Ok(later);
+        };
+        if self.reader.is_none() && self.transaction.is_none() && now.elapsed >= self.retry.at {
+            stored.ids.inherit(now.elapsed);
+            self.reader = Some(Reader::open(cx, &self.split, &stored.position));
+        }
+        let is_paused = match &mut self.lag {
+            Some(lag) => lag.is_exceeded(cx, now.elapsed)?,
+            None => false,
+        };
+        let Some(reader) = self.reader.as_mut().filter(|r| r.reading.is_none() && r.next.is_none()) else {
+            return Ok(later);
+        };
+        if is_paused {
+            self.status.update(|status| status.activity = Activity::Paused);
+            return Ok(later);
+        }
+        if now.elapsed < reader.read_at {
+            return Ok(reader.read_at);
+        }
+        let is_committing = self.transaction.as_ref().is_some_and(|t| t.messages > 0);
+        let wait = if is_committing { SHORT_WAIT } else { IDLE_WAIT };
+        reader
+            .task
+            .send(ToReader::Read(Limit::new(BATCH_MESSAGES, BATCH_BYTES, wait)));
+        reader.reading = Some(now);
+        self.lag.iter_mut().for_each(LagLimit::note_read);
+        Ok(later)
+    }
+}
+
+impl Reader {
+    fn open(cx: &Context, split: &Split, position: &Position) -> Self {
+        let (source, name, resume) = (
+            split.plan.options.adapter.clone(),
+            split.name.clone(),
+            position.resume.clone(),
+        );
+        let body = |port| adapter::read(port, source, name, resume);
+        Self {
+            task: AdapterTask::spawn(&split.plan.endpoint.executor, &cx.waker, body),
+            id: position.sequence,
+            reading: None,
+            next: None,
+            read_at: Duration::ZERO,
+            acknowledging: 0,
+        }
+    }
+
+    fn acknowledge(&mut self) {
+        self.task.send(ToReader::Acknowledge);
+        self.acknowledging += 1;
+    }
+}
+
+impl Worker for SourceWorker {
+    fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next> {
+        let now = turn.now;
+        let in_split = |error: Error, split: &Split| error.after(&format!("split {}", split.name));
+        match self.receive(cx.b.config.effective_commit_interval().min(LINGER), now) {
+            Ok(()) | Err(Failure::Unfinished(_)) => {}
+            Err(Failure::Fatal(error)) => return Err(in_split(error, &self.split)),
+            // A commit in flight continues. Its messages are recognized when they are delivered again.
+            Err(Failure::Pending(error) | Failure::Retriable(error)) => {
+                self.reader = None;
+                self.retry.failed(&self.status, &error, now.elapsed);
+            }
+        }
+        let wait = match self.write(cx, turn) {
+            Ok(()) => IDLE_INTERVAL,
+            Err(failure) => (self.recover(cx, failure, now)).map_err(|error| in_split(error, &self.split))?,
+        };
+        if !turn.is_stopping {
+            return Ok(Next::WaitUntil(self.read(cx, now)?.min(now.elapsed + wait)));
+        }
+        let is_committing = self.transaction.is_some() && self.writer.is_some();
+        Ok(
+            match is_committing || self.reader.as_ref().is_some_and(|r| r.acknowledging > 0) {
+                true => Next::WaitUntil(now.elapsed + wait),
+                false => Next::Stopped,
+            },
+        )
+    }
+}

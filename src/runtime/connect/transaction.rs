@@ -1,0 +1,170 @@
+//! The transaction that stores one batch of a source, with its position and its message IDs.
+
+use std::collections::VecDeque;
+
+use rustc_hash::FxHashSet;
+
+use super::{
+    SourcePlan,
+    ids::{BatchIds, Expired, StoredIds, digest},
+    messages::{TimeLimits, convert},
+    outbox::{Outbox, Route, Target},
+    position::Position,
+};
+use crate::{
+    clock::{Now, before},
+    connect::{Batch, Recovery, status::Status},
+    dsl::topology::HistoryPlan,
+    error::{Error, ErrorKind},
+    failpoint::fail_point,
+    runtime::{
+        deployment::{Attempt, Failure},
+        sources::{SourceRecord, SourceWriter},
+    },
+};
+
+/// What the positions topic has for a split.
+#[derive(Default)]
+pub(super) struct Stored {
+    pub(super) position: Position,
+    pub(super) ids: StoredIds,
+}
+
+/// A batch that has not been committed.
+pub(super) struct Read {
+    pub(super) batch: Batch,
+    pub(super) began: Now,
+    /// See [`BatchIds::reader`].
+    pub(super) reader: u64,
+}
+
+/// What stays the same for all batches of a split.
+pub(super) struct Split {
+    pub(super) plan: std::sync::Arc<SourcePlan>,
+    pub(super) application_id: String,
+    pub(super) name: String,
+    pub(super) key: String,
+    pub(super) limits: TimeLimits,
+}
+
+pub(super) struct Transaction {
+    pub(super) outbox: Outbox,
+    position: Position,
+    ids: Option<BatchIds>,
+    expired: Expired,
+    /// Including duplicates and invalid ones.
+    pub(super) messages: u64,
+    backlog: Option<u64>,
+    is_sent: bool,
+}
+
+impl Transaction {
+    pub(super) fn new(split: &Split, stored: &Stored, read: Read, now_ms: i64) -> Attempt<Self> {
+        let (options, Read { batch, began, reader }) = (&split.plan.options, read);
+        let (sequence, messages) = (stored.position.sequence + 1, batch.messages.len() as u64);
+        let redelivers = options.adapter.recovery() != Recovery::Position;
+        if !redelivers && messages > 0 && batch.position.is_none() {
+            let error = Error::new(
+                ErrorKind::Processing,
+                "the adapter has returned messages without a position",
+            );
+            return Err(Failure::Fatal(
+                error.advised("set Batch::position, or use Recovery::Redelivery"),
+            ));
+        }
+        let mut outbox = Outbox::new(split.route(sequence, now_ms));
+        let (mut ids, mut seen) = (Vec::new(), FxHashSet::default());
+        let mut latest = batch.caught_up.then_some(began.wall_ms);
+        for message in batch.messages {
+            let id = message
+                .id
+                .as_deref()
+                .filter(|id| redelivers && !id.is_empty())
+                .map(digest);
+            if let Some(id) = id {
+                let is_first = seen.insert(id);
+                ids.extend(is_first.then_some(id));
+                if !is_first || stored.ids.contains(id) {
+                    continue;
+                }
+            }
+            let (record, problem) = convert(options, split.limits, (message, redelivers && id.is_none()), now_ms);
+            // A timestamp in the future says nothing about the messages that are still to come.
+            latest = latest.max(Some(record.timestamp).filter(|time| problem.is_none() && *time <= now_ms));
+            outbox.push(Target::Topic, record, problem);
+        }
+        let ids = (redelivers && messages > 0).then_some(BatchIds {
+            sequence,
+            reader,
+            written_ms: now_ms,
+            ids,
+        });
+        let expired = stored.ids.expired(began, batch.caught_up);
+        let deleted = stored.ids.batches(expired).map(|batch| (batch, None));
+        for (batch, value) in deleted.chain(ids.iter().map(|ids| (ids, Some(ids.encode())))) {
+            let record = SourceRecord {
+                partition: 0,
+                key: Some(batch.key(&split.key)),
+                value,
+                timestamp: now_ms,
+                headers: Vec::new(),
+            };
+            outbox.push(Target::Positions, record, None);
+        }
+        // The next message may have the same timestamp as the latest.
+        let complete_to = latest.map(|time| before(time - 1, options.max_disorder));
+        let position = Position {
+            sequence,
+            complete_to: complete_to.filter(|time| *time >= 0).max(stored.position.complete_to),
+            caught_up_ms: (batch.caught_up.then_some(began.wall_ms)).or(stored.position.caught_up_ms),
+            resume: batch.position.or_else(|| stored.position.resume.clone()),
+        };
+        Ok(Self {
+            outbox,
+            position,
+            ids,
+            expired,
+            messages,
+            backlog: batch.backlog,
+            is_sent: false,
+        })
+    }
+
+    /// Succeeds once it is committed.
+    pub(super) fn poll(&mut self, writer: &mut SourceWriter) -> Attempt {
+        let producer = writer.transaction()?;
+        self.outbox.poll(producer)?;
+        if !std::mem::replace(&mut self.is_sent, true) && self.messages > 0 {
+            producer.serve()?;
+            fail_point("source-sent");
+        }
+        writer.commit(&VecDeque::new(), &self.position.encode())
+    }
+
+    pub(super) fn count(&self, status: &mut Status) {
+        let (records, rejected) = (self.outbox.count(Target::Topic), self.outbox.count(Target::DeadLetters));
+        status.records += records;
+        status.rejected += rejected;
+        status.duplicates += self.messages - records - rejected;
+        (status.lag, status.caught_up_ms) = (self.backlog, self.position.caught_up_ms.max(status.caught_up_ms));
+    }
+
+    pub(super) fn apply(self, stored: &mut Stored) {
+        stored.position = self.position;
+        stored.ids.remove(self.expired);
+        self.ids.into_iter().for_each(|ids| stored.ids.insert(ids));
+    }
+}
+
+impl Split {
+    fn route(&self, sequence: u64, now_ms: i64) -> Route {
+        Route {
+            topic: self.plan.endpoint.topic.clone(),
+            dead_letters: self.plan.options.dead_letter_topic.clone(),
+            positions: HistoryPlan::positions_topic(&self.application_id),
+            origin: vec![("exception", "Source".to_owned()), ("source", self.key.clone())],
+            now_ms,
+            rotation: sequence,
+        }
+    }
+}
