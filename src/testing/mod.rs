@@ -1,5 +1,6 @@
 //! Testing without Kafka, like `kafka-streams-test-utils`. [`TopologyTestDriver`] pipes single records through a
 //! topology. [`Simulator`] runs several instances of an application on a simulated cluster and injects faults.
+//! [`check_source`] and [`check_sink`] test an adapter for another system.
 //!
 //! # Testing under faults
 //!
@@ -34,6 +35,7 @@
 //!
 //! A failing seed always reproduces the failure, and [`Simulator::trace`] shows every step.
 mod actor;
+mod adapters;
 mod calls;
 mod changes;
 mod checks;
@@ -59,6 +61,7 @@ pub use self::client_bugs::Mistaken;
 #[doc(hidden)]
 pub use self::run::Stage;
 pub use self::{
+    adapters::{check_sink, check_source, check_unordered_source},
     faults::Faults,
     observation::{Observation, Observed},
     report::{Failure, Run, SeenRecord},

@@ -1,0 +1,49 @@
+//! Checks an adapter against the contract of [`Source`](crate::connect::Source) or [`Sink`](crate::connect::Sink).
+
+mod sink;
+mod source;
+
+use std::{fmt::Display, time::Duration};
+
+pub use sink::check_sink;
+pub use source::{check_source, check_unordered_source};
+
+use crate::connect::ConnectError;
+
+type Checked<T = ()> = Result<T, ConnectError>;
+
+/// How long a call may take, and how long the system may take to deliver the next message.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+fn broken(rule: &str, observed: impl Display) -> ConnectError {
+    ConnectError::fatal(format!("the adapter breaks the rule `{rule}`: {observed}"))
+}
+
+fn require(holds: bool, rule: &str, observed: impl Display) -> Checked {
+    if holds { Ok(()) } else { Err(broken(rule, observed)) }
+}
+
+/// Returns the adapter's result, or fails if there is none in time.
+async fn in_time<T>(method: &str, call: impl Future<Output = T>) -> Checked<T> {
+    let result = tokio::time::timeout(PATIENCE, call).await;
+    result.map_err(|_| broken("waiting", format!("`{method}` did not return within {PATIENCE:?}")))
+}
+
+/// Makes a call that must succeed.
+async fn call<T>(method: &str, call: impl Future<Output = Checked<T>>) -> Checked<T> {
+    in_time(method, call).await?.map_err(|error| failed(method, &error))
+}
+
+fn failed(method: &str, error: &ConnectError) -> ConnectError {
+    broken("success", format!("`{method}` failed as {:?}: {error}", error.kind()))
+}
+
+fn check_description(description: &str) -> Checked {
+    require(!description.is_empty(), "description", "it is empty")?;
+    let mut authorities = description
+        .split("://")
+        .skip(1)
+        .filter_map(|rest| rest.split(['/', ' ']).next());
+    let has_password = authorities.any(|part| part.rsplit_once('@').is_some_and(|(user, _)| user.contains(':')));
+    require(!has_password, "description", "it contains a URL with a password")
+}

@@ -1,0 +1,200 @@
+//! Writes to a sink as successive owners do, and compares the target with what they were told.
+
+use std::{collections::BTreeMap, time::SystemTime};
+
+use super::{Checked, broken, call, check_description, in_time, require};
+use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRecord, SinkWriter};
+
+/// Checks a sink against a running system whose target is empty.
+///
+/// Keys are decimal text, and values are JSON such as `{"n":7}`. One record has no key and a value that is not text; the
+/// sink may reject it. `read_back` is called once, at the end. With an independent client, it returns the `n` of each
+/// value in the target, in the target's order, or sorted if there is none. It skips any other value.
+///
+/// # Errors
+///
+/// The error names the first rule that the adapter breaks. The last three apply to a sink that stores offsets.
+///
+/// | Rule | What must hold |
+/// |---|---|
+/// | `success` | No call fails, except as the other rules say. |
+/// | `description` | It is not empty and contains no URL with a password. |
+/// | `durability` | The target has each record as soon as its write has returned, and no other. |
+/// | `order` | Records keep their order, and the last value of a key wins. |
+/// | `rejection` | A record that the target cannot take is rejected, and the writer remains usable. |
+/// | `stored offset` | It follows the last record of its partition, and no record is applied twice. |
+/// | `zombie` | After another writer has written, a write fails as unavailable and has no effect. |
+/// | `topic ID` | An offset that was stored for another topic ID is void. |
+pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u64>) -> Result<(), ConnectError> {
+    check_description(&sink.describe())?;
+    call("check", sink.check()).await?;
+    let mut run = Run {
+        sink,
+        id: uuid::Uuid::new_v4().simple().to_string(),
+        stores_offsets: false,
+        expected: Vec::new(),
+    };
+    let first = run.partition(0, "a");
+    let mut writer = run.open(&first, None, "stored offset").await?;
+    run.write(&mut *writer, [3, 4, 7]).await?;
+    // More than one request of most systems holds.
+    run.write(&mut *writer, 10..310).await?;
+    drop(writer);
+    run.stores_offsets = call("open", sink.open(&first)).await?.next_offset().is_some();
+
+    let mut writer = run.open(&first, Some(310), "stored offset").await?;
+    run.write_one_key_twice(&mut *writer, 310).await?;
+    run.write_a_bad_record(&mut *writer, 320).await?;
+    drop(writer);
+    let mut other = run.open(&run.partition(1, "a"), None, "stored offset").await?;
+    run.write(&mut *other, [3]).await?;
+
+    let mut former = Some(run.open(&first, Some(323), "stored offset").await?);
+    if run.stores_offsets {
+        run.race(&first, Some(323)).await?;
+        run.race(&run.partition(2, "a"), None).await?;
+    } else {
+        former = None;
+    }
+    let recreated = run.partition(0, "b");
+    let mut writer = run.open(&recreated, None, "topic ID").await?;
+    // The offset is that which the former writer has read, so only the topic ID tells them apart.
+    run.write(&mut *writer, [3, 322]).await?;
+    if let Some(former) = &mut former {
+        run.write_as_zombie(&mut **former, 323).await?;
+    }
+    drop(writer);
+    let mut writer = run.open(&recreated, Some(323), "topic ID").await?;
+    run.write(&mut *writer, [323]).await?;
+    // The writer still exists, so a flush on drop cannot help it.
+    run.compare(&read_back().await)
+}
+
+/// How often the target may have a record.
+#[derive(Clone, Copy, PartialEq)]
+enum Expected {
+    Written,
+    /// A target with one value per key does not have it.
+    Replaced,
+    /// It was in a rejected batch, and was then written alone.
+    Retried,
+    Fenced,
+}
+
+struct Run<'a> {
+    sink: &'a dyn Sink,
+    id: String,
+    stores_offsets: bool,
+    /// By the record's number.
+    expected: Vec<Expected>,
+}
+
+impl Run<'_> {
+    fn partition(&self, partition: i32, generation: &str) -> SinkPartition {
+        SinkPartition {
+            name: format!("check-{}-{partition}", self.id),
+            topic: "check".into(),
+            topic_id: format!("{}{generation}", self.id),
+            partition,
+        }
+    }
+
+    fn record(&mut self, offset: i64, expected: Expected) -> SinkRecord {
+        let number = self.expected.len();
+        self.expected.push(expected);
+        SinkRecord {
+            offset,
+            timestamp: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64,
+            key: Some(number.to_string().into()),
+            value: Some(format!(r#"{{"n":{number}}}"#).into()),
+            headers: Vec::new(),
+        }
+    }
+
+    async fn open(&self, partition: &SinkPartition, next: Option<i64>, rule: &str) -> Checked<Box<dyn SinkWriter>> {
+        let writer = call("open", self.sink.open(partition)).await?;
+        let (found, next) = (writer.next_offset(), next.filter(|_| self.stores_offsets));
+        require(found == next, rule, format!("`next_offset` is {found:?}, not {next:?}"))?;
+        Ok(writer)
+    }
+
+    async fn write(&mut self, writer: &mut dyn SinkWriter, offsets: impl IntoIterator<Item = i64>) -> Checked {
+        let records: Vec<_> = offsets.into_iter().map(|o| self.record(o, Expected::Written)).collect();
+        call("write", writer.write(&records)).await
+    }
+
+    async fn write_one_key_twice(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> Checked {
+        let earlier = self.record(offset, Expected::Replaced);
+        let mut later = self.record(offset + 1, Expected::Written);
+        later.key.clone_from(&earlier.key);
+        call("write", writer.write(&[earlier, later])).await
+    }
+
+    async fn write_a_bad_record(&mut self, writer: &mut dyn SinkWriter, offset: i64) -> Checked {
+        let good = self.record(offset, Expected::Retried);
+        let bad = SinkRecord {
+            offset: offset + 1,
+            key: None,
+            value: Some(vec![0xff, 0]),
+            ..good.clone()
+        };
+        if let Err(error) = in_time("write", writer.write(&[good.clone(), bad])).await? {
+            let observed = format!("a bad record fails as {:?}: {error}", error.kind());
+            require(error.kind() == ConnectErrorKind::Rejected, "rejection", observed)?;
+            let retry = in_time("write", writer.write(&[good])).await?;
+            retry.map_err(|error| broken("rejection", format!("the next write fails: {error}")))?;
+        }
+        self.write(writer, [offset + 2]).await
+    }
+
+    /// Two former owners wake up after the new one has written: one repeats its offset, and one is ahead of it.
+    async fn race(&mut self, partition: &SinkPartition, next: Option<i64>) -> Checked {
+        let mut level = self.open(partition, next, "stored offset").await?;
+        let mut ahead = self.open(partition, next, "stored offset").await?;
+        let mut owner = self.open(partition, next, "stored offset").await?;
+        let offset = next.unwrap_or(0);
+        self.write(&mut *owner, [offset]).await?;
+        self.write_as_zombie(&mut *level, offset).await?;
+        self.write_as_zombie(&mut *ahead, offset + 5).await?;
+        self.write(&mut *owner, [offset + 1]).await?;
+        self.open(partition, Some(offset + 2), "stored offset").await.map(drop)
+    }
+
+    async fn write_as_zombie(&mut self, zombie: &mut dyn SinkWriter, offset: i64) -> Checked {
+        let record = self.record(offset, Expected::Fenced);
+        match in_time("write", zombie.write(&[record])).await? {
+            Ok(()) => Err(broken("zombie", "a write succeeds after that of another writer")),
+            Err(error) if error.kind() == ConnectErrorKind::Unavailable => Ok(()),
+            Err(error) => Err(broken("zombie", format!("its write fails as {:?}", error.kind()))),
+        }
+    }
+
+    fn compare(&self, found: &[u64]) -> Checked {
+        let mut counts = BTreeMap::new();
+        let mut previous = None;
+        for &number in found {
+            let is_known = number < self.expected.len() as u64;
+            require(is_known, "durability", format!("record {number} was never written"))?;
+            let count = counts.entry(number).or_insert(0);
+            *count += 1;
+            if let Some(previous) = previous.filter(|previous| *count == 1 && *previous > number) {
+                return Err(broken("order", format!("record {number} follows {previous}")));
+            }
+            previous = previous.max(Some(number));
+        }
+        for (number, expected) in (0u64..).zip(&self.expected) {
+            let count = counts.get(&number).copied().unwrap_or(0);
+            let is_overwritten = number > 0 && self.expected[number as usize - 1] == Expected::Replaced;
+            let rule = match (expected, count) {
+                (Expected::Fenced, 1..) => "zombie",
+                (Expected::Written, 0) if is_overwritten && counts.contains_key(&(number - 1)) => "order",
+                (Expected::Written | Expected::Retried, 0) => "durability",
+                (Expected::Retried, 2..) if self.stores_offsets => "rejection",
+                (_, 2..) if self.stores_offsets => "stored offset",
+                _ => continue,
+            };
+            return Err(broken(rule, format!("the target has record {number} {count} times")));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,360 @@
+//! Drives a source as the runtime does, and checks each batch.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::future::select_ok;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Checked, PATIENCE, broken, call, check_description, failed, in_time, require};
+use crate::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader};
+
+const WAIT: Duration = Duration::from_millis(100);
+const SMALL: Limit = Limit {
+    messages: 7,
+    bytes: 1 << 20,
+    wait: WAIT,
+};
+
+/// Checks a source against a running system whose queue or stream is empty.
+///
+/// `publish` sends each text as the body of one message, in order and with an independent client, and returns once the
+/// system has them. It must give each message a unique ID if the system does not.
+///
+/// # Errors
+///
+/// The error names the first rule that the adapter breaks:
+///
+/// | Rule | What must hold |
+/// |---|---|
+/// | `success` | No call fails. |
+/// | `description` | It is not empty and contains no URL with a password. |
+/// | `splits` | There is at least one, and the names are distinct and do not change. |
+/// | `delivery` | Each message arrives unchanged, and once while the reader lives. |
+/// | `order` | Each split delivers in the order of publication. |
+/// | `limits` | A batch keeps to [`Limit::messages`] and [`Limit::bytes`]. |
+/// | `waiting` | A read waits for the first message, but for no further one, and no longer than [`Limit::wait`]. |
+/// | `caught up` | It is reported when nothing is left, and never earlier. |
+/// | `position` | A batch with messages has one, and a new reader continues exactly after it. |
+/// | `message ID` | IDs are distinct, and a redelivered message keeps its ID. |
+/// | `redelivery` | After a reader is dropped, also during a call, what it has not acknowledged arrives again. |
+/// | `acknowledgement` | Acknowledged messages stop arriving. |
+pub async fn check_source(source: &dyn Source, publish: impl AsyncFnMut(Vec<String>)) -> Result<(), ConnectError> {
+    check(source, true, publish).await
+}
+
+/// Like [`check_source`], without the rule `order`, for a system that does not keep the order of publication.
+///
+/// # Errors
+///
+/// The error names the first rule that the adapter breaks.
+pub async fn check_unordered_source(
+    source: &dyn Source,
+    publish: impl AsyncFnMut(Vec<String>),
+) -> Result<(), ConnectError> {
+    check(source, false, publish).await
+}
+
+async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnMut(Vec<String>)) -> Checked {
+    check_description(&source.describe())?;
+    let names = call("splits", source.splits()).await?;
+    let distinct: BTreeSet<_> = names.iter().collect();
+    let observed = format!("they are {names:?}");
+    require(!names.is_empty() && distinct.len() == names.len(), "splits", &observed)?;
+    let mut run = Run {
+        source,
+        splits: Vec::new(),
+        ledger: Ledger::new(source.recovery(), is_ordered),
+    };
+
+    publish(run.ledger.next_values(40)).await;
+    let again = call("splits", source.splits()).await?;
+    let observed = format!("{observed}, then {again:?}");
+    require(again.iter().collect::<BTreeSet<_>>() == distinct, "splits", observed)?;
+    for name in &names {
+        run.splits.push(Split::open(source, name.clone(), None).await?);
+    }
+    run.read_all(SMALL).await?;
+    run.catch_up().await?;
+    run.check_empty_reads_wait().await?;
+
+    publish(run.ledger.next_values(20)).await;
+    run.read_all(Limit::new(100, value(0).len() * 2, WAIT)).await?;
+
+    publish(run.ledger.next_values(40)).await;
+    run.fail_with_batches_in_flight().await?;
+    run.read_all(SMALL).await?;
+    run.catch_up().await?;
+
+    run.fail_during_a_read().await?;
+    publish(run.ledger.next_values(1)).await;
+    run.fail_after_a_patient_read().await?;
+    run.read_all(SMALL).await?;
+    run.check_acknowledged_stay_away().await
+}
+
+fn value(number: usize) -> String {
+    format!("message {number:03}")
+}
+
+struct Split {
+    name: String,
+    reader: Box<dyn SourceReader>,
+    position: Option<Vec<u8>>,
+    /// The reader has reported that it has delivered all its messages below this number.
+    complete_below: usize,
+    latest: Option<usize>,
+}
+
+impl Split {
+    /// Retries, because the system may not have noticed yet that the previous reader is gone.
+    async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> Checked<Self> {
+        let deadline = Instant::now() + PATIENCE;
+        let reader = loop {
+            match in_time("open", source.open(&name, position.as_deref())).await? {
+                Ok(reader) => break reader,
+                Err(e) if e.kind() == ConnectErrorKind::Unavailable && Instant::now() < deadline => sleep(WAIT).await,
+                Err(error) => return Err(failed("open", &error)),
+            }
+        };
+        Ok(Self {
+            name,
+            reader,
+            position,
+            complete_below: 0,
+            latest: None,
+        })
+    }
+
+    async fn read(&mut self, limit: Limit) -> Checked<Batch> {
+        let batch = call("read", self.reader.read(limit)).await?;
+        let count = batch.messages.len();
+        let observed = format!("a batch has {count} messages under a limit of {}", limit.messages);
+        require(count <= limit.messages, "limits", observed)?;
+        let but_last = batch.messages.iter().rev().skip(1);
+        let bytes: usize = but_last.map(|m| m.value.as_ref().map_or(0, Vec::len)).sum();
+        let observed = format!("a message follows {bytes} bytes under a limit of {}", limit.bytes);
+        require(bytes < limit.bytes, "limits", observed)?;
+        Ok(batch)
+    }
+
+    async fn acknowledge(&mut self, batch: &Batch) -> Checked {
+        if batch.messages.is_empty() {
+            return Ok(());
+        }
+        call("acknowledge", self.reader.acknowledge()).await
+    }
+}
+
+/// What was published, and what Kafka would have.
+struct Ledger {
+    /// `None` under [`Recovery::Position`].
+    window: Option<Duration>,
+    is_ordered: bool,
+    published: usize,
+    stored: BTreeSet<usize>,
+    ids: BTreeMap<usize, Vec<u8>>,
+    /// Messages below this number were published before a reader was dropped. The system may return them at any time.
+    disturbed_below: usize,
+}
+
+impl Ledger {
+    fn new(recovery: Recovery, is_ordered: bool) -> Self {
+        Self {
+            window: match recovery {
+                Recovery::Position => None,
+                Recovery::Redelivery { window } => Some(window),
+            },
+            is_ordered,
+            published: 0,
+            stored: BTreeSet::new(),
+            ids: BTreeMap::new(),
+            disturbed_below: 0,
+        }
+    }
+
+    fn next_values(&mut self, count: usize) -> Vec<String> {
+        self.published += count;
+        (self.published - count..self.published).map(value).collect()
+    }
+
+    fn identify(&mut self, message: &Message) -> Checked<usize> {
+        if let Some(error) = &message.error {
+            return Err(broken("delivery", format!("a message has the error: {error}")));
+        }
+        let number = (0..self.published).find(|n| message.value.as_deref() == Some(value(*n).as_bytes()));
+        let number = number.ok_or_else(|| broken("delivery", "a message has a value that was not published"))?;
+        if self.window.is_some() {
+            let id = message.id.as_ref();
+            let id = id.ok_or_else(|| broken("message ID", format!("message {number} has none")))?;
+            let is_kept = self.ids.entry(number).or_insert_with(|| id.clone()) == id;
+            require(is_kept, "message ID", format!("that of message {number} has changed"))?;
+            let is_distinct = self.ids.values().filter(|other| *other == id).count() == 1;
+            require(
+                is_distinct,
+                "message ID",
+                format!("message {number} has that of another"),
+            )?;
+        }
+        Ok(number)
+    }
+
+    fn store(&mut self, split: &mut Split, batch: &Batch) -> Checked {
+        for message in &batch.messages {
+            let number = self.identify(message)?;
+            let is_disturbed = number < self.disturbed_below;
+            let is_new = self.stored.insert(number);
+            if self.window.is_some() && is_disturbed {
+                continue;
+            }
+            let rule = if is_disturbed { "position" } else { "delivery" };
+            let may_repeat = self.window.is_some() && !self.is_ordered;
+            require(is_new || may_repeat, rule, format!("message {number} arrived twice"))?;
+            let observed = format!("message {number} was published before a read that reported it, and arrived later");
+            require(!is_new || number >= split.complete_below, "caught up", observed)?;
+            if let Some(previous) = split.latest.replace(number).filter(|n| self.is_ordered && *n > number) {
+                return Err(broken("order", format!("message {number} arrived after {previous}")));
+            }
+        }
+        let has_position = self.window.is_some() || batch.messages.is_empty() || batch.position.is_some();
+        require(has_position, "position", "a batch with messages has none")?;
+        split.position = batch.position.clone().or(split.position.take());
+        if batch.caught_up {
+            split.complete_below = self.published;
+        }
+        Ok(())
+    }
+
+    fn loss(&self, number: usize) -> ConnectError {
+        let rule = match (number < self.disturbed_below, self.window) {
+            (false, _) => "delivery",
+            (true, None) => "position",
+            (true, Some(_)) => "redelivery",
+        };
+        broken(rule, format!("message {number} is lost"))
+    }
+}
+
+struct Run<'a> {
+    source: &'a dyn Source,
+    splits: Vec<Split>,
+    ledger: Ledger,
+}
+
+impl Run<'_> {
+    /// Reads, stores and acknowledges one batch of each split.
+    async fn round(&mut self, limit: Limit) -> Checked<Vec<Batch>> {
+        let mut batches = Vec::new();
+        for split in &mut self.splits {
+            let batch = split.read(limit).await?;
+            self.ledger.store(split, &batch)?;
+            split.acknowledge(&batch).await?;
+            batches.push(batch);
+        }
+        Ok(batches)
+    }
+
+    async fn read_all(&mut self, limit: Limit) -> Checked {
+        let patience = PATIENCE.saturating_add(self.ledger.window.unwrap_or_default());
+        let mut progress_at = Instant::now();
+        while let Some(missing) = (0..self.ledger.published).find(|n| !self.ledger.stored.contains(n)) {
+            if progress_at.elapsed() > patience {
+                return Err(self.ledger.loss(missing));
+            }
+            let before = self.ledger.stored.len();
+            self.round(limit).await?;
+            if self.ledger.stored.len() > before {
+                progress_at = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    async fn catch_up(&mut self) -> Checked {
+        let start = Instant::now();
+        let is_done = |b: &Batch| b.messages.is_empty() && b.caught_up && b.backlog.unwrap_or(0) == 0;
+        while !self.round(SMALL).await?.iter().all(is_done) {
+            let observed = "nothing is left, but reads do not report it, or report a backlog";
+            require(start.elapsed() < PATIENCE, "caught up", observed)?;
+        }
+        Ok(())
+    }
+
+    async fn check_empty_reads_wait(&mut self) -> Checked {
+        let start = Instant::now();
+        for _ in 0..3 {
+            self.round(SMALL).await?;
+        }
+        require(start.elapsed() >= WAIT, "waiting", "empty reads return at once")
+    }
+
+    async fn reopen(&mut self) -> Checked {
+        self.ledger.disturbed_below = self.ledger.published;
+        let splits: Vec<_> = self.splits.drain(..).map(|s| (s.name, s.position)).collect();
+        for (name, position) in splits {
+            self.splits.push(Split::open(self.source, name, position).await?);
+        }
+        Ok(())
+    }
+
+    /// Drops the readers twice with two batches in flight: before the older one is stored, and before it is acknowledged.
+    async fn fail_with_batches_in_flight(&mut self) -> Checked {
+        for stores_second in [false, true] {
+            for split in &mut self.splits {
+                let first = split.read(SMALL).await?;
+                let second = split.read(SMALL).await?;
+                call("keep_alive", split.reader.keep_alive()).await?;
+                self.ledger.store(split, &first)?;
+                split.acknowledge(&first).await?;
+                let third = split.read(SMALL).await?;
+                for message in second.messages.iter().chain(&third.messages) {
+                    self.ledger.identify(message)?;
+                }
+                if stores_second {
+                    self.ledger.store(split, &second)?;
+                }
+            }
+            self.reopen().await?;
+        }
+        Ok(())
+    }
+
+    async fn fail_during_a_read(&mut self) -> Checked {
+        for split in &mut self.splits {
+            // The result is lost, as it is when the runtime gives up a split.
+            let _ = timeout(WAIT, split.reader.read(Limit::new(7, 1 << 20, PATIENCE))).await;
+        }
+        self.reopen().await
+    }
+
+    /// One message is available, so the read of its split must not wait for the batch to fill.
+    async fn fail_after_a_patient_read(&mut self) -> Checked {
+        let limit = Limit::new(7, 1 << 20, PATIENCE * 2);
+        let reads = self.splits.iter_mut().map(|split| {
+            Box::pin(async move {
+                while split.read(limit).await?.messages.is_empty() {
+                    sleep(WAIT).await;
+                }
+                Checked::Ok(())
+            })
+        });
+        in_time("read", select_ok(reads)).await??;
+        self.reopen().await
+    }
+
+    /// An acknowledgement can be lost with its connection, so a message may return, but not every time.
+    async fn check_acknowledged_stay_away(&mut self) -> Checked {
+        for _ in 0..3 {
+            self.catch_up().await?;
+            self.reopen().await?;
+            let mut batches = self.round(SMALL).await?;
+            batches.extend(self.round(SMALL).await?);
+            if batches.iter().all(|batch| batch.messages.is_empty()) {
+                return Ok(());
+            }
+        }
+        Err(broken("acknowledgement", "each new reader gets acknowledged messages"))
+    }
+}

@@ -1,0 +1,258 @@
+//! Sources and sinks on the in-process cluster, with adapters for systems in memory.
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking"
+)]
+
+mod adapter_checks;
+mod fakes;
+mod sinks;
+mod sources;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::sync::Arc;
+
+use fakes::{Broker, Target, message};
+use millstream::{
+    Error, ErrorKind,
+    cluster::{
+        Headers, Isolation,
+        memory::{MemoryClusterConfig, SystemClock},
+    },
+    connect::*,
+    prelude::*,
+};
+use support::{PARTITIONS, TIMEOUT, until};
+
+fn sorted(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
+    let mut numbers: Vec<usize> = numbers.collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn up_to(end: usize) -> Vec<usize> {
+    (0..end).collect()
+}
+
+fn copy() -> Topology {
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>("in").to("out");
+    builder.build().unwrap()
+}
+
+struct Seen {
+    key: Option<Vec<u8>>,
+    value: Option<Vec<u8>>,
+    timestamp: i64,
+    headers: Headers,
+}
+
+impl Seen {
+    fn header(&self, name: &str) -> String {
+        let value = self.headers.last(name).and_then(|header| header.value);
+        String::from_utf8_lossy(value.as_deref().unwrap_or_default()).into_owned()
+    }
+}
+
+/// A cluster with the topics `in`, `out` and `dead`.
+struct Site {
+    cluster: MemoryCluster,
+    dir: tempfile::TempDir,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self::with_input(&[])
+    }
+
+    fn with_input(settings: &[(&str, &str)]) -> Self {
+        support::logging();
+        let config = MemoryClusterConfig {
+            heartbeat_interval_ms: 50,
+            ..MemoryClusterConfig::default()
+        };
+        let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
+        cluster.create_topic("in", PARTITIONS, settings).unwrap();
+        cluster.create_topics(&["out", "dead"], PARTITIONS).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        Self { cluster, dir }
+    }
+
+    fn app(&self, instance: &str) -> KafkaStreamsBuilder {
+        KafkaStreams::builder("app")
+            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .commit_interval(millis(20))
+            .state_dir(self.dir.path().join(instance))
+    }
+
+    async fn start(&self, app: KafkaStreamsBuilder) -> KafkaStreams {
+        app.start_on(self.cluster.clone(), copy()).await.unwrap()
+    }
+
+    /// Runs an instance until it has caught up.
+    async fn run(&self, app: KafkaStreamsBuilder) {
+        let app = self.start(app).await;
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        app.close(CloseOptions::default()).await.unwrap();
+    }
+
+    /// Returns the error of the start, or the one that stops the instance.
+    async fn failure(&self, app: KafkaStreamsBuilder) -> Error {
+        match app.start_on(self.cluster.clone(), copy()).await {
+            Ok(app) => {
+                support::ended(&app).await;
+                app.error().unwrap()
+            }
+            Err(error) => error,
+        }
+    }
+
+    fn write(&self, values: impl IntoIterator<Item = impl ToString>) {
+        let mut writer = self.cluster.writer("in", StringSerde, StringSerde).unwrap();
+        for (n, value) in values.into_iter().enumerate() {
+            writer.send(format!("card-{}", n % 7), value.to_string()).unwrap();
+        }
+        writer.flush().unwrap();
+    }
+
+    fn records(&self, topic: &str) -> Vec<Seen> {
+        let mut all = Vec::new();
+        support::visit_records(&self.cluster, topic, Isolation::ReadCommitted, |record| {
+            let headers = Headers::new();
+            record.headers.read_into(&headers);
+            all.push(Seen {
+                key: record.key.map(<[u8]>::to_vec),
+                value: record.value.map(<[u8]>::to_vec),
+                timestamp: record.timestamp,
+                headers,
+            });
+        });
+        all
+    }
+
+    fn numbers(&self, topic: &str) -> Vec<usize> {
+        let number = |seen: Seen| String::from_utf8(seen.value.unwrap()).unwrap().parse().unwrap();
+        sorted(self.records(topic).into_iter().map(number))
+    }
+}
+
+#[track_caller]
+fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
+    assert!(error.kind() == kind && error.to_string().contains(text), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn messages_pass_once_under_each_guarantee_and_protocol_and_across_a_restart() {
+    use {GroupProtocol::*, ProcessingGuarantee::*};
+    for (guarantee, protocol, broker) in [
+        (ExactlyOnce, Streams, Broker::queue()),
+        (AtLeastOnce, Classic, Broker::new(Recovery::Position, 5)),
+    ] {
+        let (site, target) = (Site::new(), Target::default());
+        for round in 1..=2 {
+            broker.publish((300 * round - 300..300 * round).map(message));
+            let app = site.app("a").processing_guarantee(guarantee).group_protocol(protocol);
+            let app = site
+                .start(app.source("in", broker.clone()).sink("out", target.clone()))
+                .await;
+            app.until_caught_up(TIMEOUT).await.unwrap();
+            assert_eq!(target.numbers(), up_to(300 * round));
+            app.close(CloseOptions::default()).await.unwrap();
+            assert_eq!(broker.lock().acknowledged, 300 * round);
+            until("the readers are dropped", || broker.lock().readers == 0).await;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn splits_and_partitions_move_with_their_tasks() {
+    let (site, broker, target) = (Site::new(), Broker::new(Recovery::Position, 6), Target::with_offsets());
+    let app = |name| site.app(name).source("in", broker.clone()).sink("out", target.clone());
+    let first = site.start(app("a")).await;
+    broker.publish((0..600).map(message));
+    until("the first instance has all splits", || broker.lock().readers == 6).await;
+    let second = site.start(app("b")).await;
+    broker.publish((600..1200).map(message));
+    until("splits have moved", || broker.lock().opened > 6).await;
+    broker.publish((1200..1800).map(message));
+    second.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(target.numbers(), up_to(1800));
+    assert_eq!(broker.lock().readers, 6);
+    broker.publish((1800..2400).map(message));
+    first.close(CloseOptions::default()).await.unwrap();
+    second.finish(TIMEOUT).await.unwrap();
+    assert_eq!(target.numbers(), up_to(2400));
+}
+
+#[tokio::test]
+async fn invalid_setups_fail_at_start_up() {
+    let (site, broker, target) = (Site::new(), Broker::queue(), Target::default());
+    let fails = async |app: KafkaStreamsBuilder, kind, text| {
+        assert_error(
+            &app.start_on(site.cluster.clone(), copy()).await.unwrap_err(),
+            kind,
+            text,
+        );
+    };
+    let (source, sink) = (
+        || site.app("a").source("in", broker.clone()),
+        || site.app("a").sink("out", target.clone()),
+    );
+    let invalid = ErrorKind::Configuration;
+    fails(source().source("in", broker.clone()), invalid, "same name").await;
+    fails(
+        sink().sink("out", SinkOptions::new(target.clone()).named("a/b")),
+        invalid,
+        "name is invalid",
+    )
+    .await;
+    let uncommitted = source().processing_guarantee(ProcessingGuarantee::AtLeastOnce);
+    fails(uncommitted.read_committed(false), invalid, "aborted").await;
+    fails(
+        source().source("dead", SourceOptions::new(broker.clone()).max_lag(9)),
+        invalid,
+        "max_lag",
+    )
+    .await;
+    fails(
+        sink().sink("typo", target.clone()),
+        ErrorKind::MissingSourceTopic,
+        "typo",
+    )
+    .await;
+    broker.lock().error = Some(ConnectError::fatal("wrong password"));
+    fails(
+        source(),
+        invalid,
+        "the source in (a test broker) cannot start: wrong password",
+    )
+    .await;
+    broker.lock().error = Some(ConnectError::unavailable("connection refused"));
+    fails(source().startup_timeout(millis(1000)), invalid, "connection refused").await;
+    target.lock().error = Some(ConnectError::fatal("no such table"));
+    fails(
+        sink(),
+        invalid,
+        "the sink out (a test target) cannot start: no such table",
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn repartition_topic_cannot_be_published() {
+    let (site, builder) = (Site::new(), StreamsBuilder::new());
+    builder.event_time(EventTime::ordered());
+    let by_value = builder
+        .stream::<String, String>("in")
+        .group_by(|_, value| value.clone());
+    by_value.count().to_stream().to("out");
+    let topology = builder.build().unwrap();
+    let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
+    let internal = sources.map(|topic| topic.full_name("app")).find(|name| name != "in");
+    let app = site.app("a").sink(internal.unwrap(), Target::default());
+    let error = app.start_on(site.cluster.clone(), topology).await.unwrap_err();
+    assert_error(&error, ErrorKind::Configuration, "ordering markers");
+}

@@ -1,0 +1,109 @@
+//! Offsets, outages and rejected records.
+
+use millstream::cluster::{Cluster, TopicPartition};
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_response_repeats_records_only_without_a_stored_offset() {
+    let (site, plain, exact) = (Site::new(), Target::default(), Target::with_offsets());
+    site.write(0..200);
+    (plain.lock().lost_responses, exact.lock().lost_responses) = (2, 2);
+    let app = site.app("a").sink("out", plain.clone());
+    site.run(app.sink("out", SinkOptions::new(exact.clone()).named("exact")))
+        .await;
+    assert_eq!(exact.numbers(), up_to(200));
+    let mut numbers = plain.numbers();
+    assert!(numbers.len() > 200);
+    numbers.dedup();
+    assert_eq!(numbers, up_to(200));
+    assert_eq!(
+        site.cluster.committed_offsets("app-sink-exact").len(),
+        PARTITIONS as usize
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn target_that_was_restored_from_a_backup_gets_the_missing_records() {
+    let (site, target) = (Site::new(), Target::with_offsets());
+    site.write(0..50);
+    site.run(site.app("a").sink("out", target.clone())).await;
+    let values = target.lock().values.clone();
+    let offsets = target.lock().offsets.clone();
+    site.write(50..100);
+    site.run(site.app("a").sink("out", target.clone())).await;
+    target.lock().values = values;
+    target.lock().offsets = offsets;
+    let _app = site.start(site.app("a").sink("out", target.clone())).await;
+    until("the records are written again", || target.numbers() == up_to(100)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unavailable_target_lags_and_catches_up() {
+    let (site, target) = (Site::new(), Target::default());
+    target.lock().error = Some(ConnectError::unavailable("connection refused"));
+    site.write(0..3_000);
+    let app = site.start(site.app("a").sink("out", target.clone())).await;
+    until("the topology has run", || site.numbers("out").len() == 3_000).await;
+    let error = app.until_caught_up(millis(500)).await.unwrap_err();
+    assert_error(
+        &error,
+        ErrorKind::Timeout,
+        "sink out has not caught up (last error: connection refused)",
+    );
+    assert!(target.lock().attempts < 60, "there is no backoff");
+    target.lock().error = None;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(target.numbers(), up_to(3_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_record_goes_to_the_production_handler() {
+    let (site, target) = (Site::new(), Target::with_offsets());
+    let values = |from: usize| (from..from + 100).map(|n| n.to_string()).chain(["bad".into()]);
+    site.write(values(0).chain(values(100)));
+    let error = site.failure(site.app("a").sink("in", target.clone())).await;
+    assert_error(&error, ErrorKind::Production, "rejects a record: not a number");
+    assert!(error.context().offset.is_some());
+    let handlers = Handlers {
+        production: Arc::new(LogAndContinue),
+        dead_letter_topic: Some("dead".into()),
+        ..Handlers::default()
+    };
+    for _ in 0..2 {
+        site.run(site.app("a").handlers(handlers.clone()).sink("in", target.clone()))
+            .await;
+    }
+    assert_eq!(target.numbers(), up_to(200));
+    let letter = |seen: &Seen| (seen.value.clone().unwrap(), seen.header("__streams.errors.sink"));
+    let letters: Vec<_> = site.records("dead").iter().map(letter).collect();
+    assert_eq!(letters, vec![(b"bad".to_vec(), "in".to_owned()); 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_records_are_an_error_unless_they_were_published() {
+    for target in [Target::default(), Target::with_offsets()] {
+        let site = Site::new();
+        let delete_all = || {
+            let mut admin = site.cluster.admin("test").unwrap();
+            let partitions: Vec<TopicPartition> = admin.partitions(&["out".into()], TIMEOUT).unwrap();
+            let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
+            let ends: Vec<_> = partitions
+                .into_iter()
+                .zip(bounds.into_iter().map(|(_, end)| end))
+                .collect();
+            admin.delete_records(&ends, TIMEOUT).unwrap();
+        };
+        for round in [0, 50] {
+            site.write(round..round + 50);
+            site.run(site.app("a").sink("out", target.clone())).await;
+            delete_all();
+        }
+        assert_eq!(target.numbers(), up_to(100));
+        site.write(100..150);
+        site.run(site.app("a")).await;
+        delete_all();
+        let error = site.failure(site.app("a").sink("out", target.clone())).await;
+        assert_error(&error, ErrorKind::OffsetsLost, "deleted before they were published");
+    }
+}

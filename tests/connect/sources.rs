@@ -1,0 +1,189 @@
+//! Deduplication, invalid messages and back-pressure.
+
+use millstream::{
+    cluster::{Cluster, ProducerConfig, Step},
+    partition_of,
+};
+
+use super::{fakes::now_ms, *};
+
+fn changed(n: usize, change: impl FnOnce(&mut Message)) -> Message {
+    let mut message = message(n);
+    change(&mut message);
+    message
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn redelivered_messages_are_stored_once_also_by_the_next_owner() {
+    let (site, broker) = (Site::new(), Broker::queue());
+    broker.publish((0..200).chain(190..200).map(message));
+    broker.lock().failing_acknowledgements = 2;
+    site.run(site.app("a").source("in", broker.clone())).await;
+    assert!(broker.lock().delivered >= 310);
+    broker.publish((100..250).map(message));
+    site.run(site.app("b").source("in", broker.clone())).await;
+    assert_eq!(site.numbers("in"), up_to(250));
+    assert_eq!(broker.lock().acknowledged, 360);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ids_are_deleted_after_the_window() {
+    let (site, broker) = (Site::new(), Broker::new(Recovery::Redelivery { window: millis(1) }, 1));
+    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    for (count, n) in (1..).zip((0..9).chain([8, 0])) {
+        broker.publish([message(n)]);
+        until("it is acknowledged", || broker.lock().acknowledged == count).await;
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+    assert_eq!(site.numbers("in"), sorted((0..9).chain([0])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn fenced_source_acknowledges_nothing_and_claims_its_split_again() {
+    let (site, broker) = (Site::new(), Broker::queue());
+    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    let config = ProducerConfig {
+        client_id: "zombie".into(),
+        transactional_id: Some("app-@in/0-source".into()),
+        transaction_timeout: seconds(10),
+    };
+    let mut zombie = site.cluster.producer(&config, Arc::new(support::NoWaker)).unwrap();
+    assert!(matches!(zombie.poll_init_transactions().unwrap(), Step::Done(())));
+    broker.publish((0..30).map(message));
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!((site.numbers("in"), broker.lock().opened), (up_to(30), 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_and_time_come_from_headers_and_keys_are_partitioned_by_default() {
+    let (site, broker, time) = (Site::new(), Broker::queue(), now_ms() - 5_000);
+    let headers =
+        |n| [("user", format!("user-{n}")), ("at", time.to_string())].map(|(k, v)| (k.into(), Some(v.into())));
+    broker.publish((0..20).map(|n| changed(n, |m| m.headers = headers(n).into())));
+    let source = SourceOptions::new(broker).key_header("user").time_header("at");
+    site.run(site.app("a").source("in", source)).await;
+    let all = site.records("in");
+    let has_both = |seen: &Seen| seen.timestamp == time && seen.key == Some(seen.header("user").into());
+    assert!(all.len() == 20 && all.iter().all(has_both));
+    let reader = site
+        .cluster
+        .reader("in", StringSerde, StringSerde, StartOffset::Earliest);
+    let check = |record: millstream::client::ReceivedRecord<String, String>| {
+        assert_eq!(record.partition, partition_of(record.key.as_bytes(), PARTITIONS));
+    };
+    reader.unwrap().read_to_end(check).unwrap();
+}
+
+/// Each with a part of its reason.
+fn invalid_messages() -> Vec<(Message, &'static str)> {
+    vec![
+        (changed(100, |m| m.key = None), "no key"),
+        (changed(101, |m| m.timestamp = None), "no timestamp"),
+        (changed(102, |m| m.id = None), "no ID"),
+        (changed(103, |m| m.timestamp = Some(5)), "retention.ms"),
+        (changed(104, |m| m.timestamp = Some(-1)), "negative"),
+        (changed(105, |m| m.error = Some("not UTF-8".into())), "not UTF-8"),
+        (changed(106, |m| m.value = Some(vec![0; 50_000])), "MESSAGE_TOO_LARGE"),
+        (changed(107, |m| m.value = Some(vec![0; 2 << 20])), "MESSAGE_TOO_LARGE"),
+    ]
+}
+
+const STRICT: [(&str, &str); 2] = [("retention.ms", "3600000"), ("max.message.bytes", "10000")];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_messages_become_dead_letters_without_a_redelivery() {
+    let (site, broker) = (Site::with_input(&STRICT), Broker::queue());
+    let (invalid, reasons): (Vec<_>, Vec<_>) = invalid_messages().into_iter().unzip();
+    broker.publish((0..20).map(message).chain(invalid).chain((20..90).map(message)));
+    let source = SourceOptions::new(broker.clone()).dead_letter_topic("dead");
+    site.run(site.app("a").source("in", source)).await;
+    assert_eq!(site.numbers("in"), up_to(90));
+    let mut letters = site.records("dead");
+    let omitted = letters
+        .iter()
+        .filter(|letter| letter.header("millstream.payload.omitted") == "value");
+    assert_eq!(omitted.map(|letter| letter.value.clone()).collect::<Vec<_>>(), [None]);
+    for reason in reasons {
+        let found = letters
+            .iter()
+            .position(|l| l.header("__streams.errors.message").contains(reason));
+        letters.remove(found.expect(reason));
+    }
+    let system = broker.lock();
+    assert_eq!((letters.len(), system.delivered, system.acknowledged), (0, 98, 98));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
+    for (invalid, reason) in invalid_messages() {
+        let (site, broker) = (Site::with_input(&STRICT), Broker::queue());
+        broker.publish([message(0), invalid]);
+        let error = site.failure(site.app("a").source("in", broker.clone())).await;
+        assert_error(&error, ErrorKind::Processing, reason);
+        assert_eq!(site.cluster.open_transactions(), [""; 0]);
+        let system = broker.lock();
+        assert_eq!(
+            (site.numbers("in").len(), system.delivered, system.acknowledged),
+            (0, 2, 0)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_accept_messages_without_id_key_and_time() {
+    let (site, broker, start) = (Site::new(), Broker::queue(), now_ms());
+    broker.publish((0..9).map(|n| changed(n, |m| (m.id, m.key, m.timestamp) = (None, None, None))));
+    let source = SourceOptions::new(broker)
+        .at_least_once()
+        .allow_null_keys()
+        .arrival_time();
+    site.run(site.app("a").source("dead", source)).await;
+    assert_eq!(site.numbers("dead"), up_to(9));
+    assert!((site.records("dead").iter()).all(|seen| seen.key.is_none() && seen.timestamp >= start));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn outage_is_named_by_until_caught_up_and_survived() {
+    let (site, broker) = (Site::new(), Broker::new(Recovery::Position, 1));
+    let app = site.start(site.app("a").source("in", broker.clone())).await;
+    broker.publish((0..60).map(message));
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    broker.lock().error = Some(ConnectError::unavailable("connection refused"));
+    broker.publish((60..120).map(message));
+    let error = app.until_caught_up(millis(700)).await.unwrap_err();
+    assert_error(
+        &error,
+        ErrorKind::Timeout,
+        "source in has not caught up (last error: connection refused)",
+    );
+    broker.lock().error = None;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(site.numbers("out"), up_to(120));
+    broker.lock().error = Some(ConnectError::fatal("the stream was trimmed"));
+    support::ended(&app).await;
+    assert_error(
+        &app.error().unwrap(),
+        ErrorKind::Processing,
+        "split 0: the stream was trimmed",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn max_lag_pauses_reading() {
+    let (site, broker) = (Site::new(), Broker::queue());
+    let source = SourceOptions::new(broker.clone()).max_lag(10);
+    let app = site.start(site.app("a").source("in", source)).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    app.handle().pause().unwrap();
+    tokio::time::sleep(millis(200)).await;
+    broker.publish((0..40).map(message));
+    until("the first messages are stored", || broker.lock().acknowledged == 40).await;
+    tokio::time::sleep(millis(1_200)).await;
+    broker.publish((40..80).map(message));
+    tokio::time::sleep(millis(300)).await;
+    assert_eq!(broker.lock().delivered, 40);
+    app.handle().resume().unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(site.numbers("out"), up_to(80));
+}
