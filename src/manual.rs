@@ -39,6 +39,8 @@ mod ordered_repartition {}
 mod replay {}
 #[doc = include_str!("../docs/warm-start.md")]
 mod warm_start {}
+#[doc = include_str!("../docs/sources-and-sinks.md")]
+mod sources_and_sinks {}
 #[doc = include_str!("../docs/configuration.md")]
 mod configuration {}
 #[doc = include_str!("../docs/rules.md")]
