@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::{
     cluster::{self, Admin, Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition},
     config::StreamsConfig,
-    dsl::{engine::InternalTopic, topology::HistoryPlan},
+    dsl::engine::InternalTopic,
     error::{Error, ErrorKind, Result},
     runtime::{
         deployment::{Attempt, Failure, Operator, REQUEST_LIMIT, Scan, create_topic, has_processed, retry_if_missing},
-        sources::SourceRecord,
+        sources::{SourceRecord, create_positions_topic},
     },
     task::partition_of,
 };
@@ -106,18 +106,15 @@ pub(super) fn create_topics(
         }
         _ => {}
     }
-    let info = |name, partitions, configs| TopicInfo {
-        name,
+    let info = TopicInfo {
+        name: topic.to_owned(),
         partitions,
         replication_factor: config.replication_factor.unwrap_or(-1),
-        configs,
+        // Like a repartition topic, it has no retention, which would go by the age of the rows.
+        configs: InternalTopic::repartition(topic, None).config,
     };
-    // Like a repartition topic, it has no retention, which would go by the age of the rows.
-    let unlimited = InternalTopic::repartition(topic, None).config;
-    create_topic(operator.admin, info(topic.to_owned(), partitions, unlimited))?;
-    let compacted = vec![("cleanup.policy".to_owned(), "compact".to_owned())];
-    let positions = HistoryPlan::positions_topic(&config.application_id);
-    Ok(create_topic(operator.admin, info(positions, 1, compacted))?)
+    create_topic(operator.admin, info)?;
+    Ok(create_positions_topic(operator.admin, config)?)
 }
 
 /// Checks, for a load that has no position, that it is the first input of the application.
