@@ -157,6 +157,7 @@ impl StreamsHandle {
         let still = Stall::of(commits, running.metrics.unreadable());
         let stall = Stall::with_blocked_tasks(still, running.metrics.blocked_tasks());
         let stall = stall.or_else(|| Stall::of_pause(running.metrics.longest_pause()));
+        let stall = Stall::with_connectors(stall, &running.metrics.registry.connectors, running.clock.now().elapsed);
         stall.filter(|_| !self.state().is_final())
     }
 

@@ -17,6 +17,7 @@ pub struct SourceOptions {
     pub(crate) name: Option<String>,
     pub(crate) key: KeyOf,
     pub(crate) allows_null_keys: bool,
+    pub(crate) partition_per_split: bool,
     pub(crate) time: TimeOf,
     pub(crate) max_disorder: Duration,
     pub(crate) at_least_once: bool,
@@ -32,6 +33,7 @@ impl SourceOptions {
             name: None,
             key: Arc::new(|message| message.key.clone()),
             allows_null_keys: false,
+            partition_per_split: false,
             time: Arc::new(|message, _| message.timestamp),
             max_disorder: Duration::from_secs(1),
             at_least_once: false,
@@ -62,6 +64,14 @@ impl SourceOptions {
     /// Accepts messages without a key. They are spread over the partitions, so they lose their order.
     pub fn allow_null_keys(mut self) -> Self {
         self.allows_null_keys = true;
+        self
+    }
+
+    /// Writes split `i` to partition `i` instead of partitioning by key, so that each partition is in time order even if one
+    /// split is behind the others. The topology must call `repartition()` before it groups or joins by key. Start-up fails if
+    /// the topic has too few partitions.
+    pub fn partition_per_split(mut self) -> Self {
+        self.partition_per_split = true;
         self
     }
 

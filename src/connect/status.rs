@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -10,6 +11,15 @@ use std::{
 pub(crate) enum Role {
     Source,
     Sink,
+}
+
+impl Role {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Sink => "sink",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,6 +34,19 @@ pub(crate) enum Activity {
     Retrying,
 }
 
+impl Activity {
+    pub(crate) const ALL: [Self; 4] = [Self::Starting, Self::Running, Self::Paused, Self::Retrying];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Retrying => "retrying",
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StatusKey {
     pub(crate) role: Role,
@@ -32,10 +55,20 @@ pub(crate) struct StatusKey {
     pub(crate) part: String,
 }
 
+impl fmt::Display for StatusKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let unit = if self.role == Role::Source {
+            "split"
+        } else {
+            "partition"
+        };
+        write!(f, "{unit} {} of the {} {}", self.part, self.role.name(), self.name)
+    }
+}
+
 /// The counts begin when the split or partition moves to this instance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
-    pub(crate) topic: String,
     /// What the adapter connects to.
     pub(crate) description: String,
     pub(crate) activity: Activity,
@@ -49,24 +82,72 @@ pub(crate) struct Status {
     pub(crate) duplicates: u64,
     /// The messages that wait in the source's system, or the offsets that the sink has yet to publish.
     pub(crate) lag: Option<u64>,
-    /// When it started, last moved records or found that there were none, on the instance's monotonic clock.
+    /// When it started, last moved records, or found that there were none or that it must pause, on the instance's monotonic clock.
     pub(crate) progress_at: Duration,
     /// Every message that the split had at this wall-clock time is committed.
     pub(crate) caught_up_ms: Option<i64>,
+    /// The event time up to which the split is committed.
+    pub(crate) complete_to_ms: Option<i64>,
+}
+
+/// The split, on any instance, that limits the event time of its source.
+#[derive(Debug)]
+pub(crate) struct SlowestSplit {
+    pub(crate) key: StatusKey,
+    /// When its time last advanced, on the instance's monotonic clock.
+    pub(crate) since: Duration,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Statuses(Arc<Mutex<BTreeMap<StatusKey, Status>>>);
+pub(crate) struct Statuses {
+    local: Arc<Mutex<BTreeMap<StatusKey, Status>>>,
+    /// By the name of the source.
+    slowest: Arc<Mutex<BTreeMap<String, SlowestSplit>>>,
+}
 
 impl Statuses {
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<StatusKey, Status>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.local.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn register(&self, key: StatusKey, topic: &str, description: &str, now: Duration) -> StatusEntry {
+    pub(crate) fn set_slowest(&self, split: SlowestSplit) {
+        let mut all = self.slowest.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(split.key.name.clone(), split);
+    }
+
+    /// Describes the longest wait for a source or sink that exceeds the threshold. A split of this instance comes before the
+    /// event time that it holds back, because its error is known.
+    pub(crate) fn stall(&self, now: Duration, threshold: Duration) -> Option<(Duration, String)> {
+        let lasting = |since: Duration| Some(now.saturating_sub(since)).filter(|lasting| *lasting > threshold);
+        let local = self.lock();
+        let stuck = local.iter().filter_map(|(key, status)| {
+            let lasting = lasting(status.progress_at)?;
+            let error = status
+                .last_error
+                .iter()
+                .filter(|_| status.activity == Activity::Retrying);
+            let (system, cause): (_, String) = (&status.description, error.map(|e| format!(": {e}")).collect());
+            let text = format!(
+                "{key} ({system}) has made no progress for {} s{cause}",
+                lasting.as_secs()
+            );
+            Some((lasting, text))
+        });
+        let slowest = self.slowest.lock().unwrap_or_else(PoisonError::into_inner);
+        let holding = slowest.values().filter_map(|SlowestSplit { key, since }| {
+            let lasting = lasting(*since)?;
+            Some((
+                lasting,
+                format!("{key} has held back event time for {} s", lasting.as_secs()),
+            ))
+        });
+        stuck.max().or_else(|| holding.max())
+    }
+
+    pub(crate) fn register(&self, key: StatusKey, description: &str, now: Duration) -> StatusEntry {
         let mut all = self.lock();
         let status = all.entry(key.clone()).or_default();
-        (status.topic, status.description, status.progress_at) = (topic.to_owned(), description.to_owned(), now);
+        (status.description, status.progress_at) = (description.to_owned(), now);
         StatusEntry { all: self.clone(), key }
     }
 }

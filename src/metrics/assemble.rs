@@ -3,12 +3,14 @@
 use std::time::Instant;
 
 use super::{
-    MetricsHandle, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport, UnreadablePartition,
+    ConnectorReport, MetricsHandle, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport,
+    UnreadablePartition,
     thread::{InputNote, TaskNote, ThreadNote},
 };
 use crate::{
     clock::Clock,
     cluster::{TaskId, open_connections},
+    connect::status::{Status, StatusKey},
     metrics::counters::Metrics,
     task::task_name,
 };
@@ -45,6 +47,7 @@ impl Metrics {
                 .get()
                 .map(|calls| calls.metrics())
                 .unwrap_or_default(),
+            connectors: self.registry.connectors.lock().iter().map(connector_report).collect(),
             memory,
             broker_connections: open_connections(),
             unreadable: self.unreadable(),
@@ -86,6 +89,23 @@ impl Metrics {
             }
         }
         reports
+    }
+}
+
+fn connector_report((key, status): (&StatusKey, &Status)) -> ConnectorReport {
+    ConnectorReport {
+        role: key.role.name(),
+        name: key.name.clone(),
+        part: key.part.clone(),
+        system: status.description.clone(),
+        state: status.activity.name(),
+        records: status.records,
+        rejected: status.rejected,
+        duplicates: status.duplicates,
+        errors: status.errors,
+        last_error: status.last_error.clone(),
+        lag_records: status.lag,
+        complete_to_ms: status.complete_to_ms,
     }
 }
 

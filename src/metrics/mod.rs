@@ -27,7 +27,7 @@ pub use counters::{MetricsHandle, MetricsSnapshot};
 pub use families::{Labels, MetricFamily, MetricKind, MetricSample, MetricValue};
 pub use histogram::Histogram;
 pub use memory::MemoryReport;
-pub use report::{MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport};
+pub use report::{ConnectorReport, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport};
 
 /// The former name of [`BlockedTask`].
 #[deprecated(note = "renamed to `BlockedTask`")]

@@ -22,6 +22,8 @@ pub struct MetricsReport {
     pub stores: Vec<StoreReport>,
     /// Async operators that have run on this instance, by name.
     pub calls: Vec<super::CallMetrics>,
+    /// The splits of sources and the partitions of sinks that run on this instance.
+    pub connectors: Vec<ConnectorReport>,
     /// State memory usage and limits.
     pub memory: MemoryReport,
     /// Open connections of this process to brokers; those of librdkafka are not counted.
@@ -124,6 +126,36 @@ pub struct StoreReport {
     pub remaining_records: Option<u64>,
     /// Estimated time left at the restoration rate so far; `None` until a rate is known.
     pub remaining_seconds: Option<f64>,
+}
+
+/// A split of a source, or a partition of a sink. Its counts begin when it moves to this instance.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ConnectorReport {
+    /// `source` or `sink`.
+    pub role: &'static str,
+    /// The name of the source or sink.
+    pub name: String,
+    /// The split, or the partition number.
+    pub part: String,
+    /// The system, as the adapter describes it.
+    pub system: String,
+    /// `starting`, `running`, `paused` by `max_lag`, or `retrying`.
+    pub state: &'static str,
+    /// Records committed to the topic, or written to the target.
+    pub records: u64,
+    /// Dead letters of a source, or records that a sink has skipped.
+    pub rejected: u64,
+    /// Redelivered messages that a source has dropped.
+    pub duplicates: u64,
+    /// Errors that were retried.
+    pub errors: u64,
+    /// The last of those errors.
+    pub last_error: Option<String>,
+    /// Messages that wait in the system of a source, if it reports them, or offsets that a sink has yet to publish.
+    pub lag_records: Option<u64>,
+    /// The event time up to which a split is stored, in milliseconds since the epoch.
+    pub complete_to_ms: Option<i64>,
 }
 
 impl MetricsReport {

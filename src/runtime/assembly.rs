@@ -470,6 +470,7 @@ impl ThreadMaker {
             pace: b.pace.clone(),
             updater: self.updater.clone(),
             calls: b.calls.clone(),
+            connectors: b.connectors.clone(),
             views: b.views.clone(),
             globals: self.globals.reader().cloned(),
             complete_until: self.globals.complete_until.clone(),

@@ -3,9 +3,12 @@
 //! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. The end offsets
 //! of that moment are the horizon. Tasks publish what they have seen with their offsets. So order depends neither on the clocks of
 //! the instances nor on the age of the data, and a partition that cannot be read is never mistaken for an idle one.
+//!
+//! A source with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which does not pass the
+//! time that the source has committed.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicI64, Ordering::Relaxed},
@@ -13,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Next, assembly::Blueprint, state_machine::StateMachine};
+use super::{Next, assembly::Blueprint, connect::Connectors, state_machine::StateMachine};
 use crate::{
     clock::{Now, before},
     cluster::{
@@ -23,7 +26,10 @@ use crate::{
     dsl::engine::{TopicRef, Topology},
     error::{Error, ErrorKind, Result},
     log_throttle,
-    task::order::{HistoryPhase, Horizon, time_seen},
+    task::{
+        Task,
+        order::{HistoryPhase, Horizon, time_seen},
+    },
 };
 
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -33,10 +39,31 @@ const REFRESH: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
+/// Each source partition is in the end offsets of one of them.
+#[derive(Default)]
+pub(super) struct Horizons {
+    common: Horizon,
+    /// One for each topic that has a source.
+    limited: Vec<Horizon>,
+}
+
+impl Horizons {
+    /// See [`Task::follow`].
+    pub(super) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
+        let mut is_ready = false;
+        for horizon in &self.limited {
+            if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
+                is_ready |= task.follow(horizon, buffer, now)?;
+            }
+        }
+        Ok(task.follow(&self.common, buffer, now)? || is_ready)
+    }
+}
+
 /// Connects the stream threads with the tracker.
 pub(crate) struct SharedHorizon {
     seen: AtomicI64,
-    current: Mutex<Arc<Horizon>>,
+    current: Mutex<Arc<Horizons>>,
 }
 
 impl Default for SharedHorizon {
@@ -53,7 +80,7 @@ impl SharedHorizon {
         self.seen.fetch_max(time, Relaxed);
     }
 
-    pub(super) fn get(&self) -> Arc<Horizon> {
+    pub(super) fn get(&self) -> Arc<Horizons> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -64,6 +91,9 @@ pub(crate) struct HorizonTracker {
     application_id: String,
     shared: Arc<SharedHorizon>,
     state: Arc<StateMachine>,
+    connectors: Arc<Connectors>,
+    /// The times of the topics that have a source, at the last lookup.
+    limited: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
     /// The bounds of the repartition topics from before ordering was enabled, until they have been checked.
@@ -104,6 +134,8 @@ impl HorizonTracker {
             application_id: b.config.application_id.clone(),
             shared,
             state: b.state.clone(),
+            connectors: b.connectors.clone(),
+            limited: BTreeMap::new(),
             group: b
                 .cluster
                 .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
@@ -138,6 +170,10 @@ impl HorizonTracker {
         while let Some(&(time, _)) = self.upcoming.front().filter(|(_, at)| *at <= now.elapsed) {
             self.upcoming.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
+        }
+        let limited = self.limited_times();
+        if limited != self.limited {
+            (self.limited, self.refresh_at) = (limited, now.elapsed);
         }
         if now.elapsed >= self.refresh_at {
             match self.look_up(admin) {
@@ -248,8 +284,14 @@ impl HorizonTracker {
         live.into_iter().chain(idle).fold(seen, i64::max)
     }
 
+    fn limited_times(&self) -> BTreeMap<String, i64> {
+        let topics = self.connectors.sources.iter().map(|source| &source.endpoint.topic);
+        let limited = |topic: &String| Some((topic.clone(), self.connectors.complete_to(topic)?.min(self.time)));
+        topics.filter_map(limited).collect()
+    }
+
     /// Returns `None` while a topic is missing, which its tasks report.
-    fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizon>> {
+    fn look_up(&mut self, admin: &mut dyn Admin) -> cluster::Result<Option<Horizons>> {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);
         let names: Vec<String> = plan.sources.iter().map(name).collect();
@@ -283,7 +325,16 @@ impl HorizonTracker {
             .into_iter()
             .zip(bounds.into_iter().map(|(_, end)| end))
             .collect();
-        Ok(Some(horizon))
+        let split_off = |(topic, time): (&String, &i64)| Horizon {
+            time: *time,
+            ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
+            writers: BTreeMap::new(),
+        };
+        let limited = self.limited.iter().map(split_off).collect();
+        Ok(Some(Horizons {
+            common: horizon,
+            limited,
+        }))
     }
 }
 

@@ -12,13 +12,14 @@ use std::{
     time::Duration,
 };
 
-use crate::{cluster::UnreadablePartition, metrics::BlockedTask};
+use crate::{cluster::UnreadablePartition, connect::status::Statuses, metrics::BlockedTask};
 
 /// How long work may stay uncommitted beyond the commit interval, or a partition unreadable, before it counts as a
 /// stall.
 const STALL_THRESHOLD: Duration = Duration::from_secs(30);
 
-/// A stall: the instance cannot commit its work or cannot read a partition, although it may still be `Running`.
+/// A stall: the instance cannot commit its work or read a partition, or a source or sink makes no progress. The instance may
+/// still be `Running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stall {
@@ -30,10 +31,13 @@ pub struct Stall {
     pub unreadable: Vec<UnreadablePartition>,
     /// The tasks whose records wait for a stalled writer of an ordered topic, the longest wait first.
     pub holdups: Vec<BlockedTask>,
+    /// Describes the source or sink that has made no progress.
+    connector: Option<String>,
 }
 
 const PARTITION: &str = "a partition to become readable";
 const WRITER: &str = "the slowest input of an ordered topology";
+const CONNECTOR: &str = "a source or sink";
 const DISK: &str = "flushes or compactions of its stores";
 
 impl Stall {
@@ -50,6 +54,7 @@ impl Stall {
             waits_for,
             unreadable,
             holdups: Vec::new(),
+            connector: None,
         })
     }
 
@@ -67,6 +72,7 @@ impl Stall {
                 waits_for: WRITER,
                 unreadable: Vec::new(),
                 holdups: blocked,
+                connector: None,
             },
         })
     }
@@ -78,16 +84,36 @@ impl Stall {
             waits_for: DISK,
             unreadable: Vec::new(),
             holdups: Vec::new(),
+            connector: None,
         })
     }
 
+    /// Adds a source or sink without progress.
+    pub(crate) fn with_connectors(other: Option<Self>, statuses: &Statuses, now: Duration) -> Option<Self> {
+        let Some((lasting, text)) = statuses.stall(now, STALL_THRESHOLD) else {
+            return other;
+        };
+        let mut stall = other.unwrap_or(Self {
+            lasting,
+            waits_for: CONNECTOR,
+            unreadable: Vec::new(),
+            holdups: Vec::new(),
+            connector: None,
+        });
+        stall.connector = Some(text);
+        Some(stall)
+    }
+
     pub(crate) fn blocks_commits(&self) -> bool {
-        ![PARTITION, WRITER, DISK].contains(&self.waits_for)
+        ![PARTITION, WRITER, DISK, CONNECTOR].contains(&self.waits_for)
     }
 }
 
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(connector) = &self.connector {
+            write!(f, "{connector}{}", if self.waits_for == CONNECTOR { "" } else { "; " })?;
+        }
         if self.waits_for == DISK {
             return write!(f, "a task has waited {} s for {DISK}", self.lasting.as_secs());
         }
@@ -167,6 +193,7 @@ impl ThreadProgress {
             },
             unreadable: Vec::new(),
             holdups: Vec::new(),
+            connector: None,
         })
     }
 }

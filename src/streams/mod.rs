@@ -120,7 +120,8 @@ impl KafkaStreams {
     /// unresponsive, a partition has no leader, or a user function does not return. The [state](Self::state) does not
     /// show stalls, so alert on this.
     ///
-    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error.
+    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error,
+    /// and a [source](KafkaStreamsBuilder::source) or sink that has made no progress for as long.
     pub fn stall(&self) -> Option<Stall> {
         self.handle.stall()
     }

@@ -12,6 +12,12 @@ pub(crate) fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().unwrap().as_millis() as i64
 }
 
+pub(crate) fn sorted(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
+    let mut numbers: Vec<usize> = numbers.collect();
+    numbers.sort_unstable();
+    numbers
+}
+
 /// The value and the ID are `n` as text.
 pub(crate) fn message(n: usize) -> Message {
     let mut message = Message::default();
@@ -26,6 +32,8 @@ pub(crate) fn message(n: usize) -> Message {
 pub(crate) struct System {
     /// By split. A log keeps its messages.
     pub(crate) waiting: BTreeMap<String, VecDeque<Message>>,
+    /// By split, the number of messages at its end that are a backlog and do not arrive yet.
+    withheld: BTreeMap<String, usize>,
     pub(crate) delivered: usize,
     pub(crate) acknowledged: usize,
     /// The number of acknowledgements that fail without effect.
@@ -55,6 +63,10 @@ impl Broker {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, System> {
         self.0.lock().unwrap()
+    }
+
+    pub(crate) fn withhold(&self, split: &str, messages: usize) {
+        self.lock().withheld.insert(split.to_owned(), messages);
     }
 
     pub(crate) fn publish(&self, messages: impl IntoIterator<Item = Message>) {
@@ -106,15 +118,18 @@ impl Reader {
         assert!(self.held.len() <= 1, "two batches are unacknowledged");
         let mut system = self.broker.lock();
         system.error.clone().map_or(Ok(()), Err)?;
+        let withheld = system.withheld.get(&self.split).copied().unwrap_or(0);
         let (waiting, mut batch) = (system.waiting.get_mut(&self.split).unwrap(), Batch::default());
+        let count = (waiting.len() - self.next).saturating_sub(withheld).min(50);
         if self.broker.1 == Recovery::Position {
-            batch.messages = waiting.iter().skip(self.next).take(50).cloned().collect();
+            batch.messages = waiting.iter().skip(self.next).take(count).cloned().collect();
             self.next += batch.messages.len();
             batch.position = Some(self.next.to_be_bytes().into());
         } else {
-            batch.messages = waiting.drain(..waiting.len().min(50)).collect();
+            batch.messages = waiting.drain(..count).collect();
         }
         batch.caught_up = self.next == waiting.len();
+        batch.backlog = Some((waiting.len() - self.next) as u64);
         system.delivered += batch.messages.len();
         self.held
             .extend(Some(batch.messages.clone()).filter(|messages| !messages.is_empty()));
@@ -162,6 +177,8 @@ pub(crate) struct Table {
     /// The number of writes that take effect and then fail.
     pub(crate) lost_responses: usize,
     pub(crate) attempts: usize,
+    /// Whether writes wait without a response.
+    pub(crate) hangs: bool,
 }
 
 /// Rejects the value `bad`.
@@ -180,7 +197,7 @@ impl Target {
     }
 
     pub(crate) fn numbers(&self) -> Vec<usize> {
-        crate::sorted(self.lock().values.iter().map(|value| value.parse().unwrap()))
+        sorted(self.lock().values.iter().map(|value| value.parse().unwrap()))
     }
 }
 
@@ -212,6 +229,9 @@ impl SinkWriter for Writer {
     }
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        while self.0.lock().hangs {
+            tokio::time::sleep(millis(10)).await;
+        }
         let mut table = self.0.lock();
         table.error.clone().map_or(Ok(()), Err)?;
         let text = |record: &SinkRecord| String::from_utf8(record.value.clone().unwrap()).unwrap();

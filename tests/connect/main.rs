@@ -7,7 +7,9 @@
 )]
 
 mod adapter_checks;
+mod event_time;
 mod fakes;
+mod monitoring;
 mod sinks;
 mod sources;
 #[path = "../support/mod.rs"]
@@ -15,7 +17,7 @@ mod support;
 
 use std::sync::Arc;
 
-use fakes::{Broker, Target, message};
+use fakes::{Broker, Target, message, sorted};
 use millstream::{
     Error, ErrorKind,
     cluster::{
@@ -26,12 +28,6 @@ use millstream::{
     prelude::*,
 };
 use support::{PARTITIONS, TIMEOUT, until};
-
-fn sorted(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
-    let mut numbers: Vec<usize> = numbers.collect();
-    numbers.sort_unstable();
-    numbers
-}
 
 fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
@@ -223,6 +219,9 @@ async fn invalid_setups_fail_at_start_up() {
         "typo",
     )
     .await;
+    let split = SourceOptions::new(Broker::new(Recovery::Position, 99)).partition_per_split();
+    fails(site.app("a").source("in", split), invalid, "has 99 splits").await;
+    fails(sink().sink("app-x-changelog", target.clone()), invalid, "internal").await;
     broker.lock().error = Some(ConnectError::fatal("wrong password"));
     fails(
         source(),
@@ -231,7 +230,7 @@ async fn invalid_setups_fail_at_start_up() {
     )
     .await;
     broker.lock().error = Some(ConnectError::unavailable("connection refused"));
-    fails(source().startup_timeout(millis(1000)), invalid, "connection refused").await;
+    fails(source().startup_timeout(seconds(1)), invalid, "connection refused").await;
     target.lock().error = Some(ConnectError::fatal("no such table"));
     fails(
         sink(),

@@ -4,6 +4,14 @@ use millstream::cluster::{Cluster, TopicPartition};
 
 use super::*;
 
+fn delete_all(site: &Site, topic: &str) {
+    let mut admin = site.cluster.admin("test").unwrap();
+    let partitions: Vec<TopicPartition> = admin.partitions(&[topic.into()], TIMEOUT).unwrap();
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
+    let ends = partitions.into_iter().zip(bounds.into_iter().map(|(_, end)| end));
+    admin.delete_records(&ends.collect::<Vec<_>>(), TIMEOUT).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_response_repeats_records_only_without_a_stored_offset() {
     let (site, plain, exact) = (Site::new(), Target::default(), Target::with_offsets());
@@ -84,26 +92,38 @@ async fn rejected_record_goes_to_the_production_handler() {
 async fn deleted_records_are_an_error_unless_they_were_published() {
     for target in [Target::default(), Target::with_offsets()] {
         let site = Site::new();
-        let delete_all = || {
-            let mut admin = site.cluster.admin("test").unwrap();
-            let partitions: Vec<TopicPartition> = admin.partitions(&["out".into()], TIMEOUT).unwrap();
-            let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT).unwrap();
-            let ends: Vec<_> = partitions
-                .into_iter()
-                .zip(bounds.into_iter().map(|(_, end)| end))
-                .collect();
-            admin.delete_records(&ends, TIMEOUT).unwrap();
-        };
         for round in [0, 50] {
             site.write(round..round + 50);
             site.run(site.app("a").sink("out", target.clone())).await;
-            delete_all();
+            delete_all(&site, "out");
         }
         assert_eq!(target.numbers(), up_to(100));
         site.write(100..150);
         site.run(site.app("a")).await;
-        delete_all();
+        delete_all(&site, "out");
         let error = site.failure(site.app("a").sink("out", target.clone())).await;
         assert_error(&error, ErrorKind::OffsetsLost, "deleted before they were published");
+    }
+}
+
+/// Once the topic is emptied, the target can only get what the sink holds in memory.
+#[tokio::test(flavor = "multi_thread")]
+async fn sink_holds_two_batches_while_its_target_hangs_and_none_while_it_is_down() {
+    for (hangs, held) in [(true, 1..=2_000), (false, 0..=0)] {
+        let (site, target) = (Site::new(), Target::default());
+        site.cluster.create_topic("single", 1, &[]).unwrap();
+        target.lock().hangs = hangs;
+        target.lock().error = (!hangs).then(|| ConnectError::unavailable("connection refused"));
+        let app = site.start(site.app("a").sink("single", target.clone())).await;
+        until("the sink has started", || target.lock().attempts > 0).await;
+        let records = (0..5_000).map(|n| ("key".to_owned(), n.to_string()));
+        site.cluster.write("single", StringSerde, StringSerde, records).unwrap();
+        tokio::time::sleep(millis(300)).await;
+        delete_all(&site, "single");
+        target.lock().error = None;
+        target.lock().hangs = false;
+        support::ended(&app).await;
+        assert_error(&app.error().unwrap(), ErrorKind::OffsetsLost, "deleted before");
+        assert!(held.contains(&target.numbers().len()), "{}", target.numbers().len());
     }
 }

@@ -11,7 +11,7 @@ use crate::{
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    metrics::{PartitionReport, StoreReport, TaskReport, UnreadablePartition},
+    metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition},
 };
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
@@ -59,6 +59,7 @@ pub(super) fn of(handle: &StreamsHandle) -> Result<Value, ErrorResponse> {
         "tasks": report.tasks.iter().map(task).collect::<Value>(),
         "stores": report.stores.iter().map(store).collect::<Value>(),
         "restoring": report.restoring().map(store).collect::<Value>(),
+        "connectors": report.connectors.iter().map(connector).collect::<Value>(),
         "instances": instances.collect::<Value>(),
         "history": registry.history.samples(),
     }))
@@ -95,6 +96,22 @@ fn store(store: &StoreReport) -> Value {
         "restored": store.restored_records,
         "left": store.remaining_records,
         "left_seconds": store.remaining_seconds,
+    })
+}
+
+fn connector(part: &ConnectorReport) -> Value {
+    json!({
+        "role": part.role,
+        "name": part.name,
+        "part": part.part,
+        "system": part.system,
+        "state": part.state,
+        "records": part.records,
+        "rejected": part.rejected,
+        "errors": part.errors,
+        "error": part.last_error,
+        "lag": part.lag_records,
+        "complete_to_ms": part.complete_to_ms,
     })
 }
 

@@ -1,6 +1,7 @@
 //! The names, types and labels of the exported metrics, which `docs/metrics.md` lists.
 
 mod calls;
+mod connectors;
 mod instance;
 mod tasks;
 
@@ -77,6 +78,7 @@ impl MetricsReport {
         tasks::partitions(&mut families, self);
         tasks::stores(&mut families, self);
         calls::calls(&mut families, self);
+        connectors::connectors(&mut families, self);
         families
     }
 }

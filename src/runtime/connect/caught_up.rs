@@ -87,7 +87,7 @@ impl CatchUp {
                     None => self.stored_time(&source.key(split))?,
                 };
                 if caught_up_ms <= Some(self.since_ms) {
-                    return Err(self.behind(&key, format!("the split {split} of the source {}", key.name)));
+                    return Err(self.behind(&key));
                 }
             }
         }
@@ -139,7 +139,7 @@ impl CatchUp {
                         name: sink.endpoint.name.clone(),
                         part: partition.partition.to_string(),
                     };
-                    return Err(self.behind(&key, format!("partition {} of the sink {}", key.part, key.name)));
+                    return Err(self.behind(&key));
                 }
             }
         }
@@ -198,13 +198,13 @@ impl CatchUp {
         Err(pending(&format!("the offsets of the group {group} cannot be read")))
     }
 
-    fn behind(&self, key: &StatusKey, what: String) -> Failure {
+    fn behind(&self, key: &StatusKey) -> Failure {
         let error = self
             .statuses
             .lock()
             .get(key)
             .and_then(|status| status.last_error.clone());
         let cause = error.map(|error| format!(" (last error: {error})")).unwrap_or_default();
-        pending(&format!("{what} has not caught up{cause}"))
+        pending(&format!("{key} has not caught up{cause}"))
     }
 }

@@ -4,6 +4,7 @@
 
 mod adapter;
 mod caught_up;
+mod event_time;
 mod ids;
 mod lag;
 mod messages;
@@ -18,7 +19,10 @@ mod sink_offset;
 mod source;
 mod transaction;
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicI64, Ordering::SeqCst},
+};
 
 pub(crate) use caught_up::CatchUp;
 pub(crate) use runner::Runner;
@@ -26,7 +30,8 @@ pub(crate) use setup::{Declared, Setup};
 
 use crate::{
     connect::{Sink, SourceOptions},
-    dsl::engine::calls::Spawn,
+    dsl::engine::{Topology, calls::Spawn, mutants::is_injected},
+    task::Task,
 };
 
 /// The sources and sinks of an application, after their checks at start-up.
@@ -34,6 +39,29 @@ use crate::{
 pub(crate) struct Connectors {
     pub(crate) sources: Vec<Arc<SourcePlan>>,
     pub(crate) sinks: Vec<Arc<SinkPlan>>,
+}
+
+impl Connectors {
+    /// Returns the event time up to which its sources have filled a topic, or -1 while that is unknown. Returns `None` if no
+    /// source holds back its time. Look up the end offsets afterwards.
+    pub(crate) fn complete_to(&self, topic: &str) -> Option<i64> {
+        let sources = self
+            .sources
+            .iter()
+            .filter(|s| s.holds_time && s.endpoint.topic == topic);
+        let lowest = sources.map(|source| source.complete_to.load(SeqCst)).min();
+        lowest.filter(|_| !is_injected("SourceTimeIgnored"))
+    }
+
+    /// Returns the wall clock for `close_when_idle`, set back so that the idle time of a task does not pass its sources.
+    pub(crate) fn idle_clock(&self, task: &Task, topology: &Topology, wall_ms: i64) -> i64 {
+        let Some(delay) = topology.event_time().idle_delay().filter(|_| !self.sources.is_empty()) else {
+            return wall_ms;
+        };
+        let delay_ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
+        let limits = task.partitions().filter_map(|input| self.complete_to(&input.topic));
+        limits.map(|time| time.saturating_add(delay_ms)).fold(wall_ms, i64::min)
+    }
 }
 
 /// What sources and sinks have in common.
@@ -51,9 +79,17 @@ pub(crate) struct SourcePlan {
     options: SourceOptions,
     /// In the same order on every instance.
     pub(crate) splits: Vec<String>,
+    /// Whether the topology reads its topic, and lets time advance without records.
+    holds_time: bool,
+    /// The lowest committed time of its splits, if it holds time.
+    complete_to: AtomicI64,
 }
 
 impl SourcePlan {
+    fn set_complete_to(&self, time: i64) {
+        self.complete_to.store(time, SeqCst);
+    }
+
     /// Returns the key of a split in the positions topic. That of a history is a topic name, which has no slash.
     pub(crate) fn key(&self, split: &str) -> String {
         format!("{}/{split}", self.endpoint.name)

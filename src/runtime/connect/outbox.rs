@@ -36,6 +36,8 @@ pub(super) struct Route {
     pub(super) now_ms: i64,
     /// Chooses the partition of records without a key.
     pub(super) rotation: u64,
+    /// Overrides the partition in `topic`.
+    pub(super) partition: Option<i32>,
 }
 
 impl Route {
@@ -160,10 +162,11 @@ impl Outbox {
                     *self.handles.entry(item.target).or_insert((topic, partitions))
                 }
             };
-            item.record.partition = match &item.record.key {
-                _ if item.target == Target::Positions => 0,
-                Some(key) => partition_of(key, partitions),
-                None => (route.rotation % partitions as u64) as i32,
+            item.record.partition = match (item.target, route.partition, &item.record.key) {
+                (Target::Positions, ..) => 0,
+                (Target::Topic, Some(partition), _) => partition,
+                (.., Some(key)) => partition_of(key, partitions),
+                (.., None) => (route.rotation % partitions as u64) as i32,
             };
             match item.record.send(producer, topic) {
                 Ok(Sent::Queued) => (self.sent, self.follows_lone_item) = (self.sent + 1, item.is_alone),

@@ -66,6 +66,7 @@ impl Rejection {
                 ],
                 now_ms: turn.now.wall_ms,
                 rotation: offset.cast_unsigned(),
+                partition: None,
             });
             let record = SourceRecord {
                 partition: 0,

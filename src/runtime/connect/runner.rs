@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Endpoint, SinkPlan, SourcePlan, sink::SinkWorker, source::SourceWorker};
+use super::{Endpoint, SinkPlan, SourcePlan, event_time::TimeFollower, sink::SinkWorker, source::SourceWorker};
 use crate::{
     clock::Now,
     cluster::{
@@ -109,6 +109,8 @@ pub(crate) struct Runner {
     plan: Plan,
     cx: Context,
     slots: BTreeMap<usize, Slot>,
+    /// Runs on every instance, because all tasks depend on it.
+    time: Option<TimeFollower>,
     /// The numbers of parts and of tasks.
     counts: Option<(usize, usize)>,
     refresh_at: Duration,
@@ -126,8 +128,9 @@ impl Runner {
         let runner = |plan: Plan| {
             let (role, endpoint) = plan.endpoint();
             let (client_id, waker) = (format!("{client_id}-{role}-{}", endpoint.name), Arc::new(W::default()));
+            let application_id = &b.config.application_id;
             let group = match &plan {
-                Plan::Source(_) => &b.config.application_id,
+                Plan::Source(_) => application_id,
                 Plan::Sink(sink) => &sink.group,
             };
             let cx = Context {
@@ -140,8 +143,13 @@ impl Runner {
                 consumer: None,
                 idle_producer: None,
             };
+            let time = match &plan {
+                Plan::Source(source) if source.holds_time => Some(TimeFollower::new(source, application_id)),
+                _ => None,
+            };
             let runner = Self {
                 plan,
+                time,
                 cx,
                 slots: BTreeMap::new(),
                 counts: None,
@@ -186,6 +194,11 @@ impl Runner {
             return Err(error.into());
         }
         let (mut wake_at, mut errors) = (self.tick_at, Vec::new());
+        if let Some(time) = &mut self.time
+            && time.step(cx, now.elapsed)?
+        {
+            wake_at = now.elapsed;
+        }
         self.slots.retain(|_, slot| {
             let turn = Turn {
                 now,

@@ -37,6 +37,7 @@ pub(crate) struct Declared {
 /// Its steps return `None` when they are done, or else the backoff before the next one.
 pub(crate) struct Setup {
     config: StreamsConfig,
+    is_ordered: bool,
     sources: Vec<SourcePlan>,
     sinks: Vec<SinkPlan>,
     /// The number of adapters that have been checked, sources first.
@@ -75,6 +76,8 @@ impl Setup {
         for (topic, options) in declared.sources {
             validate_source(topology, config, &topic, &options)?;
             sources.push(SourcePlan {
+                holds_time: holds_time(topology, &topic),
+                complete_to: (-1).into(),
                 endpoint: endpoint("source", topic, options.name.clone(), options.adapter.describe())?,
                 options,
                 splits: Vec::new(),
@@ -91,6 +94,7 @@ impl Setup {
         }
         Ok(Self {
             config: config.clone(),
+            is_ordered: topology.event_time().ordering_slack().is_some(),
             sources,
             sinks,
             checked: 0,
@@ -192,8 +196,34 @@ impl Setup {
                 error.advised("create the topics or correct their names"),
             ));
         }
+        for source in &self.sources {
+            self.check_splits(admin, source)?;
+        }
         if !self.sources.is_empty() {
             create_positions_topic(admin, &self.config)?;
+        }
+        Ok(())
+    }
+
+    /// Splits that share a partition interleave in it as they are read, and ordering cannot undo that.
+    fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> Attempt {
+        let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
+        if source.options.partition_per_split {
+            let counts = admin.partition_counts(std::slice::from_ref(topic), REQUEST_LIMIT)?;
+            if let Some((_, count)) = counts.first().filter(|(_, count)| (*count as usize) < splits) {
+                let message = format!("the source {name} has {splits} splits, but {topic} has {count} partitions");
+                return Err(Failure::Fatal(invalid(
+                    message,
+                    "add partitions, or remove partition_per_split()",
+                )));
+            }
+        } else if self.is_ordered && source.holds_time && splits > 1 {
+            tracing::warn!(
+                source = name,
+                splits,
+                "several splits write to each partition, so the records of one that is behind can be late; use \
+                 SourceOptions::partition_per_split() and call repartition() on the topic's stream"
+            );
         }
         Ok(())
     }
@@ -216,6 +246,12 @@ fn has(topics: &[TopicRef], topic: &str) -> bool {
         .any(|t| matches!(t, TopicRef::External(name) if **name == *topic))
 }
 
+fn holds_time(topology: &Topology, topic: &str) -> bool {
+    let (time, mut parts) = (topology.event_time(), topology.subtopologies().iter());
+    let is_read = parts.any(|s| has(&s.sources, topic) || s.sources.iter().any(TopicRef::is_pattern));
+    is_read && (time.ordering_slack().is_some() || time.idle_delay().is_some())
+}
+
 /// Returns the first sub-topology that reads or writes the topic, or else the first of all.
 fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &str), is_first: bool) -> Result<u32> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -227,6 +263,13 @@ fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &st
     }
     if repartition_topics(topology, application_id).any(|internal| internal == topic) {
         let message = "a repartition topic is purged, and may have ordering markers";
+        return Err(invalid(message, "use an input or output topic"));
+    }
+    let own = topic
+        .strip_prefix(application_id)
+        .and_then(|rest| rest.strip_prefix('-'));
+    if own.is_some_and(|name| name.ends_with("-changelog") || name.starts_with("millstream-")) {
+        let message = "the topic is internal, so the application decides its format and its life cycle";
         return Err(invalid(message, "use an input or output topic"));
     }
     let all = topology.subtopologies();

@@ -88,7 +88,7 @@ impl SinkWorker {
         Self {
             plan: plan.clone(),
             partition: TopicPartition::new(endpoint.topic.as_str(), partition),
-            status: statuses.register(key, &endpoint.topic, &endpoint.description, now.elapsed),
+            status: statuses.register(key, &endpoint.description, now.elapsed),
             stage: Stage::Backoff,
             retry: Retry::default(),
             offset: None,
@@ -222,7 +222,7 @@ impl SinkWorker {
             }
             if pipeline.is_writing {
                 pipeline.writer.send(records);
-            } else if end == Some(offset.next) {
+            } else if end.is_some_and(|end| end <= offset.next) {
                 self.retry.failures = 0;
                 self.status.advance(now, |_| {});
             }
@@ -285,9 +285,12 @@ impl Pipeline {
             match (consumer.fetch(partition, BATCH_RECORDS - records.len())).map_err(retry_if_missing)? {
                 Fetched::Records(batch) if !batch.is_empty() => {
                     for record in (0..batch.len()).map(|n| batch.get(n)) {
-                        *bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+                        let record = owned(&record);
+                        let headers = record.headers.iter().map(|(_, value)| value);
+                        let parts = [&record.key, &record.value].into_iter().chain(headers);
+                        *bytes += parts.flatten().map(Vec::len).sum::<usize>();
                         self.position = record.offset + 1;
-                        records.push(owned(&record));
+                        records.push(record);
                     }
                 }
                 Fetched::End { position } => {

@@ -99,12 +99,13 @@ impl SourceWorker {
         };
         let statuses = &cx.b.metrics.registry.connectors;
         Self {
-            status: statuses.register(key, &endpoint.topic, &endpoint.description, now.elapsed),
+            status: statuses.register(key, &endpoint.description, now.elapsed),
             split: Split {
                 plan: plan.clone(),
                 application_id: cx.b.config.application_id.clone(),
                 key: plan.key(&name),
                 name,
+                partition: plan.options.partition_per_split.then_some(index as i32),
                 limits: TimeLimits::default(),
             },
             writer: None,
@@ -153,7 +154,7 @@ impl SourceWorker {
         loop {
             self.claim(cx, turn)?;
             if self.transaction.is_none() && !turn.is_stopping {
-                self.begin(cx, turn.now)?;
+                self.begin(turn.now)?;
             }
             let (Some(transaction), Some(writer)) = (&mut self.transaction, &mut self.writer) else {
                 return Ok(());
@@ -194,7 +195,12 @@ impl SourceWorker {
             .last
             .as_ref()
             .map(|(_, bytes)| readable(Position::decode(bytes)));
-        let position = last.transpose()?.unwrap_or_default();
+        let position = last.transpose()?.unwrap_or_else(|| {
+            tracing::info!(split = split.key, "a source starts without a stored position");
+            Position::default()
+        });
+        self.status
+            .update(|status| status.complete_to_ms = position.complete_to);
         // If nothing was committed meanwhile, the batches in hand are still the next ones.
         if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
             let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
@@ -211,7 +217,7 @@ impl SourceWorker {
     }
 
     /// Makes a transaction of the next batch, unless there is nothing to store.
-    fn begin(&mut self, cx: &Context, now: Now) -> Attempt {
+    fn begin(&mut self, now: Now) -> Attempt {
         let (Some(reader), Some(stored)) = (&mut self.reader, &self.stored) else {
             return Ok(());
         };
@@ -230,8 +236,7 @@ impl SourceWorker {
         } else if is_injected("AcknowledgedBeforeCommit") {
             reader.acknowledge();
         }
-        let time = cx.b.topology.event_time();
-        let holds_time = time.ordering_slack().is_some() || time.idle_delay().is_some();
+        let holds_time = self.split.plan.holds_time;
         self.idle_commit_at = now.elapsed + if holds_time { EVENT_TIME_INTERVAL } else { IDLE_INTERVAL };
         self.transaction = Some(Transaction::new(&self.split, stored, read, now.wall_ms)?);
         Ok(())
@@ -305,7 +310,7 @@ impl SourceWorker {
             return Ok(later);
         };
         if is_paused {
-            self.status.update(|status| status.activity = Activity::Paused);
+            (self.status).advance(now.elapsed, |status| status.activity = Activity::Paused);
             return Ok(later);
         }
         if now.elapsed < reader.read_at {

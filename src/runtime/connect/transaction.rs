@@ -44,6 +44,8 @@ pub(super) struct Split {
     pub(super) application_id: String,
     pub(super) name: String,
     pub(super) key: String,
+    /// The partition of all its records, unless their keys decide.
+    pub(super) partition: Option<i32>,
     pub(super) limits: TimeLimits,
 }
 
@@ -145,6 +147,7 @@ impl Transaction {
         let (records, rejected) = (self.outbox.count(Target::Topic), self.outbox.count(Target::DeadLetters));
         status.records += records;
         status.rejected += rejected;
+        status.complete_to_ms = self.position.complete_to;
         status.duplicates += self.messages - records - rejected;
         (status.lag, status.caught_up_ms) = (self.backlog, self.position.caught_up_ms.max(status.caught_up_ms));
     }
@@ -165,6 +168,7 @@ impl Split {
             origin: vec![("exception", "Source".to_owned()), ("source", self.key.clone())],
             now_ms,
             rotation: sequence,
+            partition: self.partition,
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::{
         ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
     },
     config::StreamsConfig,
-    dsl::{prelude::Headers, topology::HistoryPlan},
+    dsl::{engine::mutants::is_injected, prelude::Headers, topology::HistoryPlan},
     error::{Error, ErrorKind},
     runtime::{
         deployment::{Attempt, Failure},
@@ -76,7 +76,10 @@ impl SourceWriter {
     ) -> Attempt<Self> {
         // No application ID contains `@`, so the ID differs from those of other applications. It does not end with a number, as
         // those of stream threads do.
-        let id = format!("{}-@{source}-source", config.application_id);
+        let mut id = format!("{}-@{source}-source", config.application_id);
+        if is_injected("SourceNotFenced") {
+            id = format!("{}-@{}", config.application_id, uuid::Uuid::new_v4());
+        }
         let settings = ProducerConfig {
             client_id: format!("{}-source-{source}", config.application_id),
             transactional_id: Some(id),

@@ -90,6 +90,7 @@ pub(crate) struct ThreadContext {
     pub(crate) stop: Arc<StopFlags>,
     pub(crate) pace: Arc<dyn Pace>,
     pub(crate) calls: Arc<CallRuntime>,
+    pub(crate) connectors: Arc<super::connect::Connectors>,
     pub(crate) updater: UpdaterHandle,
     pub(crate) views: Arc<Views>,
     pub(crate) globals: Option<GlobalReader>,

@@ -47,7 +47,7 @@ impl StreamThread {
                 continue;
             }
             task.end_scans(self.consumer.as_mut())?;
-            work.any |= task.follow(&horizon, config.buffered_records, now)? && !self.cx.stop.is_paused();
+            work.any |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
             if let Some(seen) = task.newly_seen() {
                 shared.see(seen);
                 publishes = true;

@@ -43,12 +43,13 @@ pub(super) fn advance(
 ) -> Result<bool> {
     // An empty fetch does not prove idleness: the consumer may be disconnected or blocked by an open transaction.
     if now.elapsed >= task.time.look_at
-        && let Some(partitions) = task.ends_wanted(now.wall_ms)
+        && let wall_ms = cx.connectors.idle_clock(task, &cx.topology, now.wall_ms)
+        && let Some(partitions) = task.ends_wanted(wall_ms)
     {
         let start = cx.pace.now();
         let bounds: std::result::Result<Option<Vec<_>>, _> = partitions.iter().map(|p| consumer.bounds(p)).collect();
         match bounds {
-            Ok(Some(bounds)) => task.found_ends(now.wall_ms, bounds.into_iter().map(|(_, end)| end).collect()),
+            Ok(Some(bounds)) => task.found_ends(wall_ms, bounds.into_iter().map(|(_, end)| end).collect()),
             Ok(None) => {
                 let message = "close_when_idle needs a consumer that implements Consumer::bounds";
                 return Err(Error::new(ErrorKind::Configuration, message));

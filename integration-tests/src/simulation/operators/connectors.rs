@@ -1,6 +1,8 @@
 //! Sources and sinks between simulated systems and the topics. The simulator compares each system with its topic.
 
-use millstream::prelude::*;
+use std::collections::BTreeMap;
+
+use millstream::{prelude::*, testing::Faults};
 
 use super::{Case, INPUT, OUTPUT, START_MS, Setup, Suite, asynchronous, requests, rolling, same, timers};
 
@@ -11,6 +13,8 @@ pub(super) const SUITE: Suite = Suite {
         "AcknowledgedBeforeCommit",
         "InheritedIdsExpire",
         "SinkOffsetBeforeWrite",
+        "SourceNotFenced",
+        "SourceTimeIgnored",
     ],
 };
 
@@ -18,8 +22,10 @@ const MESSAGES: i64 = 60;
 
 /// One case in five is that of another suite, whose results must not change.
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    if setup.below(5) > 0 {
-        return copy(setup);
+    match setup.below(5) {
+        0 => {}
+        1 => return windows(setup),
+        _ => return copy(setup),
     }
     let others = [asynchronous::SUITE, timers::SUITE, rolling::SUITE, requests::SUITE];
     let Case { simulator, check } = (setup.pick(&others.map(|suite| suite.case)))(setup)?;
@@ -46,5 +52,33 @@ fn copy(setup: &mut Setup) -> Result<Case, String> {
         found.sort_unstable();
         found.dedup_by(|a, b| a == b && !exactly_once);
         same(&found, &Vec::from_iter(0..MESSAGES))
+    }))
+}
+
+/// Two sources of live messages meet in short windows without grace. No outage or failover may make a record late.
+fn windows(setup: &mut Setup) -> Result<Case, String> {
+    const OTHER: &str = "other";
+    let builder = StreamsBuilder::new();
+    let time = EventTime::ordered().max_delay(millis(100));
+    builder.event_time(setup.pick(&[time, time.close_when_idle(millis(200))]));
+    let [first, second] = [INPUT, OTHER].map(|topic| builder.stream::<i64, i64>(topic));
+    let all = first.merge(&second).group_by(|_, n| n % 2);
+    let counts = all.windowed_by(TimeWindows::of(millis(200))).count().to_stream();
+    let counts = counts.map(|window, count| (window.window.start + window.key, count.unwrap_or(0)));
+    counts.to(OUTPUT);
+    setup.exactly_once = true;
+    // A source that has caught up relies on its clock.
+    let mut faults = Faults::all();
+    faults.clock_jumps = false;
+    let mut simulator = setup.simulator(&builder)?.topic(OTHER, setup.partitions).faults(faults);
+    for topic in [INPUT, OTHER] {
+        simulator = simulator.records(topic, I64Serde, I64Serde, (0..MESSAGES).map(|n| (n % 7, n)));
+    }
+    Ok(Case::new(simulator.through_adapters(&[OUTPUT], true), |run| {
+        let output = run
+            .read(OUTPUT, I64Serde, I64Serde)
+            .map_err(|error| error.to_string())?;
+        let counted: i64 = BTreeMap::from_iter(output).values().sum();
+        same(&[counted], &[2 * MESSAGES])
     }))
 }

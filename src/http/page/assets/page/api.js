@@ -24,6 +24,7 @@
  * @property {TaskStatus[]} tasks
  * @property {Store[]} stores
  * @property {Store[]} restoring
+ * @property {Connector[]} [connectors] Earlier versions lack it.
  * @property {Sample[]} history Oldest first.
  *
  * @typedef {object} TaskStatus
@@ -45,6 +46,18 @@
  * @property {number} restored
  * @property {number?} left
  * @property {number?} left_seconds
+ *
+ * @typedef {object} Connector One split of a source, or one partition of a sink.
+ * @property {"source"|"sink"} role
+ * @property {string} name
+ * @property {string} system
+ * @property {"starting"|"running"|"paused"|"retrying"} state
+ * @property {number} records
+ * @property {number} rejected
+ * @property {number} errors
+ * @property {string?} error The last one.
+ * @property {number?} lag
+ * @property {number?} complete_to_ms
  *
  * @typedef {"processed"|"dropped"|"dead_letters"|"commits"|"commit_seconds"|"aborts"|"failed_threads"} Counter
  * @typedef {Record<Counter|"uptime"|"partitions"|"measured"|"lag"|"lag_seconds", number>} Sample See history.rs.

@@ -55,10 +55,21 @@ export function combine({ local, others, brokers }) {
     reporting,
     tasks,
     brokers,
+    connectors: connectors(reporting),
     /** Whether sums over the reporting instances cover the whole application. */
     complete: verified && reporting.length === instances.length && tasks.every((task) => task.owner),
     ...backlog(tasks, verified),
   };
+}
+
+/** Worst first. */
+const CONNECTOR_STATES = ["retrying", "paused", "starting", "running"];
+
+/** @param {Reporting[]} reporting Returns the parts of each source and sink, the worst first. */
+function connectors(reporting) {
+  const parts = reporting.flatMap(({ status }) => status.connectors ?? []);
+  parts.sort((a, b) => CONNECTOR_STATES.indexOf(a.state) - CONNECTOR_STATES.indexOf(b.state));
+  return [...Map.groupBy(parts, ({ role, name }) => `${role} ${name}`)].sort(([a], [b]) => natural(a, b));
 }
 
 /**

@@ -76,6 +76,13 @@ function* ofTasks(app) {
   }
 }
 
+/** @type {(app: Application) => Generator<Finding>} */
+function* ofConnectors(app) {
+  for (const [name, [{ state, error }]] of app.connectors) {
+    if (state === "retrying") yield finding("warn", `The ${name} is retrying`, error ?? "");
+  }
+}
+
 /** @type {(app: Application, points: Point[]) => Generator<Finding>} */
 function* ofLastMinute(app, points) {
   const reasons = app.reporting.flatMap(({ status }) => Object.entries(status.dropped));
@@ -93,7 +100,7 @@ function* ofLastMinute(app, points) {
 
 /** @type {(app: Application, points: Point[]) => void} */
 export function showHealth(app, points) {
-  const all = [...ofInstances(app), ...ofTasks(app), ...ofLastMinute(app, points)];
+  const all = [...ofInstances(app), ...ofTasks(app), ...ofConnectors(app), ...ofLastMinute(app, points)];
   const findings = Object.keys(VERDICTS).flatMap((severity) => all.filter((found) => found.severity === severity));
   const severity = findings[0]?.severity ?? "run";
   const running = app.instances.filter((instance) => condition(instance).severity === "run").length;

@@ -1,4 +1,4 @@
-// Instances, restoration, stores, tasks and dropped records.
+// Instances, restoration, sources and sinks, stores, tasks and dropped records.
 /** @import { Application, Instance, Task } from "./application.js" */
 import { SEVERITY, backlog } from "./application.js";
 import { badge, byId, fill, html, note, table } from "./dom.js";
@@ -13,6 +13,7 @@ export function showTables(app) {
   fill("instances", table(["Address", "State", "Tasks", "Standbys", "Records/s", "Lag", "Last commit"], instances));
   optional("restoration", ["Store", "Progress", "Tasks", "Records left", "Time left"], restoration(app));
   optional("drops", ["Reason", "Records"], drops(app));
+  optional("connectors", ["Name", "State", "Lag", "Delay", "Records", "Rejected", "Errors"], connectors(app));
   const sizes = stores(app);
   const headings = ["Store", "Rows (est.)", "On disk"];
   fill("stores", sizes.length ? table(headings, sizes) : note("No store with a changelog is reported."));
@@ -68,6 +69,24 @@ function restoration(app) {
       count(parts.length),
       bounded(count(left), known && app.complete),
       bounded(duration(times.length ? Math.max(...times) : null), times.length === parts.length && app.complete),
+    ];
+  });
+}
+
+const CONNECTOR_SEVERITY = { starting: "busy", running: "run", paused: "warn", retrying: "warn" };
+
+/** @param {Application} app */
+function connectors(app) {
+  return app.connectors.map(([name, parts]) => {
+    const [{ state, system }] = parts;
+    const lags = parts.flatMap((part) => part.lag ?? []);
+    const delays = parts.flatMap(({ complete_to_ms: time }) => (time === null ? [] : (app.local.at_ms - time) / 1000));
+    return [
+      html("div", {}, name, note(system)),
+      badge(CONNECTOR_SEVERITY[state], state.toUpperCase()),
+      bounded(count(lags.length ? sum(lags, (lag) => lag) : null), lags.length === parts.length && app.complete),
+      bounded(duration(delays.length ? Math.max(...delays) : null), delays.length === parts.length && app.complete),
+      ...[sum(parts, (p) => p.records), sum(parts, (p) => p.rejected), sum(parts, (p) => p.errors)].map(count),
     ];
   });
 }

@@ -1,0 +1,110 @@
+//! Follows how far the splits of a source are complete, whichever instances run them.
+//!
+//! A position is committed with its records. End offsets that are looked up after it was read therefore include them.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{SourcePlan, position::Position, runner::Context};
+use crate::{
+    cluster::{Fetched, StartOffset, TopicPartition},
+    connect::status::{Role, SlowestSplit, StatusKey},
+    dsl::topology::HistoryPlan,
+    error::Result,
+    log_throttle,
+    runtime::deployment::{Attempt, Failure, retry_if_missing},
+};
+
+const BATCH_RECORDS: usize = 1_000;
+/// Limits a step, so that the splits of this thread keep running.
+const BATCHES_PER_STEP: usize = 20;
+const BACKOFF: Duration = Duration::from_millis(500);
+
+pub(super) struct TimeFollower {
+    plan: Arc<SourcePlan>,
+    positions: TopicPartition,
+    /// When to assign the partition, unless it is assigned.
+    assign_at: Option<Duration>,
+    /// In the order of the plan.
+    splits: Vec<SplitTime>,
+}
+
+struct SplitTime {
+    key: String,
+    complete_to: i64,
+    /// When `complete_to` last rose.
+    since: Option<Duration>,
+}
+
+impl TimeFollower {
+    pub(super) fn new(plan: &Arc<SourcePlan>, application_id: &str) -> Self {
+        let split = |name: &String| SplitTime {
+            key: plan.key(name),
+            complete_to: -1,
+            since: None,
+        };
+        Self {
+            plan: plan.clone(),
+            positions: TopicPartition::new(HistoryPlan::positions_topic(application_id), 0),
+            assign_at: Some(Duration::ZERO),
+            splits: plan.splits.iter().map(split).collect(),
+        }
+    }
+
+    /// Returns whether there is more to read at once.
+    pub(super) fn step(&mut self, cx: &mut Context, now: Duration) -> Result<bool> {
+        let has_more = match self.read(cx, now) {
+            Ok(has_more) => has_more,
+            Err(Failure::Unfinished(_)) => true,
+            Err(Failure::Fatal(error)) => return Err(error),
+            Err(Failure::Pending(error) | Failure::Retriable(error)) => {
+                const MESSAGE: &str = "the positions topic cannot be read, so event time waits; retrying";
+                if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+                    tracing::warn!(%error, left_out, "{MESSAGE}");
+                }
+                cx.consumer()?.unassign(&self.positions);
+                self.assign_at = Some(now + BACKOFF);
+                false
+            }
+        };
+        let all = self.splits.iter_mut().zip(&self.plan.splits);
+        if let Some((slowest, name)) = all.min_by_key(|(split, _)| split.complete_to) {
+            self.plan.set_complete_to(slowest.complete_to);
+            let key = StatusKey {
+                role: Role::Source,
+                name: self.plan.endpoint.name.clone(),
+                part: name.clone(),
+            };
+            let since = *slowest.since.get_or_insert(now);
+            let statuses = &cx.b.metrics.registry.connectors;
+            statuses.set_slowest(SlowestSplit { key, since });
+        }
+        Ok(has_more)
+    }
+
+    fn read(&mut self, cx: &mut Context, now: Duration) -> Attempt<bool> {
+        let consumer = cx.consumer().map_err(Failure::Fatal)?;
+        match self.assign_at {
+            Some(at) if now < at => return Ok(false),
+            // Times never decrease, so an old position only promises less.
+            Some(_) => (consumer.assign(&self.positions, StartOffset::Earliest)).map_err(retry_if_missing)?,
+            None => {}
+        }
+        self.assign_at = None;
+        for _ in 0..BATCHES_PER_STEP {
+            let batch = match (consumer.fetch(&self.positions, BATCH_RECORDS)).map_err(retry_if_missing)? {
+                Fetched::Records(batch) if !batch.is_empty() => batch,
+                _ => return Ok(false),
+            };
+            for record in (0..batch.len()).map(|n| batch.get(n)) {
+                let split = self.splits.iter_mut().find(|s| record.key == Some(s.key.as_bytes()));
+                let time = || Position::decode(record.value?)?.complete_to;
+                if let Some(split) = split
+                    && let Some(time) = time().filter(|time| *time > split.complete_to)
+                {
+                    (split.complete_to, split.since) = (time, Some(now));
+                }
+            }
+        }
+        Ok(true)
+    }
+}

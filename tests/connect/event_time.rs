@@ -1,0 +1,215 @@
+//! A source that is behind holds back event time.
+
+use millstream::{
+    metrics::DropReason,
+    replay::{InputError, Row},
+};
+use tokio::time::sleep;
+
+use super::{fakes::now_ms, *};
+
+const PAYMENTS: usize = 360;
+/// Longer than `max_delay` and the idle delay, after which time would advance without the source.
+const PAUSE: std::time::Duration = millis(700);
+
+/// A cluster with the topics `payments`, `logins` and `counts`. There are three cards, so most partitions are quiet.
+pub(crate) fn site() -> Site {
+    let site = Site::new();
+    let topics = ["payments", "logins", "counts"];
+    site.cluster.create_topics(&topics, 12).unwrap();
+    site
+}
+
+/// One payment every ten seconds of an hour that ended two minutes ago.
+fn backlog() -> Vec<Message> {
+    let start_ms = now_ms() - 62 * 60_000;
+    let payment = |n: usize| {
+        let mut payment = message(n);
+        payment.key = Some(format!("card-{}", n % 3).into());
+        payment.timestamp = Some(start_ms + n as i64 * 10_000);
+        payment
+    };
+    (0..PAYMENTS).map(payment).collect()
+}
+
+fn source(broker: &Broker) -> SourceOptions {
+    SourceOptions::new(broker.clone()).max_disorder(millis(100))
+}
+
+pub(crate) fn ordered() -> EventTime {
+    EventTime::ordered().max_delay(millis(100))
+}
+
+/// Counts per window and key, with one result each.
+pub(crate) fn count_windows(records: &KStream<String, String>) {
+    let windows = records.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
+    let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+    let counts = counts.map(|window, count| (window.key.clone(), count.unwrap_or(0)));
+    counts.to("counts");
+}
+
+fn counted(site: &Site) -> usize {
+    let counts = site.cluster.read("counts", StringSerde, I64Serde).unwrap();
+    counts.iter().map(|(_, count)| *count as usize).sum()
+}
+
+fn late(app: &KafkaStreams) -> u64 {
+    app.metrics_handle().report().dropped.of(DropReason::Late)
+}
+
+async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protocol: GroupProtocol) {
+    let builder = StreamsBuilder::new();
+    builder.event_time(ordered());
+    let [payments, logins] = ["payments", "logins"].map(|topic| builder.stream::<String, String>(topic));
+    let pairs = payments.join_stream(&logins, |payment, _| payment.clone(), JoinWindows::of(seconds(1)));
+    count_windows(&pairs.select_key(|_, _| "all".to_owned()));
+    let topology = builder.build().unwrap();
+
+    let (site, queue, backlog) = (site(), Broker::queue(), backlog());
+    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    for (n, payment) in backlog.iter().enumerate() {
+        let card = format!("card-{}", n % 3);
+        logins.send_at(card, "login", payment.timestamp.unwrap()).unwrap();
+    }
+    logins.flush().unwrap();
+    queue.publish(backlog);
+    queue.withhold("0", PAYMENTS);
+    let mut apps = Vec::new();
+    for name in ["a", "b"] {
+        let app = site.app(name).processing_guarantee(guarantee).group_protocol(protocol);
+        let app = app.source("payments", source(&queue));
+        apps.push(app.start_on(site.cluster.clone(), topology.clone()).await.unwrap());
+    }
+    let mut stay_live = async || {
+        for n in 0..12 {
+            logins.send(format!("card-{}", n % 3), "login").unwrap();
+            logins.flush().unwrap();
+            sleep(PAUSE / 12).await;
+        }
+    };
+    // First without any position, then in the middle of the backlog, then in a failover.
+    stay_live().await;
+    queue.withhold("0", PAYMENTS - 120);
+    let has_closed = || counted(&site) >= 100 || apps.iter().any(|app| late(app) > 0);
+    until("the windows of the first third close", has_closed).await;
+    stay_live().await;
+    queue.lock().error = Some(ConnectError::unavailable("connection refused"));
+    let is_owner = |app: &KafkaStreams| !app.metrics_handle().report().connectors.is_empty();
+    let owner = apps.remove(apps.iter().position(is_owner).unwrap());
+    assert_eq!((late(&owner), late(&apps[0])), (0, 0));
+    owner.close(CloseOptions::default()).await.unwrap();
+    stay_live().await;
+    queue.withhold("0", 0);
+    queue.lock().error = None;
+
+    apps[0].finish(TIMEOUT).await.unwrap();
+    assert_eq!((counted(&site), late(&apps[0])), (PAYMENTS, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_hour_of_backlog_joined_with_a_live_topic_makes_no_record_late() {
+    tokio::join!(
+        join_a_backlog_with_a_live_topic(ProcessingGuarantee::ExactlyOnce, GroupProtocol::Streams),
+        join_a_backlog_with_a_live_topic(ProcessingGuarantee::AtLeastOnce, GroupProtocol::Classic),
+    );
+}
+
+/// Starts while part of the first split is withheld, and waits until idle time has closed every window.
+async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
+    let builder = StreamsBuilder::new();
+    builder.event_time(time.close_when_idle(millis(200)));
+    let payments = builder.stream::<String, String>("payments");
+    count_windows(&if per_split { payments.repartition() } else { payments });
+    broker.publish(backlog());
+    broker.withhold("0", 100);
+    let (site, source) = (site(), source(&broker));
+    let source = if per_split {
+        source.partition_per_split()
+    } else {
+        source
+    };
+    let app = site.app("a").source("payments", source);
+    let app = (app.start_on(site.cluster.clone(), builder.build().unwrap()).await).unwrap();
+    until("the first part is copied", || broker.lock().acknowledged == 260).await;
+    sleep(PAUSE * 2).await;
+    broker.withhold("0", 0);
+    until("every window closes", || counted(&site) == PAYMENTS || late(&app) > 0).await;
+    assert_eq!(late(&app), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_time_waits_for_a_backlog_and_advances_once_the_source_has_caught_up() {
+    tokio::join!(
+        count_backlog(EventTime::default(), Broker::queue(), false),
+        count_backlog(ordered(), Broker::queue(), false),
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_a_partition_per_split_the_slowest_split_makes_no_record_late() {
+    count_backlog(ordered(), Broker::new(Recovery::Position, 2), true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn source_does_not_hold_back_topics_that_never_meet_it() {
+    let builder = StreamsBuilder::new();
+    builder.event_time(ordered().close_when_idle(millis(200)));
+    builder.stream::<String, String>("payments").repartition().to("out");
+    count_windows(&builder.stream("logins"));
+    let (site, queue) = (site(), Broker::queue());
+    queue.publish(backlog());
+    queue.withhold("0", PAYMENTS);
+    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    logins.send_at("card", "login", now_ms() - 120_000).unwrap();
+    logins.flush().unwrap();
+    let app = site.app("a").source("payments", queue);
+    let _app = (app.start_on(site.cluster.clone(), builder.build().unwrap()).await).unwrap();
+    until("the window closes", || counted(&site) == 1).await;
+}
+
+struct History(std::vec::IntoIter<Message>);
+
+impl millstream::replay::Input for History {
+    type Key = String;
+    type Value = String;
+
+    fn next_row(&mut self) -> Result<Option<Row<String, String>>, InputError> {
+        let text = |bytes: Option<Vec<u8>>| String::from_utf8(bytes?).ok();
+        let row = |m: Message| Row::new(text(m.key), text(m.value), m.timestamp.unwrap());
+        Ok(self.0.next().map(row))
+    }
+
+    fn position(&self) -> String {
+        "a row of the test".into()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
+    let (site, queue, all) = (site(), Broker::queue(), backlog());
+    let builder = StreamsBuilder::new();
+    builder.event_time(ordered());
+    let input = Consumed::<String, String>::topic("payments").history_before(all[150].timestamp.unwrap());
+    let windows = builder.stream(input).group_by(|_, _| "all".to_owned());
+    let counts = windows.windowed_by(TimeWindows::of(minutes(1)));
+    let counts = counts.emit(EmitStrategy::OnWindowClose).count().to_stream();
+    let counts = counts.map(|window, count| (window.key.clone(), count.unwrap_or(0)));
+    counts.to(Produced::topic("counts").with_history());
+    let topology = builder.build().unwrap();
+    let start = async || {
+        let history = History(Vec::from(&all[..200]).into_iter());
+        let app = site.app("a").history("payments", history);
+        let app = app.source("payments", source(&queue));
+        app.start_on(site.cluster.clone(), topology.clone()).await.unwrap()
+    };
+    // The file and the queue overlap from 100 to 200.
+    queue.publish(all[100..].to_vec());
+    queue.withhold("0", 60);
+    let app = start().await;
+    until("the windows pass the overlap", || counted(&site) >= 280).await;
+    app.close(CloseOptions::default()).await.unwrap();
+    queue.withhold("0", 0);
+    let app = start().await;
+    app.finish(TIMEOUT).await.unwrap();
+    assert_eq!(counted(&site), PAYMENTS);
+}
