@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 mod arguments;
 mod connection;
+mod connectors;
 mod dead_letters;
 mod describe;
 mod failure;

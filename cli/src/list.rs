@@ -1,4 +1,6 @@
-//! The `list` command, which shows the applications of a cluster.
+//! The `list` command, which shows the applications of a cluster with their sources and sinks.
+use std::collections::BTreeMap;
+
 use clap::Args;
 use millstream::{
     cluster::{Cluster, GroupKind, OffsetToCommit, codes::UNSTABLE_OFFSET_COMMIT},
@@ -7,7 +9,9 @@ use millstream::{
 use serde_json::{Value, json};
 
 use crate::{
+    connectors::{self, Positions, SinkGroup},
     failure::Result,
+    moment::shown,
     operator::{LIMIT, Operator},
     terminal::{Terminal, row, table},
 };
@@ -25,6 +29,9 @@ struct Entry {
     members: usize,
     /// `None` if the offsets or the topics cannot be read.
     lag: Option<i64>,
+    /// The time of each source's last commit. `None` if the positions topic cannot be read.
+    sources: Option<BTreeMap<String, i64>>,
+    sinks: Vec<SinkGroup>,
 }
 
 impl List {
@@ -32,11 +39,15 @@ impl List {
         let mut operator = Operator::open(cluster)?;
         let topics = operator.admin.topics(LIMIT)?;
         let mut entries = Vec::new();
-        for name in operator.groups.groups(LIMIT)? {
+        let groups = operator.groups.groups(LIMIT)?;
+        for name in groups.clone() {
             let protocol = operator.groups.protocol(&name, LIMIT)?;
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
             if self.all || is_known || has_task_offsets(&mut operator, &name)? {
-                entries.push(Entry::of(&mut operator, name, protocol)?);
+                let mut entry = Entry::of(&mut operator, name, protocol)?;
+                entry.sources = Positions::read(cluster, &entry.name, &topics).ok().map(|p| p.sources);
+                entry.sinks = connectors::sinks(&mut operator, &entry.name, &groups);
+                entries.push(entry);
             }
         }
         if terminal.json {
@@ -49,7 +60,13 @@ impl List {
         }
         let mut rows = vec![row(["APPLICATION", "PROTOCOL", "MEMBERS", "LAG"])];
         rows.extend(entries.iter().map(Entry::row));
-        terminal.line(table(&rows).trim_end())
+        terminal.line(table(&rows).trim_end())?;
+        let mut rows = vec![row(["APPLICATION", "ROLE", "NAME", "PROGRESS"])];
+        rows.extend(entries.iter().flat_map(Entry::connector_rows));
+        match rows.len() {
+            1 => Ok(()),
+            _ => terminal.line(&format!("\n{}", table(&rows).trim_end())),
+        }
     }
 }
 
@@ -79,6 +96,8 @@ impl Entry {
             members: members.map_or(0, |group| group.members.len()),
             lag: positions.ok().map(|positions| positions.iter().map(|p| p.lag).sum()),
             name,
+            sources: None,
+            sinks: Vec::new(),
         })
     }
 
@@ -92,7 +111,37 @@ impl Entry {
         ])
     }
 
+    fn connector_rows(&self) -> Vec<[String; 4]> {
+        let unknown = || row([&self.name, "source", "-", "the positions topic cannot be read"]);
+        let mut rows = Vec::from_iter(self.sources.is_none().then(unknown));
+        for (name, at_ms) in self.sources.iter().flatten() {
+            rows.push(row([
+                &self.name,
+                "source",
+                name,
+                &format!("last commit {}", shown(*at_ms)),
+            ]));
+        }
+        for sink in &self.sinks {
+            let lag = sink.lag.map_or_else(|| "-".to_owned(), |lag| format!("lag {lag}"));
+            rows.push(row([&self.name, "sink", &sink.name, &lag]));
+        }
+        rows
+    }
+
     fn json(&self) -> Value {
-        json!({"application": self.name, "protocol": self.protocol, "members": self.members, "lag": self.lag})
+        let mut json =
+            json!({"application": self.name, "protocol": self.protocol, "members": self.members, "lag": self.lag});
+        if !self.connector_rows().is_empty() {
+            let source = |(name, at_ms)| json!({"name": name, "last_commit_ms": at_ms});
+            let sink = |sink: &SinkGroup| json!({"name": sink.name, "group": sink.group, "lag": sink.lag});
+            json["sources"] = self
+                .sources
+                .as_ref()
+                .map(|all| all.iter().map(source).collect::<Value>())
+                .into();
+            json["sinks"] = self.sinks.iter().map(sink).collect();
+        }
+        json
     }
 }

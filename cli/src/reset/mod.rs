@@ -24,7 +24,7 @@ pub(crate) fn run(
     terminal: &mut Terminal<'_>,
 ) -> Result {
     let mut operator = Operator::open(cluster)?;
-    let plan = Plan::make(&mut operator, wanted, options)?;
+    let plan = Plan::make(cluster, &mut operator, wanted, options)?;
     terminal.say(|| plan.text(), || plan.json())?;
     if wanted.dry_run {
         return terminal.line("nothing was changed (--dry-run)");

@@ -4,14 +4,15 @@ use std::{
     path::PathBuf,
 };
 
-use millstream::cluster::OffsetToCommit;
 use millstream::cluster::codes::GROUP_AUTHORIZATION_FAILED;
-use millstream::dsl::topology::manifest;
+use millstream::cluster::{Cluster, OffsetToCommit};
+use millstream::dsl::topology::{HistoryPlan, manifest};
 use serde_json::{Value, json};
 
 use super::begin;
 use crate::{
     arguments::Reset,
+    connectors::{self, Positions, SinkGroup},
     failure::{Exit, Failure, Result},
     harmless::harmless,
     internal_topics::{is_changelog, is_internal},
@@ -21,7 +22,8 @@ use crate::{
 };
 
 /// The resources that a reset changes.
-pub(super) struct Plan {
+pub(super) struct Plan<'a> {
+    pub(super) cluster: &'a dyn Cluster,
     pub(super) application: String,
     /// Its directory on this machine, if there is one.
     pub(super) state: Option<(PathBuf, PathBuf)>,
@@ -34,6 +36,10 @@ pub(super) struct Plan {
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
     others: BTreeMap<String, String>,
+    /// The topics of sources and sinks are kept, so their progress is too. Without it a source would store its messages
+    /// again, and a sink would repeat the old results.
+    pub(super) kept_positions: Positions,
+    kept_sinks: Vec<SinkGroup>,
 }
 
 /// Returns the ID of the group that records the topics of an unfinished reset.
@@ -46,8 +52,13 @@ pub(super) fn copy(application: &str) -> String {
     format!("{application}-topology-change")
 }
 
-impl Plan {
-    pub(super) fn make(operator: &mut Operator, wanted: &Reset, options: &ResetOptions) -> Result<Self> {
+impl<'a> Plan<'a> {
+    pub(super) fn make(
+        cluster: &'a dyn Cluster,
+        operator: &mut Operator,
+        wanted: &Reset,
+        options: &ResetOptions,
+    ) -> Result<Self> {
         let name = &wanted.application;
         if let Some(topic) = wanted.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
             let message = format!(
@@ -58,23 +69,9 @@ impl Plan {
         }
         let found = operator.application(name)?;
         refuse_members(name, &found)?;
-        let mut known: BTreeSet<String> = found.inputs();
-        let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
-        known.extend(described.flat_map(|s| s.internal_topics().map(|topic| topic.name.clone())));
-        for other in [note(name), copy(name)] {
-            let offsets = operator.committed(&other)?.into_iter();
-            known.extend(offsets.map(|o| o.partition.topic.to_string()));
-        }
-        known.extend(wanted.internal_topic.iter().cloned());
-        let manifest = manifest::topic(name);
-        known.insert(manifest.clone());
-        if found.topology.is_none() {
-            // Offsets expire, and a classic group has no other record of its input.
-            let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
-            known.extend(named.filter(|topic| !is_internal(name, topic)));
-        }
-
+        let known = known_topics(operator, &found, wanted, options)?;
         let existing = operator.admin.topics(LIMIT)?;
+        let mut kept_positions = Positions::read(cluster, name, &existing)?;
         let (mut own, mut inputs, mut others) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut owners = Owners::default();
         for topic in existing {
@@ -95,12 +92,21 @@ impl Plan {
             let message = format!("found no group, topic or state of application {name}: check its ID and --bootstrap");
             return Err(Failure::new(Exit::Missing, message));
         }
+        match kept_positions.sources.is_empty() {
+            true => kept_positions.histories.clear(),
+            false => own.retain(|topic| *topic != HistoryPlan::positions_topic(name)),
+        }
+        // They are only shown, so the right to list groups is not required.
+        let groups = operator.groups.groups(LIMIT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
         let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
         let (begin, warnings) = begin::offsets(operator, &positions, !changelogs.is_empty())?;
-        changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest));
+        changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest::topic(name)));
         Ok(Self {
+            cluster,
+            kept_positions,
+            kept_sinks: connectors::sinks(operator, name, &groups),
             application: name.clone(),
             state,
             begin,
@@ -126,9 +132,22 @@ impl Plan {
         for (topic, other) in &self.others {
             rows.push(["leave".into(), format!("may belong to {other}"), topic.clone()]);
         }
+        let positions = HistoryPlan::positions_topic(&self.application);
+        if !self.kept_positions.histories.is_empty() {
+            rows.push(row(["delete", "positions of the history", &positions]));
+        }
+        for source in self.kept_positions.sources.keys() {
+            rows.push(row(["keep", &format!("position of the source {source}"), &positions]));
+        }
+        for SinkGroup { name, group, .. } in &self.kept_sinks {
+            rows.push(row(["keep", &format!("offsets of the sink {name}"), group]));
+        }
         let mut text = format!("reset of {}\n{}", harmless(&self.application), table(&rows));
         if !self.others.is_empty() {
             text += "topics that are left can be added with --internal-topic\n";
+        }
+        if !self.kept_positions.sources.is_empty() || !self.kept_sinks.is_empty() {
+            text += "sources and sinks continue where they stopped; under a new name, one starts from the beginning\n";
         }
         if self.state.is_none() {
             text += "no local state is deleted: delete it on every machine, with --state-dir or manually\n";
@@ -147,9 +166,36 @@ impl Plan {
             "delete_topics": self.repartition.iter().chain(&self.changelogs).collect::<Vec<_>>(),
             "begin": self.begin.iter().map(begin).collect::<Value>(),
             "leave_topics": self.others,
+            "keep_sources": self.kept_positions.sources.keys().collect::<Vec<_>>(),
+            "keep_sinks": self.kept_sinks.iter().map(|sink| &sink.name).collect::<Vec<_>>(),
             "warnings": self.warnings,
         })
     }
+}
+
+/// Returns the topics that certainly belong to the application, as its input or as internal ones.
+fn known_topics(
+    operator: &mut Operator,
+    found: &Application,
+    wanted: &Reset,
+    options: &ResetOptions,
+) -> Result<BTreeSet<String>> {
+    let name = &wanted.application;
+    let mut known = found.inputs();
+    let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
+    known.extend(described.flat_map(|s| s.internal_topics().map(|topic| topic.name.clone())));
+    for other in [note(name), copy(name)] {
+        let offsets = operator.committed(&other)?.into_iter();
+        known.extend(offsets.map(|o| o.partition.topic.to_string()));
+    }
+    known.extend(wanted.internal_topic.iter().cloned());
+    known.insert(manifest::topic(name));
+    if found.topology.is_none() {
+        // Offsets expire, and a classic group has no other record of its input.
+        let named = options.topic_from.iter().map(|(topic, _)| topic.clone());
+        known.extend(named.filter(|topic| !is_internal(name, topic)));
+    }
+    Ok(known)
 }
 
 pub(super) fn refuse_members(name: &str, application: &Application) -> Result {

@@ -24,7 +24,7 @@ use crate::{
 const VANISHING: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-type Step = fn(&mut Operator, &Plan) -> Result;
+type Step = fn(&mut Operator, &Plan<'_>) -> Result;
 
 const STEPS: [(&str, Step); 8] = [
     ("delete the local state", delete_state),
@@ -37,6 +37,7 @@ const STEPS: [(&str, Step); 8] = [
         delete_group(operator, &plan.application)
     }),
     ("delete the repartition topics", |operator, plan| {
+        plan.kept_positions.forget_histories(plan.cluster, &plan.application)?;
         delete_topics(operator, &plan.repartition)
     }),
     ("delete the changelogs", |operator, plan| {
@@ -51,7 +52,7 @@ const STEPS: [(&str, Step); 8] = [
 /// Runs all steps and reports each completed one. An error names the step that failed.
 pub(super) fn carry_out(
     operator: &mut Operator,
-    plan: &Plan,
+    plan: &Plan<'_>,
     done: &mut dyn FnMut(&'static str),
 ) -> std::result::Result<(), (&'static str, Failure)> {
     for (name, step) in STEPS {
@@ -61,7 +62,7 @@ pub(super) fn carry_out(
     Ok(())
 }
 
-fn delete_state(operator: &mut Operator, plan: &Plan) -> Result {
+fn delete_state(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     // Check again, because members may have joined while the prompt was waiting.
     refuse_members(&plan.application, &operator.application(&plan.application)?)?;
     let Some((dir, _)) = &plan.state else { return Ok(()) };
@@ -71,7 +72,7 @@ fn delete_state(operator: &mut Operator, plan: &Plan) -> Result {
     })
 }
 
-fn make_note(operator: &mut Operator, plan: &Plan) -> Result {
+fn make_note(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     let inputs = plan.begin.iter().map(|o| &*o.partition.topic);
     let own = plan.repartition.iter().chain(&plan.changelogs).map(String::as_str);
     let mut topics: Vec<&str> = inputs.chain(own).collect();
@@ -88,7 +89,7 @@ fn make_note(operator: &mut Operator, plan: &Plan) -> Result {
     commit_to(operator, &note(&plan.application), &offsets)
 }
 
-fn commit(operator: &mut Operator, plan: &Plan) -> Result {
+fn commit(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     commit_to(operator, &plan.application, &plan.begin)
 }
 

@@ -1,5 +1,6 @@
 //! Tests of each command on the in-memory cluster.
 
+mod connectors;
 mod dead_letters;
 mod inspect;
 mod read;

@@ -1,0 +1,96 @@
+//! Finds the sources and sinks of an application, from its positions topic and the groups of its sinks.
+use std::collections::{BTreeMap, BTreeSet};
+
+use millstream::{
+    client::ClusterExt,
+    cluster::{Cluster, StartOffset},
+    dsl::{
+        prelude::{BytesSerde, OptionSerde},
+        topology::HistoryPlan,
+    },
+};
+
+use crate::{
+    failure::{Exit, Failure, Result},
+    operator::{Application, Operator},
+};
+
+/// The content of the positions topic.
+#[derive(Default)]
+pub(crate) struct Positions {
+    /// The time of the last commit of each source.
+    pub(crate) sources: BTreeMap<String, i64>,
+    /// The keys of a warm start.
+    pub(crate) histories: BTreeSet<Vec<u8>>,
+}
+
+impl Positions {
+    /// `topics` are those of the cluster.
+    pub(crate) fn read(cluster: &dyn Cluster, application: &str, topics: &[String]) -> Result<Self> {
+        let (topic, mut found) = (HistoryPlan::positions_topic(application), Self::default());
+        if !topics.contains(&topic) {
+            return Ok(found);
+        }
+        let mut reader = cluster
+            .reader(&topic, BytesSerde, OptionSerde::new(BytesSerde), StartOffset::Earliest)
+            .map_err(failed)?;
+        // The key of a source is `<name>/<split>`. That of a history is a topic name, which has no slash.
+        reader
+            .read_to_end(|record| match String::from_utf8_lossy(&record.key).split_once('/') {
+                Some((source, _)) => _ = found.sources.insert(source.to_owned(), record.timestamp_ms),
+                None if record.value.is_some() => _ = found.histories.insert(record.key.clone()),
+                None => _ = found.histories.remove(&record.key),
+            })
+            .map_err(failed)?;
+        Ok(found)
+    }
+
+    /// Makes the next warm start load its history again, and leaves the positions of the sources.
+    pub(crate) fn forget_histories(&self, cluster: &dyn Cluster, application: &str) -> Result {
+        if self.histories.is_empty() {
+            return Ok(());
+        }
+        let tombstones = self.histories.iter().map(|key| (key.clone(), None::<Vec<u8>>));
+        let topic = HistoryPlan::positions_topic(application);
+        cluster
+            .write(&topic, BytesSerde, OptionSerde::new(BytesSerde), tombstones)
+            .map_err(failed)
+    }
+}
+
+fn failed(error: millstream::Error) -> Failure {
+    Failure::new(Exit::Failed, error.to_string()).during("the positions topic")
+}
+
+pub(crate) struct SinkGroup {
+    pub(crate) name: String,
+    pub(crate) group: String,
+    /// `None` if the offsets or the topic cannot be read.
+    pub(crate) lag: Option<i64>,
+}
+
+/// `groups` are those of the cluster.
+pub(crate) fn sinks(operator: &mut Operator, application: &str, groups: &[String]) -> Vec<SinkGroup> {
+    let prefix = format!("{application}-sink-");
+    let sink = |group: &String| {
+        let name = group.strip_prefix(&prefix)?.to_owned();
+        let offsets = operator.committed(group).ok();
+        // Another application can have such a name. An offset that an operator has set has no metadata.
+        let is_of_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
+        if !offsets.iter().flatten().all(|offset| is_of_sink(&offset.metadata)) {
+            return None;
+        }
+        let reader = offsets.map(|offsets| Application {
+            members: None,
+            topology: None,
+            committed: offsets.into_iter().map(|o| (o.partition, o.offset)).collect(),
+        });
+        let positions = reader.and_then(|reader| operator.positions(&reader).ok());
+        Some(SinkGroup {
+            name,
+            group: group.clone(),
+            lag: positions.map(|positions| positions.iter().map(|p| p.lag).sum()),
+        })
+    };
+    groups.iter().filter_map(sink).collect()
+}
