@@ -1,5 +1,6 @@
 //! The running application: [`KafkaStreams`] and its builder.
 
+mod connectors;
 mod finish;
 mod history;
 mod launch;
@@ -93,6 +94,7 @@ impl KafkaStreams {
             config,
             on_error: Arc::new(|_| UncaughtAction::default()),
             histories: history::Inputs::default(),
+            connectors: Default::default(),
             handle: StreamsHandle::default(),
         }
     }
@@ -118,7 +120,8 @@ impl KafkaStreams {
     /// unresponsive, a partition has no leader, or a user function does not return. The [state](Self::state) does not
     /// show stalls, so alert on this.
     ///
-    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error.
+    /// It also reports source, changelog and global partitions that could not be read for half a minute, with the last error,
+    /// and a [source](KafkaStreamsBuilder::source) or sink that has made no progress for as long.
     pub fn stall(&self) -> Option<Stall> {
         self.handle.stall()
     }
@@ -292,6 +295,7 @@ pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
     on_error: ErrorHandler,
     histories: history::Inputs,
+    connectors: crate::runtime::connect::Declared,
     handle: StreamsHandle,
 }
 

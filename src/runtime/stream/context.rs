@@ -11,7 +11,8 @@ use crate::{
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
-        link::MemberLink, pace::Pace, source_counts::SourceCounts, state_machine::StateMachine, updater::UpdaterHandle,
+        connect::Connectors, link::MemberLink, pace::Pace, source_counts::SourceCounts, state_machine::StateMachine,
+        updater::UpdaterHandle,
     },
     state::{GlobalReader, StateEngine},
     task::Output,
@@ -34,6 +35,7 @@ pub(crate) struct ThreadContext {
     pub(crate) stop: Arc<StopFlags>,
     pub(crate) pace: Arc<dyn Pace>,
     pub(crate) calls: Arc<CallRuntime>,
+    pub(crate) connectors: Arc<Connectors>,
     pub(crate) updater: UpdaterHandle,
     pub(crate) views: Arc<Views>,
     pub(crate) globals: Option<GlobalReader>,
