@@ -1,0 +1,125 @@
+//! The URL of a server: its address, credentials and parameters.
+//!
+//! Errors never quote the URL, because a mistyped one can have its password anywhere.
+
+use std::fmt;
+
+use millstream::connect::ConnectError;
+use percent_encoding::percent_decode_str;
+use url::{Host, Url};
+
+use crate::tls::TlsFiles;
+
+/// How the URLs of a system look.
+pub(crate) struct UrlFormat {
+    /// The name of the system, for errors.
+    pub(crate) system: &'static str,
+    /// Each scheme with its default port, and whether it means TLS.
+    pub(crate) schemes: &'static [(&'static str, u16, bool)],
+    /// The environment variables of the user and the password, for a URL without them.
+    pub(crate) variables: [&'static str; 2],
+    /// The parameters that the adapter reads, besides those of [`TlsFiles`].
+    pub(crate) parameters: &'static [&'static str],
+}
+
+/// A parsed URL. `Display` and `Debug` show only the scheme, host, port and path.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) scheme: &'static str,
+    /// A name or an address, without brackets.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// Decoded, without the leading slash.
+    pub(crate) path: String,
+    pub(crate) user: Option<String>,
+    pub(crate) password: Option<String>,
+    /// Present if the scheme means TLS.
+    pub(crate) tls: Option<TlsFiles>,
+    /// The decoded parameters that [`UrlFormat::parameters`] lists.
+    pub(crate) parameters: Vec<(String, String)>,
+}
+
+impl Endpoint {
+    /// Parses `scheme://user:password@host:port/path?name=value`. An adapter keeps the result, and reports an error at start-up.
+    pub(crate) fn parse(url: &str, format: &UrlFormat) -> Result<Self, ConnectError> {
+        Self::parse_with(url, format, |name| std::env::var(name).ok())
+            .map_err(|reason| ConnectError::fatal(format!("the {} URL is invalid: {reason}", format.system)))
+    }
+
+    fn parse_with(url: &str, format: &UrlFormat, variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
+        const ENCODE: &str = "percent-encode special characters in the user and the password";
+        let url = Url::parse(url).map_err(|error| format!("{error}; {ENCODE}"))?;
+        let Some(&(scheme, port, is_tls)) = format.schemes.iter().find(|(name, ..)| *name == url.scheme()) else {
+            let names: Vec<_> = format.schemes.iter().map(|(name, ..)| format!("{name}://")).collect();
+            return Err(format!("it must start with {}", names.join(" or ")));
+        };
+        // `user:123/abc@host` parses as the host `user` with a path, and `Display` would show the password.
+        if url.fragment().is_some() || url.path().contains('@') || url.query().is_some_and(|query| query.contains('@'))
+        {
+            return Err(format!("it has a `#`, or an `@` after the host; {ENCODE}"));
+        }
+        let host = match url.host().ok_or("it has no host")? {
+            Host::Ipv6(address) => address.to_string(),
+            host => host.to_string(),
+        };
+        let (mut files, mut parameters) = (TlsFiles::default(), Vec::new());
+        for pair in url.query().into_iter().flat_map(|query| query.split_terminator('&')) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            if format.parameters.contains(&name) {
+                parameters.push((name.to_owned(), decode(value)?));
+            } else if !files.set(name, decode(value)?) {
+                let known = [format.parameters, &TlsFiles::PARAMETERS].concat().join(", ");
+                return Err(format!("it has an unknown parameter; the parameters are {known}"));
+            }
+        }
+        if !is_tls && files != TlsFiles::default() {
+            return Err(format!("it names certificate files, but {scheme}:// does not use TLS"));
+        }
+        let credential = |text: Option<&str>, name| match text.filter(|text| !text.is_empty()) {
+            Some(text) => decode(text).map(Some),
+            None => Ok(variable(name).filter(|value| !value.is_empty())),
+        };
+        Ok(Self {
+            scheme,
+            host,
+            port: url.port().unwrap_or(port),
+            path: decode(url.path().strip_prefix('/').unwrap_or_default())?,
+            user: credential(Some(url.username()), format.variables[0])?,
+            password: credential(url.password(), format.variables[1])?,
+            tls: is_tls.then_some(files),
+            parameters,
+        })
+    }
+
+    /// Returns the last value of a parameter.
+    pub(crate) fn parameter(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.parameters.iter().rfind(|(known, _)| known == name)?;
+        Some(value)
+    }
+}
+
+fn decode(text: &str) -> Result<String, String> {
+    let decoded = percent_decode_str(text).decode_utf8();
+    Ok(decoded.map_err(|_| "a percent-encoded part is not UTF-8")?.into_owned())
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { scheme, host, port, .. } = self;
+        if host.contains(':') {
+            write!(f, "{scheme}://[{host}]:{port}")?;
+        } else {
+            write!(f, "{scheme}://{host}:{port}")?;
+        }
+        if self.path.is_empty() {
+            return Ok(());
+        }
+        write!(f, "/{}", self.path)
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
