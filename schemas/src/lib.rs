@@ -43,7 +43,7 @@ mod generic;
 mod json;
 #[cfg(all(doctest, feature = "avro"))]
 #[doc = include_str!("../../docs/schemas.md")]
-#[doc = include_str!("../../docs/connectors.md")]
+#[doc = include_str!("../../docs/kafka-connect.md")]
 mod manual {}
 #[cfg(feature = "protobuf")]
 mod protobuf;
