@@ -2,13 +2,15 @@
 //!
 //! Errors never quote the URL, because a mistyped one can have its password anywhere.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use millstream::connect::ConnectError;
 use percent_encoding::percent_decode_str;
 use url::{Host, Url};
 
 use crate::tls::TlsFiles;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How the URLs of a system look.
 pub(crate) struct UrlFormat {
@@ -121,5 +123,37 @@ impl fmt::Display for Endpoint {
 impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+/// A URL that an adapter's constructor has accepted. If it is invalid, start-up reports that.
+#[derive(Clone, Debug)]
+pub(crate) struct Server(Result<Endpoint, ConnectError>);
+
+impl Server {
+    pub(crate) fn new(url: &str, format: &UrlFormat) -> Self {
+        Self(Endpoint::parse(url, format))
+    }
+
+    pub(crate) fn endpoint(&self) -> Result<&Endpoint, ConnectError> {
+        self.0.as_ref().map_err(Clone::clone)
+    }
+
+    /// Limits the time for connecting and logging in.
+    pub(crate) async fn connect<T>(
+        &self,
+        attempt: impl Future<Output = Result<T, ConnectError>>,
+    ) -> Result<T, ConnectError> {
+        let result = tokio::time::timeout(CONNECT_TIMEOUT, attempt).await;
+        result.map_err(|_| ConnectError::unavailable(format!("{self} did not answer within {CONNECT_TIMEOUT:?}")))?
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Ok(endpoint) => fmt::Display::fmt(endpoint, f),
+            Err(_) => f.write_str("an invalid URL"),
+        }
     }
 }

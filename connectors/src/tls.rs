@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{error::Error, io};
 
 use millstream::connect::ConnectError;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
@@ -46,12 +47,17 @@ impl TlsFiles {
         Ok(Arc::new(config))
     }
 
+    /// Returns the CA certificates, for a client that does not accept a whole configuration.
+    pub(crate) fn trusted(&self) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
+        match &self.ca {
+            Some(path) => certificates(path),
+            None => Ok(rustls_native_certs::load_native_certs().certs),
+        }
+    }
+
     fn roots(&self) -> Result<RootCertStore, ConnectError> {
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(match &self.ca {
-            Some(path) => certificates(path)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
+        roots.add_parsable_certificates(self.trusted()?);
         if roots.is_empty() {
             return Err(ConnectError::fatal(
                 "found no usable CA certificate; name a PEM file with the URL's parameter `ca_file`",
@@ -87,12 +93,18 @@ fn read(path: &Path) -> Result<Vec<u8>, ConnectError> {
     std::fs::read(path).map_err(|error| ConnectError::fatal(format!("cannot read {}: {error}", path.display())))
 }
 
-/// Returns whether a TLS error is among the causes of `error`. A retry does not help against one.
-pub(crate) fn is_tls_failure(error: &(dyn std::error::Error + 'static)) -> bool {
-    // `io::Error::source` skips the error that it wraps.
-    let cause = match error.downcast_ref::<std::io::Error>() {
-        Some(io) => io.get_ref().map(|inner| inner as &(dyn std::error::Error + 'static)),
-        None => error.source(),
+/// Returns whether a failed TLS negotiation is among the causes of `error`. A retry does not help against one.
+pub(crate) fn is_tls_failure(error: &(dyn Error + 'static)) -> bool {
+    if let Some(error) = error.downcast_ref::<rustls::Error>() {
+        return *error != rustls::Error::DecryptError;
+    }
+    // The `source` of these wrappers skips the error that they wrap.
+    let cause: Option<&(dyn Error + 'static)> = if let Some(io) = error.downcast_ref::<io::Error>() {
+        io.get_ref().map(|inner| inner as _)
+    } else if let Some(shared) = error.downcast_ref::<Arc<dyn Error + Send + Sync>>() {
+        Some(&**shared)
+    } else {
+        error.source()
     };
-    error.is::<rustls::Error>() || cause.is_some_and(is_tls_failure)
+    cause.is_some_and(is_tls_failure)
 }

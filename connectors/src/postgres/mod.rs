@@ -1,0 +1,84 @@
+//! PostgreSQL: the settings of its sink.
+
+mod changes;
+mod connection;
+mod table;
+mod writer;
+
+use millstream::connect::{ConnectError, Sink, SinkPartition, SinkWriter};
+use millstream::prelude::async_trait;
+
+use self::connection::URL_FORMAT;
+use self::writer::Writer;
+use crate::endpoint::Server;
+
+/// A sink that keeps one row per key in a PostgreSQL table. A tombstone deletes the row.
+///
+/// The record's key is the primary key: text for one column, a JSON object for several. The value is a JSON object, whose
+/// fields set the columns of the same names. A column without a field keeps its value, or gets its default in a new row.
+///
+/// The URL is `postgres://user:password@host:5432/database`. Without credentials in it, they are read from `PGUSER` and
+/// `PGPASSWORD`. `sslmode=require` or a certificate file turns TLS on, which always verifies the server.
+///
+/// Each record is applied once: a transaction writes a batch together with its offset, in the table `millstream_offsets`
+/// of the same schema. The sink creates that table if it is missing.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Postgres {
+    server: Server,
+    table: String,
+    key_format: KeyFormat,
+    ignores_unknown_fields: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum KeyFormat {
+    Text,
+    Integer,
+    Json,
+}
+
+impl Postgres {
+    /// Writes to an existing table with a primary key. The name follows the rules of SQL, as in `shop."Orders"`.
+    pub fn table(url: impl AsRef<str>, name: impl Into<String>) -> Self {
+        Self {
+            server: Server::new(url.as_ref(), &URL_FORMAT),
+            table: name.into(),
+            key_format: KeyFormat::Text,
+            ignores_unknown_fields: false,
+        }
+    }
+
+    /// Reads keys as `I32Serde` and `I64Serde` write them, instead of as text.
+    pub fn integer_key(mut self) -> Self {
+        self.key_format = KeyFormat::Integer;
+        self
+    }
+
+    /// Reads keys as JSON although the primary key has one column: either its value, or an object with its name.
+    pub fn json_key(mut self) -> Self {
+        self.key_format = KeyFormat::Json;
+        self
+    }
+
+    /// Leaves out the fields of a value that have no writable column. By default, such a record is rejected.
+    pub fn ignore_unknown_fields(mut self) -> Self {
+        self.ignores_unknown_fields = true;
+        self
+    }
+}
+
+#[async_trait]
+impl Sink for Postgres {
+    fn describe(&self) -> String {
+        format!("PostgreSQL table {} at {}", self.table, self.server)
+    }
+
+    async fn check(&self) -> Result<(), ConnectError> {
+        Writer::open(self, &SinkPartition::default()).await?.check().await
+    }
+
+    async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        Ok(Box::new(Writer::open(self, partition).await?))
+    }
+}

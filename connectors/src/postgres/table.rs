@@ -1,0 +1,135 @@
+//! The columns of the target table, and the statements that change its rows.
+//!
+//! Only names that the server has quoted enter a statement. Rows are one JSON parameter, in which column `i` is the field
+//! `ci`. PostgreSQL converts each field with the input function of the column's type, so any type works.
+
+use millstream::connect::ConnectError;
+use tokio_postgres::Row;
+
+use super::connection::Connection;
+
+const TABLE: &str = "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname)
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
+/// Omits what the server computes. `indkey` also lists the `INCLUDE` columns of the index, so it cannot identify the key.
+const COLUMNS: &str = "SELECT attname::text, quote_ident(attname), format_type(atttypid, atttypmod), k.is_key,
+        coalesce(nullif(typbasetype, 0), atttypid)::regtype::text
+    FROM pg_attribute JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT EXISTS (
+        SELECT FROM pg_constraint WHERE conrelid = attrelid AND contype = 'p' AND attnum = ANY (conkey)) AS is_key) k
+    WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped
+        AND (k.is_key OR attgenerated = '' AND attidentity <> 'a')
+    ORDER BY k.is_key DESC, attnum";
+
+/// The types whose usual JSON form PostgreSQL cannot read.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    Bytes,
+    Timestamp,
+    Other,
+}
+
+#[derive(PartialEq)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) sql_type: String,
+    pub(super) kind: Kind,
+    quoted: String,
+    is_key: bool,
+}
+
+impl Column {
+    fn from_row(row: &Row) -> Result<Self, tokio_postgres::Error> {
+        Ok(Self {
+            name: row.try_get(0)?,
+            quoted: row.try_get(1)?,
+            sql_type: row.try_get(2)?,
+            is_key: row.try_get(3)?,
+            kind: match row.try_get::<_, &str>(4)? {
+                "bytea" => Kind::Bytes,
+                "timestamp with time zone" | "timestamp without time zone" => Kind::Timestamp,
+                _ => Kind::Other,
+            },
+        })
+    }
+}
+
+#[derive(PartialEq)]
+pub(super) struct Table {
+    pub(super) quoted: String,
+    /// The quoted name of the table of offsets.
+    pub(super) offsets: String,
+    /// Those of the primary key come first.
+    pub(super) columns: Vec<Column>,
+    pub(super) key_length: usize,
+}
+
+impl Table {
+    pub(super) async fn describe(connection: &Connection, name: &str) -> Result<Self, ConnectError> {
+        let failed = |error| connection.classify(&error);
+        let found = connection.query(TABLE, &[Some(name)]).await?;
+        let missing = || {
+            connection.fatal(&format!(
+                "the table {name} does not exist; create it with a primary key"
+            ))
+        };
+        let table = found.first().ok_or_else(missing)?;
+        let rows = connection.query(COLUMNS, &[Some(name)]).await?;
+        let columns: Vec<_> = rows
+            .iter()
+            .map(Column::from_row)
+            .collect::<Result<_, _>>()
+            .map_err(failed)?;
+        let key_length = columns.iter().filter(|column| column.is_key).count();
+        if key_length == 0 {
+            return Err(connection.fatal(&format!(
+                "the table {name} needs a primary key for the keys of the records"
+            )));
+        }
+        Ok(Self {
+            quoted: table.try_get(0).map_err(failed)?,
+            offsets: table.try_get(1).map_err(failed)?,
+            columns,
+            key_length,
+        })
+    }
+
+    /// The rows of the parameter as `r`, with these columns. Unlike a cast, this never truncates a string.
+    pub(super) fn rows(&self, columns: &[usize]) -> String {
+        let types = self.list(columns, ", ", |index, column| format!("c{index} {}", column.sql_type));
+        format!("json_to_recordset($1::json) AS r({types})")
+    }
+
+    pub(super) fn delete(&self) -> String {
+        let key: Vec<_> = (0..self.key_length).collect();
+        let condition = self.list(&key, " AND ", |index, column| {
+            format!("t.{} = r.c{index}", column.quoted)
+        });
+        format!(
+            "DELETE FROM {} t USING {} WHERE {condition}",
+            self.quoted,
+            self.rows(&key)
+        )
+    }
+
+    /// `columns` starts with those of the key.
+    pub(super) fn upsert(&self, columns: &[usize]) -> String {
+        let names = |columns: &[usize]| self.list(columns, ", ", |_, column| column.quoted.clone());
+        let (key, others) = columns.split_at(self.key_length);
+        let assignments = self.list(others, ", ", |_, column| format!("{0} = excluded.{0}", column.quoted));
+        let action = match others {
+            [] => "NOTHING".to_owned(),
+            _ => format!("UPDATE SET {assignments}"),
+        };
+        format!(
+            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT * FROM {} ON CONFLICT ({}) DO {action}",
+            self.quoted,
+            names(columns),
+            self.rows(columns),
+            names(key)
+        )
+    }
+
+    fn list(&self, columns: &[usize], separator: &str, item: impl Fn(usize, &Column) -> String) -> String {
+        let items: Vec<_> = columns.iter().map(|&index| item(index, &self.columns[index])).collect();
+        items.join(separator)
+    }
+}

@@ -1,0 +1,180 @@
+//! Writes a batch and its offset in one transaction.
+
+use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRecord, SinkWriter};
+use millstream::prelude::async_trait;
+
+use super::changes::Changes;
+use super::connection::Connection;
+use super::table::Table;
+use super::{KeyFormat, Postgres};
+
+/// A writer that is paused in its transaction holds the lock on the offset, which its successor needs.
+const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '30s'";
+
+pub(super) struct Writer {
+    connection: Connection,
+    sink: Postgres,
+    table: Table,
+    partition: SinkPartition,
+    /// The topic ID and the offset in the partition's row when this writer last saw it.
+    stored: Option<(String, i64)>,
+}
+
+impl Writer {
+    pub(super) async fn open(sink: &Postgres, partition: &SinkPartition) -> Result<Self, ConnectError> {
+        let connection = Connection::open(&sink.server).await?;
+        let table = Table::describe(&connection, &sink.table).await?;
+        if sink.key_format == KeyFormat::Integer && table.key_length > 1 {
+            let reason = format!("`integer_key` needs a primary key of one column in {}", table.quoted);
+            return Err(connection.fatal(&reason));
+        }
+        create_offsets(&connection, &table.offsets).await?;
+        let sql = format!("SELECT topic_id, next_offset FROM {} WHERE name = $1", table.offsets);
+        let rows = connection.query(&sql, &[Some(&partition.name)]).await?;
+        let stored: Option<Result<_, tokio_postgres::Error>> =
+            rows.first().map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        Ok(Self {
+            stored: stored.transpose().map_err(|error| connection.classify(&error))?,
+            connection,
+            sink: sink.clone(),
+            table,
+            partition: partition.clone(),
+        })
+    }
+
+    /// Lets the server plan each statement, which checks the user's rights and the primary key.
+    pub(super) async fn check(&self) -> Result<(), ConnectError> {
+        let columns: Vec<_> = (0..self.table.columns.len()).collect();
+        for sql in [self.table.upsert(&columns), self.table.delete()] {
+            self.connection.query(&format!("EXPLAIN {sql}"), &[Some("[]")]).await?;
+        }
+        let sql = format!("EXPLAIN {}", self.offset_statement());
+        self.connection.query(&sql, &[None; 5]).await.map(drop)
+    }
+
+    /// Returns a row only if the stored offset was the expected one.
+    fn offset_statement(&self) -> String {
+        format!(
+            "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($1, $2, $3::bigint) ON CONFLICT (name)
+            DO UPDATE SET topic_id = excluded.topic_id, next_offset = excluded.next_offset
+            WHERE o.topic_id = $4 AND o.next_offset = $5::bigint RETURNING 1",
+            self.table.offsets
+        )
+    }
+
+    async fn commit(&self, changes: &Changes, next_offset: i64) -> Result<(), ConnectError> {
+        let (connection, SinkPartition { name, topic_id, .. }) = (&self.connection, &self.partition);
+        let (next, expected) = (next_offset.to_string(), self.stored.as_ref().map(|s| s.1.to_string()));
+        let expected_id = self.stored.as_ref().map(|stored| stored.0.as_str());
+        let parameters: [Option<&str>; 5] = [
+            Some(name.as_str()),
+            Some(topic_id),
+            Some(&next),
+            expected_id,
+            expected.as_deref(),
+        ];
+        connection.run(BEGIN).await?;
+        if connection
+            .query(&self.offset_statement(), &parameters)
+            .await?
+            .is_empty()
+        {
+            let message = format!(
+                "another writer has changed the offset of {name} in {}",
+                self.table.offsets
+            );
+            return Err(ConnectError::unavailable(message));
+        }
+        if let Some(keys) = &changes.deletions {
+            connection.query(&self.table.delete(), &[Some(keys)]).await?;
+        }
+        for (columns, rows) in &changes.upserts {
+            connection.query(&self.table.upsert(columns), &[Some(rows)]).await?;
+        }
+        connection.run("COMMIT").await
+    }
+
+    async fn try_write(&self, records: &[SinkRecord], next_offset: i64) -> Result<(), ConnectError> {
+        let changes = Changes::of(records, &self.table, &self.sink)
+            .map_err(|reason| ConnectError::rejected(format!("PostgreSQL cannot store the record: {reason}")))?;
+        let Err(error) = self.commit(&changes, next_offset).await else {
+            return Ok(());
+        };
+        let rolled_back = self.connection.run("ROLLBACK").await;
+        if error.kind() != ConnectErrorKind::Rejected {
+            return Err(error);
+        }
+        rolled_back?;
+        Err(match records {
+            [_] => self.name_column(&changes, error).await,
+            _ => error,
+        })
+    }
+
+    /// The server does not say which column a value does not fit, so this converts one column at a time.
+    async fn name_column(&self, changes: &Changes, error: ConnectError) -> ConnectError {
+        for (columns, rows) in &changes.upserts {
+            for &index in columns {
+                let sql = format!("SELECT count(*) FROM {}", self.table.rows(&[index]));
+                if self
+                    .connection
+                    .query(&sql, &[Some(rows)])
+                    .await
+                    .is_err_and(|e| e.kind() == error.kind())
+                {
+                    let column = &self.table.columns[index];
+                    return ConnectError::rejected(format!(
+                        "{error}; column {} of type {}",
+                        column.name, column.sql_type
+                    ));
+                }
+            }
+        }
+        error
+    }
+}
+
+#[async_trait]
+impl SinkWriter for Writer {
+    fn next_offset(&self) -> Option<i64> {
+        let (topic_id, offset) = self.stored.as_ref()?;
+        (*topic_id == self.partition.topic_id).then_some(*offset)
+    }
+
+    async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        let Some(last) = records.last() else { return Ok(()) };
+        let mut result = self.try_write(records, last.offset + 1).await;
+        if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Rejected) {
+            // The record may be meant for a column that was added or widened since the table was described.
+            let table = Table::describe(&self.connection, &self.sink.table).await?;
+            if table != self.table {
+                self.table = table;
+                result = self.try_write(records, last.offset + 1).await;
+            }
+        }
+        result?;
+        self.stored = Some((self.partition.topic_id.clone(), last.offset + 1));
+        Ok(())
+    }
+}
+
+async fn create_offsets(connection: &Connection, name: &str) -> Result<(), ConnectError> {
+    // `IF NOT EXISTS` needs the right to create tables even if the table exists.
+    let find = "SELECT 1 WHERE to_regclass($1) IS NOT NULL";
+    if !connection.query(find, &[Some(name)]).await?.is_empty() {
+        return Ok(());
+    }
+    let create =
+        format!("CREATE TABLE {name} (name text PRIMARY KEY, topic_id text NOT NULL, next_offset bigint NOT NULL)");
+    let Err(error) = connection.run(&create).await else {
+        return Ok(());
+    };
+    // Another writer may have been faster.
+    if !connection.query(find, &[Some(name)]).await?.is_empty() {
+        return Ok(());
+    }
+    Err(match error.kind() {
+        ConnectErrorKind::Unavailable => error,
+        _ => ConnectError::fatal(format!("{error}; let an administrator run `{create}`")),
+    })
+}

@@ -1,0 +1,112 @@
+//! Consumes a queue with manual acknowledgements.
+
+use std::collections::VecDeque;
+
+use futures::{FutureExt, StreamExt};
+use lapin::Consumer;
+use lapin::message::Delivery;
+use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
+use lapin::types::{FieldTable, ShortString};
+use millstream::connect::{Batch, ConnectError, Limit, SourceReader};
+use millstream::prelude::async_trait;
+
+use super::{RabbitMqQueue, connection::Connection, message};
+
+pub(super) struct Reader {
+    consumer: Consumer,
+    connection: Connection,
+    queue: ShortString,
+    /// Deliveries that no batch has taken yet.
+    received: VecDeque<Delivery>,
+    /// The last delivery tag of each unacknowledged batch.
+    unacknowledged: VecDeque<u64>,
+}
+
+impl Reader {
+    pub(super) async fn open(source: &RabbitMqQueue) -> Result<Self, ConnectError> {
+        let connection = Connection::open(&source.server).await?;
+        let (queue, channel) = (connection.name(&source.name)?, &connection.channel);
+        // A previous owner holds earlier messages until the server notices that it is gone. An exclusive consumer would
+        // wait too, but quorum queues do not have those.
+        if connection.inspect_queue(&queue).await?.consumer_count() > 0 {
+            return Err(ConnectError::unavailable(format!(
+                "the queue {queue} has another consumer; stop it unless it is this source's previous owner"
+            )));
+        }
+        let failed = |error| connection.classify(&error);
+        let limit = channel.basic_qos(source.prefetch, BasicQosOptions::default());
+        limit.await.map_err(failed)?;
+        let options = BasicConsumeOptions::default();
+        let consumer = channel.basic_consume(queue.clone(), "".into(), options, FieldTable::default());
+        Ok(Self {
+            consumer: consumer.await.map_err(failed)?,
+            connection,
+            queue,
+            received: VecDeque::new(),
+            unacknowledged: VecDeque::new(),
+        })
+    }
+
+    fn receive(&mut self, next: Option<lapin::Result<Delivery>>) -> Result<(), ConnectError> {
+        let queue = &self.queue;
+        let cancelled = || ConnectError::unavailable(format!("RabbitMQ cancelled the consumer of {queue}"));
+        let delivery = next
+            .ok_or_else(cancelled)?
+            .map_err(|error| self.connection.classify(&error))?;
+        // A consumer of a stream starts at its end and ignores acknowledgements, so each restart would lose messages.
+        if delivery
+            .properties
+            .headers()
+            .as_ref()
+            .is_some_and(|all| all.contains_key("x-stream-offset"))
+        {
+            return Err(ConnectError::fatal(format!(
+                "{queue} is a RabbitMQ stream; use a classic or quorum queue"
+            )));
+        }
+        self.received.push_back(delivery);
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SourceReader for Reader {
+    async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        if self.received.is_empty()
+            && let Ok(next) = tokio::time::timeout(limit.wait, self.consumer.next()).await
+        {
+            self.receive(next)?;
+        }
+        let waiting = self.connection.inspect_queue(&self.queue).await?.message_count();
+        if waiting == 0 {
+            // The count can overtake deliveries that have left the queue. The answer to a later request cannot.
+            self.connection.inspect_queue(&self.queue).await?;
+        }
+        while let Some(next) = self.consumer.next().now_or_never() {
+            self.receive(next)?;
+        }
+        let (mut batch, mut bytes, mut last_tag) = (Batch::default(), 0, None);
+        while batch.messages.len() < limit.messages
+            && bytes < limit.bytes
+            && let Some(delivery) = self.received.pop_front()
+        {
+            (bytes, last_tag) = (bytes + delivery.data.len(), Some(delivery.delivery_tag));
+            batch.messages.push(message::from_delivery(delivery));
+        }
+        self.unacknowledged.extend(last_tag);
+        let backlog = u64::from(waiting) + self.received.len() as u64;
+        (batch.backlog, batch.caught_up) = (Some(backlog), backlog == 0);
+        Ok(batch)
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), ConnectError> {
+        let Some(tag) = self.unacknowledged.pop_front() else {
+            return Ok(());
+        };
+        let sent = self
+            .connection
+            .channel
+            .basic_ack(tag, BasicAckOptions { multiple: true });
+        sent.await.map_err(|error| self.connection.classify(&error))
+    }
+}

@@ -1,0 +1,141 @@
+//! Publishes a batch, and waits for all its confirmations.
+
+use std::collections::BTreeSet;
+
+use futures::{FutureExt, future::MaybeDone};
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
+use lapin::types::{FieldTable, ShortString};
+use lapin::{BasicProperties, Confirmation, ExchangeKind};
+use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRecord, SinkWriter};
+use millstream::prelude::async_trait;
+
+use super::{RabbitMqExchange, connection::Connection, message};
+
+const MANDATORY: BasicPublishOptions = BasicPublishOptions {
+    mandatory: true,
+    immediate: false,
+};
+
+pub(super) struct Writer {
+    connection: Connection,
+    exchange: ShortString,
+    routing_key: Option<ShortString>,
+    partition: SinkPartition,
+    /// The offsets that arrived as part of a rejected batch. The search for the bad record must not repeat them.
+    delivered: BTreeSet<i64>,
+}
+
+impl Writer {
+    pub(super) async fn open(sink: &RabbitMqExchange, partition: &SinkPartition) -> Result<Self, ConnectError> {
+        let connection = Connection::open(&sink.server).await?;
+        let exchange = connection.name(&sink.name)?;
+        // The default exchange always exists, and cannot be declared.
+        if !exchange.is_empty() {
+            let options = ExchangeDeclareOptions {
+                passive: true,
+                ..Default::default()
+            };
+            let channel = &connection.channel;
+            let found =
+                channel.exchange_declare(exchange.clone(), ExchangeKind::Direct, options, FieldTable::default());
+            found.await.map_err(|error| connection.classify(&error))?;
+        }
+        let writer = Self {
+            routing_key: sink.routing_key.as_ref().map(|key| connection.name(key)).transpose()?,
+            connection,
+            exchange,
+            partition: partition.clone(),
+            delivered: BTreeSet::new(),
+        };
+        writer.request_confirmations().await?;
+        Ok(writer)
+    }
+
+    async fn request_confirmations(&self) -> Result<(), ConnectError> {
+        let selected = self.connection.channel.confirm_select(ConfirmSelectOptions::default());
+        selected.await.map_err(|error| self.connection.classify(&error))
+    }
+
+    /// Returns the outcome of each message.
+    async fn publish(
+        &self,
+        messages: Vec<(&SinkRecord, ShortString, BasicProperties)>,
+    ) -> Vec<lapin::Result<Confirmation>> {
+        let mut pending = Vec::with_capacity(messages.len());
+        for (record, routing_key, properties) in messages {
+            let (channel, body) = (&self.connection.channel, record.value.as_deref().unwrap_or_default());
+            let sent = channel.basic_publish(self.exchange.clone(), routing_key, MANDATORY, body, properties);
+            let mut outcome = Box::pin(MaybeDone::Future(async { sent.await?.await }));
+            // The first poll queues the frames, which fixes their order. Awaiting it would wait for the socket each time.
+            let _ = outcome.as_mut().now_or_never();
+            pending.push(outcome);
+        }
+        let mut outcomes = Vec::with_capacity(pending.len());
+        for mut outcome in pending {
+            outcome.as_mut().await;
+            outcomes.extend(outcome.as_mut().take_output());
+        }
+        outcomes
+    }
+
+    /// Returns the failure of a batch, if any. A rejection comes first, because it closes the channel and so fails the rest.
+    fn failure(&self, outcomes: &[lapin::Result<Confirmation>]) -> Option<ConnectError> {
+        let exchange = &self.exchange;
+        let errors = outcomes.iter().filter_map(|outcome| match outcome {
+            Ok(Confirmation::Ack(None)) => None,
+            Ok(Confirmation::Ack(Some(_))) => Some(ConnectError::rejected(format!(
+                "the exchange {exchange} routes the message to no queue; bind one, or give it an alternate exchange"
+            ))),
+            Ok(_) => Some(ConnectError::unavailable(format!(
+                "a queue of the exchange {exchange} refused a message; it may be full"
+            ))),
+            Err(error) => Some(self.connection.classify(error)),
+        });
+        errors.min_by_key(|error| error.kind() == ConnectErrorKind::Unavailable)
+    }
+}
+
+#[async_trait]
+impl SinkWriter for Writer {
+    async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        let Some(first) = records.first() else { return Ok(()) };
+        self.delivered = self.delivered.split_off(&first.offset);
+        let frame_max = self.connection.client.configuration().frame_max() as usize;
+        let mut messages = Vec::with_capacity(records.len());
+        for record in records.iter().filter(|record| !self.delivered.contains(&record.offset)) {
+            let id = self.partition.message_id(record);
+            let (routing_key, properties) = message::envelope(record, id, self.routing_key.as_ref(), frame_max)
+                .map_err(|reason| ConnectError::rejected(format!("RabbitMQ cannot take the record: {reason}")))?;
+            messages.push((record, routing_key, properties));
+        }
+        let offsets: Vec<_> = messages.iter().map(|(record, ..)| record.offset).collect();
+        let outcomes = self.publish(messages).await;
+        let Some(error) = self.failure(&outcomes) else {
+            return Ok(());
+        };
+        if error.kind() != ConnectErrorKind::Rejected {
+            return Err(error);
+        }
+        // The client can attach a returned message to the confirmation of another, so only its ID identifies it.
+        let returned = outcomes.iter().filter_map(|outcome| match outcome {
+            Ok(Confirmation::Ack(Some(message))) => message.properties.message_id().as_ref(),
+            _ => None,
+        });
+        let returned: BTreeSet<i64> = returned
+            .filter_map(|id| id.as_str().rsplit('-').next()?.parse().ok())
+            .collect();
+        if outcomes
+            .iter()
+            .all(|outcome| outcome.as_ref().is_ok_and(Confirmation::is_ack))
+        {
+            self.delivered
+                .extend(offsets.into_iter().filter(|offset| !returned.contains(offset)));
+        }
+        if !self.connection.channel.status().connected() {
+            let channel = self.connection.client.create_channel().await;
+            self.connection.channel = channel.map_err(|error| self.connection.classify(&error))?;
+            self.request_confirmations().await?;
+        }
+        Err(error)
+    }
+}

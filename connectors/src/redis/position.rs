@@ -1,0 +1,85 @@
+//! The position in a stream, and the detection of entries that were removed before they were read.
+//!
+//! Entry IDs have gaps, and Redis skips trimmed entries silently. It does count the entries that were ever added, though.
+
+use std::fmt;
+
+/// The ID of an entry: milliseconds and a sequence number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct EntryId(pub(super) u64, u64);
+
+impl EntryId {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (time, sequence) = text.split_once('-')?;
+        Some(Self(time.parse().ok()?, sequence.parse().ok()?))
+    }
+}
+
+impl fmt::Display for EntryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.0, self.1)
+    }
+}
+
+/// What `XINFO STREAM` reports. The default describes a missing stream.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Extent {
+    pub(super) length: u64,
+    pub(super) added: u64,
+    pub(super) first: EntryId,
+    pub(super) last_generated: EntryId,
+}
+
+/// Stored as `ID` or `ID COUNT`.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Position {
+    /// The last entry that was read.
+    pub(super) id: EntryId,
+    /// How many entries were ever added up to it. Unknown until a read finds either end of the stream.
+    count: Option<u64>,
+}
+
+impl Position {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut words = str::from_utf8(bytes).ok()?.split(' ');
+        Some(Self {
+            id: EntryId::parse(words.next()?)?,
+            count: words.next().map(str::parse).transpose().ok()?,
+        })
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        match self.count {
+            Some(count) => format!("{} {count}", self.id).into_bytes(),
+            None => self.id.to_string().into_bytes(),
+        }
+    }
+
+    pub(super) fn advance(&mut self, id: EntryId) {
+        self.id = id;
+        self.count = self.count.map(|count| count + 1);
+    }
+
+    pub(super) fn backlog(self, extent: Extent) -> Option<u64> {
+        extent.added.checked_sub(self.count?)
+    }
+
+    /// Describes a loss, and moves past it. `rest` is the number of entries after the position, if a read reached the end.
+    pub(super) fn find_loss(&mut self, extent: Extent, rest: Option<u64>) -> Option<String> {
+        let present = rest.or((extent.first > self.id).then_some(extent.length));
+        let recount = present.map(|present| extent.added.saturating_sub(present));
+        let Some(count) = self.count else {
+            self.count = recount;
+            return None;
+        };
+        let id = self.id;
+        let loss = if extent.last_generated < id || recount.unwrap_or(extent.added) < count {
+            format!("the stream was deleted or rolled back after entry {id} was read, so later entries may be lost")
+        } else {
+            let lost = recount.filter(|recount| *recount > count)? - count;
+            format!("{lost} entries after {id} were trimmed or deleted before they were read")
+        };
+        (self.id, self.count) = (id.min(extent.last_generated), recount);
+        Some(loss)
+    }
+}

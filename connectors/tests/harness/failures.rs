@@ -1,0 +1,192 @@
+//! Copies numbered messages while instances and the server fail, and counts what arrives.
+
+use std::{collections::BTreeSet, ops::Range, os::unix::process::ExitStatusExt, time::Instant};
+
+use millstream::{
+    client::{Reader, Writer},
+    prelude::*,
+};
+use millstream_test_broker::ServerConfig;
+use tokio::time::sleep;
+
+use super::{
+    Server, SinkSystem, SourceSystem,
+    instances::{INPUT, Instance, Kafka, OUTPUT, PATIENCE, TICK, serve_if_child},
+    number_of, record, source_options,
+};
+
+const MESSAGES: u64 = 10_000;
+const PARTITIONS: i32 = 2;
+const SIGABRT: i32 = 6;
+const SOURCE_FAILPOINTS: &[&str] = &["source-read", "source-sent", "source-committed", "source-acknowledged"];
+const SINK_FAILPOINTS: &[&str] = &["sink-written", "sink-committed"];
+
+/// The two ends of an application.
+trait Ends {
+    async fn send(&mut self, numbers: Range<u64>);
+    async fn arrived(&mut self) -> Vec<u64>;
+    fn server(&mut self) -> &mut impl Server;
+}
+
+struct IntoKafka<S> {
+    system: S,
+    output: Reader<Option<Vec<u8>>, String>,
+    arrived: Vec<u64>,
+}
+
+impl<S: SourceSystem> Ends for IntoKafka<S> {
+    async fn send(&mut self, numbers: Range<u64>) {
+        self.system.publish(numbers.map(|n| record(n).1).collect()).await;
+    }
+
+    async fn arrived(&mut self) -> Vec<u64> {
+        let each = |r: millstream::client::ReceivedRecord<_, String>| self.arrived.push(number_of(&r.value).unwrap());
+        self.output.read_to_end(each).unwrap();
+        self.arrived.clone()
+    }
+
+    fn server(&mut self) -> &mut impl Server {
+        &mut self.system
+    }
+}
+
+struct OutOfKafka<S> {
+    system: S,
+    input: Writer<String, String>,
+}
+
+impl<S: SinkSystem> Ends for OutOfKafka<S> {
+    async fn send(&mut self, numbers: Range<u64>) {
+        for (key, value) in numbers.map(record) {
+            self.input.send(key, value).unwrap();
+        }
+        self.input.flush().unwrap();
+    }
+
+    async fn arrived(&mut self) -> Vec<u64> {
+        self.system.read_back().await
+    }
+
+    fn server(&mut self) -> &mut impl Server {
+        &mut self.system
+    }
+}
+
+pub(crate) async fn source<S: SourceSystem>(test: &str) {
+    serve_if_child(|builder, url| builder.source(INPUT, source_options(S::source(url)))).await;
+    let kafka = Kafka::start(ServerConfig::new(1), PARTITIONS);
+    let key = OptionSerde::new(BytesSerde);
+    let output = kafka.client.reader(OUTPUT, key, StringSerde, StartOffset::Earliest);
+    let ends = IntoKafka {
+        system: S::start().await,
+        output: output.unwrap(),
+        arrived: Vec::new(),
+    };
+    Run::new(&kafka, test, ends).all(SOURCE_FAILPOINTS, S::IS_ONCE).await;
+}
+
+pub(crate) async fn sink<S: SinkSystem>(test: &str) {
+    serve_if_child(|builder, url| builder.sink(OUTPUT, S::sink(url))).await;
+    let kafka = Kafka::start(ServerConfig::new(1), PARTITIONS);
+    let ends = OutOfKafka {
+        system: S::start().await,
+        input: kafka.client.writer(INPUT, StringSerde, StringSerde).unwrap(),
+    };
+    Run::new(&kafka, test, ends).all(SINK_FAILPOINTS, S::IS_ONCE).await;
+}
+
+struct Run<'a, E> {
+    kafka: &'a Kafka,
+    test: &'a str,
+    ends: E,
+    sent: u64,
+    start: Instant,
+}
+
+impl<'a, E: Ends> Run<'a, E> {
+    fn new(kafka: &'a Kafka, test: &'a str, ends: E) -> Self {
+        Self {
+            kafka,
+            test,
+            ends,
+            sent: 0,
+            start: Instant::now(),
+        }
+    }
+
+    async fn all(mut self, failpoints: &[&str], is_once: bool) {
+        let share = MESSAGES / (failpoints.len() as u64 + 3);
+        for failpoint in failpoints {
+            self.send(share).await;
+            self.kill_both_at(failpoint).await;
+        }
+        let mut instances = self.spawn(None);
+        self.until_all_arrived(&mut instances).await;
+        // No wait, so that the server dies with messages in flight.
+        self.send(share).await;
+        self.ends.server().restart().await;
+        self.note("restarted the server");
+        self.send(MESSAGES.saturating_sub(self.sent).max(share)).await;
+        self.until_all_arrived(&mut instances).await;
+        // A duplicate would come last.
+        sleep(seconds(1)).await;
+        for instance in instances {
+            instance.close().await;
+        }
+        let arrived = self.ends.arrived().await;
+        let distinct: BTreeSet<u64> = arrived.iter().copied().collect();
+        assert!(distinct.into_iter().eq(0..self.sent), "other messages have arrived");
+        let duplicates = arrived.len() as u64 - self.sent;
+        self.note(&format!("{duplicates} duplicates"));
+        assert!(!is_once || duplicates == 0, "{duplicates} messages are duplicated");
+    }
+
+    /// The first owner dies at the failpoint. The other instance takes over, and dies there too.
+    async fn kill_both_at(&mut self, failpoint: &str) {
+        let mut instances = self.spawn(Some(&format!("{failpoint}:2")));
+        let start = Instant::now();
+        loop {
+            let statuses = instances.each_mut().map(Instance::exit_status);
+            for status in statuses.iter().flatten() {
+                assert_eq!(status.signal(), Some(SIGABRT), "an instance failed before {failpoint}");
+            }
+            if statuses.iter().all(Option::is_some) {
+                return self.note(&format!("both instances died at {failpoint}"));
+            }
+            assert!(start.elapsed() < PATIENCE, "an instance never reaches {failpoint}");
+            self.send(5).await;
+            sleep(TICK).await;
+        }
+    }
+
+    async fn until_all_arrived(&mut self, instances: &mut [Instance]) {
+        let (mut count, mut progress_at) = (0, Instant::now());
+        loop {
+            instances.iter_mut().for_each(Instance::assert_running);
+            let arrived: BTreeSet<u64> = self.ends.arrived().await.into_iter().collect();
+            let Some(first) = (0..self.sent).find(|number| !arrived.contains(number)) else {
+                return self.note("all have arrived");
+            };
+            if arrived.len() > count {
+                (count, progress_at) = (arrived.len(), Instant::now());
+            }
+            let is_moving = progress_at.elapsed() < PATIENCE / 2;
+            assert!(is_moving, "{count} of {} messages arrived; {first} is lost", self.sent);
+            sleep(TICK * 4).await;
+        }
+    }
+
+    fn spawn(&mut self, failpoint: Option<&str>) -> [Instance; 2] {
+        let url = self.ends.server().url();
+        [0, 1].map(|number| self.kafka.spawn(self.test, number, &url, failpoint))
+    }
+
+    async fn send(&mut self, count: u64) {
+        self.sent += count;
+        self.ends.send(self.sent - count..self.sent).await;
+    }
+
+    fn note(&self, event: &str) {
+        eprintln!("{:5.1?}, {} sent: {event}", self.start.elapsed(), self.sent);
+    }
+}
