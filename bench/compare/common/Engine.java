@@ -9,7 +9,8 @@ import java.util.List;
 /** Runs one job at a time. The commands are specified in {@code bench/src/bin/compare/engine.rs}. */
 interface Engine {
     record Job(String id, String topology, String bootstrap, List<String> inputs, String output, String stateDir,
-               String compression, int threads, long commitMs, long stateBytes, long cacheBytes, long leadIn) { }
+               String compression, int threads, long commitMs, boolean commitWhenIdle, long stateBytes, long cacheBytes,
+               long leadIn) { }
 
     void start(Job job) throws Exception;
 

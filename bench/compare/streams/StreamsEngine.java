@@ -97,6 +97,11 @@ public final class StreamsEngine implements Engine {
         config.put("consumer.heartbeat.interval.ms", 1000);
         config.put("receive.buffer.bytes", -1);
         config.put("send.buffer.bytes", -1);
+        if (job.commitMs() < 100) {
+            // By default, a commit can wait 100 ms for a poll, and as long again after CONCURRENT_TRANSACTIONS.
+            config.put("poll.ms", Math.max(1, job.commitMs()));
+            config.put("producer.retry.backoff.ms", 2);
+        }
         return config;
     }
 

@@ -81,9 +81,21 @@ final class Topologies {
                 counts.process(Workarounds.Expiry::new, "counts");
                 write(Long.class, counts);
             }
+            case "direct" -> sums(0);
+            case "one" -> sums(1);
+            case "two" -> sums(2);
             default -> throw new IllegalArgumentException("unknown topology " + job.topology());
         }
         return builder.build();
+    }
+
+    /** Without a record cache, each result has the correlation header of its request. Retries are not recognized. */
+    private void sums(int repartitions) {
+        KStream<Long, Long> sums = stream(0, Long.class).groupByKey().reduce(Long::sum).toStream();
+        for (int i = 0; i < repartitions; i++) {
+            sums = sums.selectKey((key, value) -> key + 1).groupByKey().reduce(Long::sum).toStream();
+        }
+        write(Long.class, sums);
     }
 
     private static <V> Grouped<Long, V> grouped(Class<V> type) {

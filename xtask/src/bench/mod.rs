@@ -15,6 +15,15 @@ use clap::{Args, Subcommand};
 use crate::prerequisites::{self, Need};
 use crate::run::{self, Result, cargo_on_workspace, program};
 
+const WITH_KAFKA_STREAMS: &[Need] = &[
+    Need::Compiler,
+    Need::Make,
+    Need::Libclang,
+    Need::Java,
+    Need::JavaCompiler,
+    Need::Maven,
+];
+
 /// Options of `bench`.
 #[derive(Args)]
 pub(crate) struct Options {
@@ -45,6 +54,13 @@ enum What {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
+    #[command(disable_help_flag = true)]
+    Latency {
+        /// Passed on to the benchmark: `--rows`, `--rates`, `--brokers`, `--help`.
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Interactive queries and their effect on processing.
     Queries {
         /// Passed on to the benchmark; `-- --help` lists its options.
@@ -62,15 +78,12 @@ enum What {
 pub(crate) fn run(options: &Options) -> Result {
     match &options.what {
         Some(What::Backfill { arguments }) => {
-            prerequisites::ensure(&[
-                Need::Compiler,
-                Need::Make,
-                Need::Libclang,
-                Need::Java,
-                Need::JavaCompiler,
-                Need::Maven,
-            ])?;
+            prerequisites::ensure(WITH_KAFKA_STREAMS)?;
             run::run(program("backfill")?.args(arguments))
+        }
+        Some(What::Latency { arguments }) => {
+            prerequisites::ensure(WITH_KAFKA_STREAMS)?;
+            run::run(program("compare")?.arg("latency").args(arguments))
         }
         Some(What::Peer(options)) => peer::run(options),
         Some(What::Consume(options)) => consume::run(options),

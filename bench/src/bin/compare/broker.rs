@@ -32,7 +32,7 @@ pub(crate) struct Input {
 
 pub(crate) struct Broker {
     admin: Box<dyn Admin>,
-    cluster: KafkaCluster,
+    pub(crate) cluster: KafkaCluster,
     server: JvmCluster,
     relay: Relay,
     /// The partition count of new topics.
@@ -53,11 +53,13 @@ impl Waker for Unpark {
 }
 
 impl Broker {
-    pub(crate) fn start(partitions: u16) -> Result<Self, BoxError> {
+    pub(crate) fn start(partitions: u16, brokers: usize, properties: &[(String, String)]) -> Result<Self, BoxError> {
         let relayed = free_ports(1)?[0];
         let relay = Relay::start(relayed)?;
-        let config = ServerConfig::new(1)
-.second_listener(relayed, relay.port)            .for_measuring()
+        let mut config = ServerConfig::new(brokers)
+            .for_measuring()
+            // The CPU time of a compiler thread is lost when it exits.
+            .jvm_option("-XX:-UseDynamicNumberOfCompilerThreads".to_owned())
             // Lets Millstream pause before it has tasks.
             .property("group.streams.initial.rebalance.delay.ms", 200)
             .property("group.streams.assignment.interval.ms", 0)
@@ -67,6 +69,12 @@ impl Broker {
             .property("log.cleaner.min.compaction.lag.ms", 240 * HOUR)
             .property("log.segment.delete.delay.ms", 100)
             .property("log.initial.task.delay.ms", 0);
+        if brokers == 1 {
+            config = config.second_listener(relayed, relay.port);
+        }
+        for (name, value) in properties {
+            config = config.property(name, value);
+        }
         let server = JvmCluster::start(&config)?;
         let cluster = KafkaCluster::connect(&server.bootstrap(), &[])?;
         Ok(Self {
@@ -83,6 +91,10 @@ impl Broker {
 
     pub(crate) fn bootstrap(&self, round_trip_ms: Option<u16>) -> String {
         round_trip_ms.map_or_else(|| self.server.bootstrap(), |ms| self.relay.with_round_trip(ms))
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.server.pids()
     }
 
     pub(crate) fn create(&self, topic: &str) -> Result<(), BoxError> {

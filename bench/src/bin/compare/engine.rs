@@ -66,6 +66,8 @@ pub(crate) struct Job {
     pub(crate) compression: String,
     pub(crate) threads: u16,
     pub(crate) commit_ms: u64,
+    /// Only Millstream has this setting.
+    pub(crate) commit_when_idle: bool,
     pub(crate) state_bytes: usize,
     pub(crate) cache_bytes: usize,
     /// Records per input partition that Kafka Streams may process before the measurement, to open its stores.

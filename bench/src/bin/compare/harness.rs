@@ -12,7 +12,7 @@ use crate::{
     engine::{Engine, Job, Process},
     input::Data,
     options::Options,
-    report::{Run, Sample},
+    report::{Report, Run, Sample},
     usage::{Usage, allocated_bytes, resident_mib},
     workloads::Workload,
 };
@@ -30,7 +30,7 @@ pub(crate) struct Harness<'a> {
 }
 
 impl<'a> Harness<'a> {
-    pub(crate) fn start(options: &'a Options, workloads: &[&Workload]) -> Result<Self, BoxError> {
+    pub(crate) fn start(options: &'a Options, workloads: &[&Workload], broker: Broker) -> Result<Self, BoxError> {
         let mut jvms = HashMap::new();
         for &engine in options.engines.iter().filter(|engine| **engine != Engine::Millstream) {
             if workloads.iter().any(|workload| workload.runs_on(engine)) {
@@ -41,13 +41,40 @@ impl<'a> Harness<'a> {
             options,
             jvms,
             restarted: HashSet::new(),
-            broker: Broker::start(options.partitions)?,
+            broker,
             jobs: 0,
         })
     }
 
+    pub(crate) fn run_all(mut self, workloads: &[&'static Workload]) -> Report {
+        let (options, began) = (self.options, Instant::now());
+        self.warm_up(workloads);
+        let mut report = Report::default();
+        let mut durations = vec![Duration::ZERO; workloads.len()];
+        // Rounds spread a slow period of the machine over the workloads, so that the median removes it.
+        for round in 1..=options.runs {
+            for (workload, duration) in workloads.iter().zip(&mut durations) {
+                let fits = began.elapsed() + *duration < options.time_limit();
+                if round > 1 && (workload.once || !fits) {
+                    continue;
+                }
+                let start = Instant::now();
+                for &engine in options.engines.iter().filter(|engine| workload.runs_on(**engine)) {
+                    if !report.gave_up(workload, engine) {
+                        let outcome = self.run(workload, engine, options.records(workload));
+                        for line in report.add(workload, engine, outcome) {
+                            println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());
+                        }
+                    }
+                }
+                *duration = start.elapsed();
+            }
+        }
+        report
+    }
+
     /// Runs each JVM on all its workloads at half size, and repeats them until the warm-up time has passed.
-    pub(crate) fn warm_up(&mut self, workloads: &[&Workload]) {
+    fn warm_up(&mut self, workloads: &[&Workload]) {
         let options = self.options;
         let needs_it = |engine: &&Engine| **engine != Engine::Millstream && options.warm_up_seconds > 0;
         for &engine in options.engines.iter().filter(needs_it) {
@@ -70,7 +97,7 @@ impl<'a> Harness<'a> {
         }
     }
 
-    pub(crate) fn run(&mut self, workload: &Workload, engine: Engine, records: u64) -> Result<Run, BoxError> {
+    fn run(&mut self, workload: &Workload, engine: Engine, records: u64) -> Result<Run, BoxError> {
         let mut options = self.options.clone();
         if let Some(vary) = workload.vary {
             vary(&mut options);
@@ -155,6 +182,7 @@ impl<'a> Harness<'a> {
             compression: workload.compression.to_owned(),
             threads: if blocks { options.partitions } else { options.threads },
             commit_ms: options.commit_ms,
+            commit_when_idle: options.commit_when_idle,
             state_bytes: options.state_mib << 20,
             cache_bytes: options.cache_mib << 20,
             lead_in: records / 200 / inputs.len() as u64 / u64::from(options.partitions),

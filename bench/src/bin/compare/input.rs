@@ -127,7 +127,7 @@ pub(crate) fn clicked_keys(records: u64, since_minute: u64) -> u64 {
     keys.len() as u64
 }
 
-fn random(n: u64) -> u64 {
+pub(crate) fn random(n: u64) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(n)
 }
 

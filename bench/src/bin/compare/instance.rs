@@ -33,6 +33,7 @@ fn config(job: &Job) -> millstream::Result<StreamsConfig> {
         .state_dir(&job.state_dir)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_interval(millis(job.commit_ms))
+        .commit_when_idle(job.commit_when_idle)
         .stream_threads(job.threads.into())
         .repartition_purge_interval(days(1))
         .property("compression.type", &job.compression)
@@ -138,6 +139,7 @@ impl Commits {
             now.aborts - self.before.aborts,
             now.records_dropped - self.before.records_dropped,
         );
-        format!("commit gap {median} ms, max {longest}; {aborts} aborts, {dropped} dropped")
+        let commits = now.commits - self.before.commits;
+        format!("{commits} commits, gap {median} ms, max {longest}; {aborts} aborts, {dropped} dropped")
     }
 }

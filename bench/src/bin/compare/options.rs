@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::Engine,
     input::{Data, PROFILE_BYTES},
-    workloads::{ALLOCATOR, FEATURES, REAL, SCALING, Workload},
+    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, SCALING, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -19,6 +19,8 @@ enum Suite {
     Scaling,
     /// Millstream alone, with the system's allocator and with mimalloc.
     Allocator,
+    /// Millstream alone, with and without `commit_when_idle`.
+    Backlog,
 }
 
 /// Compares Millstream with Kafka Streams and Flink on a local broker. See bench/README.md for the method.
@@ -47,6 +49,9 @@ pub(crate) struct Options {
     /// Commit interval. Flink's checkpoint interval is at least a second.
     #[arg(long, default_value_t = 100)]
     pub(crate) commit_ms: u64,
+    /// Sets Millstream's `commit_when_idle`.
+    #[arg(long)]
+    pub(crate) commit_when_idle: bool,
     /// Memory for state stores.
     #[arg(long, default_value_t = 256)]
     pub(crate) state_mib: usize,
@@ -95,6 +100,7 @@ impl Options {
             Suite::Features => FEATURES,
             Suite::Scaling => SCALING,
             Suite::Allocator => ALLOCATOR,
+            Suite::Backlog => BACKLOG,
         };
         let names: Vec<_> = all.iter().map(|workload| workload.name).collect();
         if let Some(unknown) = self.rows.iter().find(|row| !names.contains(&row.as_str())) {
@@ -143,6 +149,9 @@ impl fmt::Display for Options {
         }
         if let Some(mib) = self.memory_mib {
             write!(f, " Millstream divides {mib} MiB itself.")?;
+        }
+        if self.commit_when_idle {
+            f.write_str(" Millstream commits when idle.")?;
         }
         if self.mimalloc {
             f.write_str(" Millstream uses mimalloc.")?;

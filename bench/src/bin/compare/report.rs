@@ -1,7 +1,7 @@
 //! Collects runs, compares their outputs, and formats medians and ratios as Markdown.
 use millstream_bench::BoxError;
 
-use crate::{digest::Digest, engine::Engine, workloads::Workload};
+use crate::{digest::Digest, engine::Engine, options::Options, workloads::Workload};
 
 /// One measurement.
 #[derive(Clone, Default)]
@@ -69,6 +69,16 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Prints the tables, and fails unless they are sound.
+    pub(crate) fn print(&self, options: &Options) -> Result<(), BoxError> {
+        println!("\n{options}\n\n{}", self.tables());
+        if self.is_sound() {
+            Ok(())
+        } else {
+            Err("a run failed or outputs differ; see the tables".into())
+        }
+    }
+
     /// Returns the lines that announce the run.
     pub(crate) fn add(
         &mut self,

@@ -163,6 +163,16 @@ pub(crate) const ALLOCATOR: &[Workload] = &[
     SESSIONS.varied("sessions-mimalloc", Some("sessions"), |o| o.mimalloc = true),
 ];
 
+const BACKLOG_WINDOWS: Workload = Workload {
+    records: 500_000,
+    ..WINDOWS
+};
+
+pub(crate) const BACKLOG: &[Workload] = &[
+    BACKLOG_WINDOWS.varied("windows", None, |_| {}),
+    BACKLOG_WINDOWS.varied("windows-when-idle", Some("windows"), |o| o.commit_when_idle = true),
+];
+
 impl Workload {
     const fn varied(self, name: &'static str, baseline: Option<&'static str>, vary: fn(&mut Options)) -> Self {
         Self {

@@ -14,7 +14,7 @@ use self::report::Round;
 use self::workload::Workload;
 use super::binary::Binary;
 use super::processes::{Broker, Peer};
-use crate::prerequisites::{self, Need};
+use crate::prerequisites;
 use crate::run::{Result, program};
 
 /// Options of `bench peer`. Without a suite, it runs the workloads with small records.
@@ -116,14 +116,7 @@ fn chosen<T: ValueEnum + Copy>(values: &[T]) -> Vec<T> {
 }
 
 pub(crate) fn run(options: &Options) -> Result {
-    prerequisites::ensure(&[
-        Need::Compiler,
-        Need::Make,
-        Need::Libclang,
-        Need::Java,
-        Need::JavaCompiler,
-        Need::Maven,
-    ])?;
+    prerequisites::ensure(super::WITH_KAFKA_STREAMS)?;
     let (suite, forwarded) = match &options.suite {
         Some(Suite::Real(forwarded)) => ("real", forwarded),
         Some(Suite::Features(forwarded)) => ("features", forwarded),

@@ -2,6 +2,7 @@
 pub(crate) mod features;
 mod model;
 mod real;
+mod requests;
 
 use millstream::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
@@ -32,6 +33,11 @@ pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
         "count" => features::count(&app, Materialized::named("counts")),
         "ttl" => features::count(&app, Materialized::named("counts").ttl(minutes(10))),
         "long-ttl" => features::count(&app, Materialized::named("counts").ttl(days(1))),
+        "direct" => requests::sums(&app, 0),
+        "one" => requests::sums(&app, 1),
+        "two" => requests::sums(&app, 2),
+        "slack" => requests::ordered_sums(&app, EventTime::ordered().slack(seconds(5))),
+        "strict" => requests::ordered_sums(&app, EventTime::ordered()),
         unknown => return Err(format!("unknown topology {unknown}").into()),
     }
     Ok(app.builder.build()?)

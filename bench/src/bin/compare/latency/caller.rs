@@ -1,0 +1,86 @@
+//! Sends requests on a schedule that replies cannot delay, and checks each reply against a model.
+use std::{
+    ops::Range,
+    task::{Context, Poll, Waker},
+    thread,
+    time::{Duration, Instant},
+};
+
+use millstream::prelude::*;
+
+use crate::input::random;
+
+const CARDS: u64 = 1_000;
+
+pub(super) type Client = Requester<i64, i64, i64>;
+
+/// The running sums of `topologies/requests.rs`.
+struct Model(Vec<Vec<i64>>);
+
+impl Model {
+    fn reply(&mut self, card: u64, cents: i64) -> i64 {
+        self.0.iter_mut().fold(cents, |value, sums| {
+            sums[card as usize] += value;
+            sums[card as usize]
+        })
+    }
+}
+
+/// The intended send times of a Poisson process. Even gaps could fall in step with the commits.
+fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)> {
+    let times = (0..).scan(Duration::ZERO, move |at, n: u64| {
+        let uniform = (random(!n) >> 11) as f64 / 2_f64.powi(53);
+        *at += Duration::from_secs_f64(-(1.0 - uniform).ln() / f64::from(rate));
+        Some((n, *at))
+    });
+    times.take_while(move |(_, at)| *at < length)
+}
+
+pub(super) struct Load {
+    pub(super) rate: u32,
+    pub(super) repartitions: usize,
+    /// Since the start.
+    pub(super) measured: Range<Duration>,
+    pub(super) length: Duration,
+}
+
+/// Returns the sorted latencies of the measured period. Fails unless every request gets the model's reply.
+pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<Duration>, BoxError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_time()
+        .build()?;
+    let mut model = Model(vec![vec![0; CARDS as usize]; load.repartitions + 1]);
+    let mut calls = Vec::new();
+    for (n, at) in schedule(load.rate, load.length) {
+        // Tokio's timers would round up to a millisecond.
+        thread::sleep((start + at).saturating_duration_since(Instant::now()));
+        let (card, cents) = (random(n) % CARDS, (n % 10_000).cast_signed());
+        let mut reply = client
+            .request(card.cast_signed(), cents)
+            .id(n.to_be_bytes())
+            .into_future();
+        let _within = runtime.enter();
+        // The first poll queues the request. Spawned tasks could do that in another order than the model's.
+        let first = reply.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        let call = runtime.spawn(async move {
+            let reply = match first {
+                Poll::Ready(reply) => reply,
+                Poll::Pending => reply.await,
+            };
+            (reply, (start + at).elapsed())
+        });
+        calls.push((at, model.reply(card, cents), call));
+    }
+    let mut latencies = Vec::new();
+    for (n, (at, expected, call)) in calls.into_iter().enumerate() {
+        let (reply, latency) = runtime.block_on(call)?;
+        let reply = reply.map_err(|error| format!("request {n}: {error}"))?;
+        if reply != expected {
+            return Err(format!("request {n} got {reply} instead of {expected}").into());
+        }
+        latencies.extend(load.measured.contains(&at).then_some(latency));
+    }
+    latencies.sort_unstable();
+    Ok(latencies)
+}
