@@ -127,9 +127,7 @@ impl NativeProducer {
     }
 
     fn due(&self, now: Instant) -> Option<Call> {
-        let call = self.transaction.as_ref()?.due(self.records(), now)?;
-        // Offsets that are sent too soon get CONCURRENT_TRANSACTIONS, and their retry would outlast the hold.
-        (call != Call::CommitOffsets || !self.accumulator.is_held(now)).then_some(call)
+        self.transaction.as_ref()?.due(self.records(), now)
     }
 
     /// Requests a producer ID. Any broker can serve this, so it uses one that will receive records.

@@ -341,7 +341,7 @@ impl Producer for NativeProducer {
             self.failed = None;
             return Ok(Step::Done(()));
         }
-        if transaction.may_send() {
+        if transaction.is_active() {
             // A failed transaction must still be aborted, so clear the error.
             transaction.abort();
             self.accumulator.discard();

@@ -206,6 +206,8 @@ impl NativeProducer {
             (Call::AddPartitions, Outcome::Succeeded(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
             (Call::CommitOffsets, Outcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
+                // The previous transaction is complete.
+                self.accumulator.hold_until(now);
             }
             (_, Outcome::Rejected(Verdict::Ambiguous)) => self.accumulator.discard(),
             _ => {}

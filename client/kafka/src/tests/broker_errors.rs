@@ -104,3 +104,34 @@ fn a_rejected_coordinator_lookup_fails_the_producer() {
     let error = transact(&cluster).err().unwrap();
     assert_eq!((error.class, error.code), (ErrorClass::Fatal, 53));
 }
+
+#[test]
+fn the_records_of_a_short_transaction_wait_for_its_offsets() {
+    use ApiKey::{EndTxn, Produce, TxnOffsetCommit};
+    // After CONCURRENT_TRANSACTIONS the commit continues. After ILLEGAL_GENERATION it is aborted.
+    for (code, expected) in [
+        (51, &[TxnOffsetCommit, TxnOffsetCommit, Produce, EndTxn][..]),
+        (22, &[TxnOffsetCommit, EndTxn]),
+    ] {
+        let (mock, cluster) = with_fault(TxnOffsetCommit, Fault::Code(code));
+        let mut producer = producer(&cluster, Some("id"));
+        let topic = producer.topic("t").unwrap();
+        finish(|| producer.poll_init_transactions()).unwrap();
+        producer.begin_transaction().unwrap();
+        let record = ProducerRecord {
+            topic,
+            partition: 0,
+            key: None,
+            value: None,
+            timestamp: Some(1),
+            headers: None,
+        };
+        assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
+        if finish(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g"))).is_err() {
+            finish(|| producer.poll_abort()).unwrap();
+        }
+        let mut sent: Vec<_> = mock.state().requests.iter().map(|(_, api)| *api).collect();
+        sent.retain(|api| [TxnOffsetCommit, Produce, EndTxn].contains(api));
+        assert_eq!(sent, expected);
+    }
+}

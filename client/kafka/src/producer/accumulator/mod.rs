@@ -185,11 +185,6 @@ impl RecordAccumulator {
         self.held_until = Some(at);
     }
 
-    /// Returns whether records are waiting for the end of the hold.
-    pub(super) fn is_held(&self, now: Instant) -> bool {
-        !self.is_empty() && self.held_until.is_some_and(|until| now < until)
-    }
-
     /// Sets the arrival time for the records that follow.
     pub(super) fn tick(&mut self, now: Instant) {
         self.now = now;

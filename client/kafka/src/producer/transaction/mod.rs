@@ -19,8 +19,8 @@ use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 use super::errors::{Call, Verdict};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
-/// The initial backoff. The coordinator completes the previous transaction within a few milliseconds.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
+/// The initial backoff. The coordinator can complete the previous transaction within a millisecond.
+const INITIAL_BACKOFF: Duration = Duration::from_micros(500);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +97,8 @@ pub(super) struct Transaction {
     identity: Option<ProducerIdentity>,
     /// Whether the coordinator may know of the transaction.
     known: bool,
+    /// Whether the commit began before any request of the transaction was sent.
+    is_short: bool,
     may_have_duplicate: bool,
     /// Counts transactions, so that responses for an earlier one are ignored.
     round: u32,
@@ -116,6 +118,7 @@ impl Transaction {
             implicit: false,
             identity: None,
             known: false,
+            is_short: false,
             may_have_duplicate: false,
             round: 0,
             offsets: None,
@@ -163,9 +166,27 @@ impl Transaction {
         self.phase == Phase::Open
     }
 
-    /// Returns whether batches may be sent.
-    pub(super) fn may_send(&self) -> bool {
+    /// Returns whether the transaction can still commit.
+    pub(super) fn is_active(&self) -> bool {
         matches!(self.phase, Phase::Open | Phase::Committing)
+    }
+
+    /// Returns whether batches may be sent.
+    ///
+    /// A short transaction sends its offsets first. A broker asks the coordinator about each partition that is new to the
+    /// transaction, and fails the first of two such requests that it has queued. The offsets also reveal when the previous
+    /// transaction is complete: until then they are rejected at once, whereas records are parked for 20 ms.
+    ///
+    /// The order cannot affect atomicity. Offsets and records are both invisible until EndTxn, which waits for both.
+    pub(super) fn may_send(&self) -> bool {
+        match self.phase {
+            Phase::Committing if self.is_short => !self.owes_offsets(),
+            _ => self.is_active(),
+        }
+    }
+
+    fn owes_offsets(&self) -> bool {
+        self.offsets.is_some() && self.committing_offsets != Progress::Done
     }
 
     pub(super) fn is_deciding(&self) -> bool {
@@ -194,6 +215,7 @@ impl Transaction {
     pub(super) fn commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) {
         if self.phase == Phase::Open {
             self.enter(Phase::Committing);
+            self.is_short = !self.known;
             self.offsets = (!offsets.is_empty()).then(|| (offsets.into(), group.clone()));
         }
     }
@@ -203,14 +225,14 @@ impl Transaction {
     }
 
     pub(super) fn abort(&mut self) {
-        if self.may_send() {
+        if self.is_active() {
             self.enter(Phase::Aborting);
         }
     }
 
     /// Handles a record or an offset that was rejected for its producer epoch.
     pub(super) fn decide(&mut self) {
-        if self.may_send() {
+        if self.is_active() {
             self.enter(Phase::Deciding);
         }
     }
@@ -248,11 +270,11 @@ impl Transaction {
     }
 
     fn due_for_commit(&self, records: Records, now: Instant) -> Option<Call> {
-        if self.offsets.is_some() && self.committing_offsets != Progress::Done {
+        if self.owes_offsets() {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
             }
-            // The offsets are sent concurrently with the last batches.
+            // In a long transaction, the offsets are sent concurrently with the last batches.
             return self.committing_offsets.is_due(now).then_some(Call::CommitOffsets);
         }
         (self.known && records.all_acknowledged && self.last.is_due(now)).then_some(Call::End)
@@ -313,7 +335,7 @@ impl Transaction {
     /// Applies the result of a request. Returns the result of the caller's operation if it has completed.
     pub(super) fn handle_response(&mut self, call: Call, round: u32, response: Outcome, now: Instant) -> Option<Ended> {
         let ends = matches!(call, Call::Initialise | Call::End);
-        if round != self.round || !ends && !self.may_send() {
+        if round != self.round || !ends && !self.is_active() {
             // The response belongs to a transaction that was aborted or has ended.
             return None;
         }
@@ -334,7 +356,7 @@ impl Transaction {
             Outcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,
             Outcome::Lost | Outcome::NotSent | Outcome::Rejected(_) => {}
         }
-        let delay = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures / 4);
+        let delay = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures / 3);
         self.failures += 1;
         *self.progress(call) = Progress::NotBefore(now + delay);
         None

@@ -95,6 +95,7 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     let mut harness = Harness::new(true);
     harness.transaction.sends();
     harness.commit(1);
+    assert!(harness.transaction.may_send());
     assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.send_due(IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are in flight");
@@ -108,6 +109,29 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     assert_eq!(harness.succeed(Call::End, Some(epoch(1))), Some(Ended::Completed));
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
     assert!(harness.transaction.is_ready() && harness.transaction.is_settled());
+}
+
+#[test]
+fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn() {
+    let unsent = Records {
+        all_acknowledged: false,
+        ..ACKNOWLEDGED
+    };
+    let mut harness = Harness::new(true);
+    harness.commit(1);
+    for response in [Outcome::Rejected(verdict(Call::CommitOffsets, 51)), Outcome::Lost] {
+        assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
+        assert_eq!(harness.respond(Call::CommitOffsets, response), None);
+        assert!(!harness.transaction.may_send());
+    }
+    assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
+    assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
+    assert!(harness.transaction.may_send());
+    for records in [unsent, IN_FLIGHT] {
+        assert_eq!(harness.send_due(records), None);
+        assert!(!harness.transaction.end_locally(records));
+    }
+    assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
 }
 
 #[test]
