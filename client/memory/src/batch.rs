@@ -154,6 +154,14 @@ impl Batch {
         kept
     }
 
+    /// Returns a copy whose records all have this timestamp.
+    pub(crate) fn with_timestamp(&self, timestamp: i64) -> Batch {
+        let mut copy = self.retain(|_| true);
+        copy.slots.iter_mut().for_each(|slot| slot.timestamp = timestamp);
+        copy.max_timestamp = timestamp;
+        copy
+    }
+
     /// Returns the size of the largest record, counting key, value and headers.
     pub(crate) fn largest_record(&self) -> usize {
         let length = |len: u32| if len == NULL { 0 } else { len as usize };

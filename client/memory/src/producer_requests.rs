@@ -82,7 +82,7 @@ impl Request for Produce {
     type Response = i64;
     const KIND: RequestKind = RequestKind::Produce;
 
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<i64> {
+    fn apply(mut self, broker: &mut Broker, now_ms: i64) -> Result<i64> {
         let (log, config) = broker.topics.log_mut(&self.partition)?;
         if config.compact && self.batch.has_null_key() {
             return Err(INVALID_RECORD.on(
@@ -94,6 +94,9 @@ impl Request for Produce {
         if limit != i64::MAX && self.batch.largest_record() as i64 > limit {
             let message = format!("a record is larger than the {limit} bytes of `max.message.bytes`");
             return Err(MESSAGE_TOO_LARGE.on(&self.partition, message));
+        }
+        if config.log_append_time {
+            self.batch = Arc::new(self.batch.with_timestamp(now_ms));
         }
         let base_offset = log
             .append(Some(self.stamp), self.transactional, self.batch)

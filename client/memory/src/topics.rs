@@ -60,6 +60,8 @@ pub(crate) struct TopicConfig {
     pub(crate) min_compaction_lag_ms: i64,
     /// The maximum record size, or `i64::MAX` if it is not set.
     pub(crate) max_message_bytes: i64,
+    /// Whether the cluster's time replaces the timestamps of producers.
+    pub(crate) log_append_time: bool,
 }
 
 impl TopicConfig {
@@ -68,9 +70,14 @@ impl TopicConfig {
         if let Some(name) = raw.keys().find(|name| !KNOWN_CONFIGS.contains(&name.as_str())) {
             return Err(INVALID_CONFIG.error(format!("Unknown topic config name: {name}")));
         }
-        if raw.get("message.timestamp.type").is_some_and(|t| t != "CreateTime") {
-            return Err(INVALID_CONFIG.error("the memory cluster supports message.timestamp.type=CreateTime only"));
-        }
+        let log_append_time = match raw.get("message.timestamp.type").map(String::as_str) {
+            None | Some("CreateTime") => false,
+            Some("LogAppendTime") => true,
+            Some(other) => {
+                let message = format!("Invalid value {other} for configuration message.timestamp.type");
+                return Err(INVALID_CONFIG.error(message));
+            }
+        };
         let policies: Vec<&str> = raw
             .get("cleanup.policy")
             .map_or("delete", String::as_str)
@@ -89,6 +96,7 @@ impl TopicConfig {
             delete_retention_ms: number(&raw, "delete.retention.ms", 24 * 3_600_000)?,
             min_compaction_lag_ms: number(&raw, "min.compaction.lag.ms", 0)?,
             max_message_bytes: number(&raw, "max.message.bytes", i64::MAX)?,
+            log_append_time,
             raw,
         })
     }
