@@ -53,7 +53,11 @@ impl Waker for Unpark {
 }
 
 impl Broker {
-    pub(crate) fn start(partitions: u16, brokers: usize, properties: &[(String, String)]) -> Result<Self, BoxError> {
+    pub(crate) fn start(
+        partitions: u16,
+        brokers: usize,
+        adjust: impl FnOnce(ServerConfig) -> ServerConfig,
+    ) -> Result<Self, BoxError> {
         let relayed = free_ports(1)?[0];
         let relay = Relay::start(relayed)?;
         let mut config = ServerConfig::new(brokers)
@@ -72,10 +76,7 @@ impl Broker {
         if brokers == 1 {
             config = config.second_listener(relayed, relay.port);
         }
-        for (name, value) in properties {
-            config = config.property(name, value);
-        }
-        let server = JvmCluster::start(&config)?;
+        let server = JvmCluster::start(&adjust(config))?;
         let cluster = KafkaCluster::connect(&server.bootstrap(), &[])?;
         Ok(Self {
             admin: cluster.admin("compare")?,
@@ -143,7 +144,9 @@ impl Broker {
 
     pub(crate) fn group(&mut self, job: &Job) -> Result<Group, BoxError> {
         let mut topics = self.topics_of(job)?;
-        topics.retain(|topic| !topic.ends_with("-changelog") && *topic != job.output && !job.inputs.contains(topic));
+        // The group commits no offsets for these.
+        topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
+        topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
         let client = self
             .cluster

@@ -29,7 +29,7 @@ fn main() -> Result<(), BoxError> {
     }
     let options = Options::parse();
     let workloads = options.workloads()?;
-    let broker = Broker::start(options.partitions, 1, &[])?;
+    let broker = Broker::start(options.partitions, 1, |config| config)?;
     let report = Harness::start(&options, &workloads, broker)?.run_all(&workloads);
     report.print(&options)
 }

@@ -164,7 +164,7 @@ pub(crate) const ALLOCATOR: &[Workload] = &[
 ];
 
 const BACKLOG_WINDOWS: Workload = Workload {
-    records: 500_000,
+    records: 1_500_000,
     ..WINDOWS
 };
 

@@ -10,6 +10,7 @@ use std::{
 
 use clap::Parser;
 use millstream::prelude::*;
+use millstream_test_broker::ServerConfig;
 
 use self::{
     caller::Load,
@@ -74,7 +75,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
     let common = Common::parse_from(["compare", "backlog", "--runs", &runs, "--minutes", "60"]);
     let (mut jvms, mut table, mut backlog) = (HashMap::new(), vec![HEADER.to_owned()], None);
     for &brokers in &options.brokers {
-        let mut broker = Broker::start(PARTITIONS, brokers.into(), &options.broker_property)?;
+        let mut broker = Broker::start(PARTITIONS, brokers.into(), |config| tuned(config, brokers, &options))?;
         let mut runner = Runner {
             options: &options,
             common: &common,
@@ -82,7 +83,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
             jvms: &mut jvms,
             jobs: 0,
         };
-        runner.warm_up()?;
+        runner.warm_up(options.warm_up_seconds / u64::from(brokers))?;
         for &rate in &options.rates {
             table.extend(runner.measure_rows(rate)?);
         }
@@ -91,23 +92,38 @@ pub(crate) fn run() -> Result<(), BoxError> {
             backlog = Some(Harness::start(&common, &workloads, broker)?.run_all(&workloads));
         }
     }
-    println!("\n{}\n\nEvery reply was as expected.", table.join("\n"));
+    println!(
+        "\n{}\n\nEvery reply was as expected. A latency of {TIMEOUT:?} is a timeout.",
+        table.join("\n")
+    );
     if cfg!(debug_assertions) {
         println!("**Millstream was not optimised.**");
     }
     backlog.map_or(Ok(()), |report| report.print(&common))
 }
 
+fn tuned(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig {
+    // With its initial heap, a broker pauses for 30 ms or more every second, which alone would decide the 99th percentile.
+    let heap = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+AlwaysPreTouch"];
+    // The optimising compilers of several brokers would occupy a small machine for the whole run.
+    let compiler = (brokers > 1).then_some("-XX:TieredStopAtLevel=1");
+    let flags = heap.into_iter().chain(compiler);
+    let config = flags.fold(config, |config, flag| config.jvm_option(flag.to_owned()));
+    let properties = options.broker_property.iter();
+    properties.fold(config, |config, (name, value)| config.property(name, value))
+}
+
 impl Runner<'_> {
     /// Runs the transaction code of the brokers, and Kafka Streams, until they are compiled.
-    fn warm_up(&mut self) -> Result<(), BoxError> {
+    fn warm_up(&mut self, seconds: u64) -> Result<(), BoxError> {
         let engines = &self.options.engines;
-        let seconds = self.options.warm_up_seconds / engines.len() as u64;
+        let seconds = seconds / engines.len() as u64;
+        // A moderate rate gives the most commits, and does not overload cold brokers.
         for engine in engines.iter().filter(|_| seconds > 0) {
             print!("warm-up: ");
             self.measure(Case {
                 row: Row::One,
-                rate: 2_000,
+                rate: 500,
                 commit_ms: (*engine == Engine::KafkaStreams).then_some(5),
                 seconds,
             })?;

@@ -69,8 +69,8 @@ pub(super) struct Options {
     /// The measured period of each case.
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u64).range(1..=600))]
     pub(super) seconds: u64,
-    /// The warm-up of each cluster, which the engines share.
-    #[arg(long, default_value_t = 40, value_parser = value_parser!(u64).range(..=600))]
+    /// The warm-up of one broker, which the engines share. Three brokers compile less, and get a third of it.
+    #[arg(long, default_value_t = 120, value_parser = value_parser!(u64).range(..=600))]
     pub(super) warm_up_seconds: u64,
     /// Runs on a backlog, both with and without `commit_when_idle`, on the first cluster.
     #[arg(long, default_value_t = 5)]

@@ -4,7 +4,10 @@ use millstream::prelude::*;
 use super::App;
 
 pub(super) fn sums(app: &App<'_>, repartitions: usize) {
-    let sum = |stream: KStream<i64, i64>| stream.group_by_key().reduce(|sum, value| sum + value).to_stream();
+    let sum = |stream: KStream<i64, i64>| {
+        let sums = stream.group_by_key().reduce(|sum, value| sum + value);
+        sums.to_stream().map_values(|sum| sum.unwrap_or_default())
+    };
     let mut sums = sum(app.builder.requests(app.job.inputs[0].as_str(), app.output()));
     for _ in 0..repartitions {
         // No two keys merge, so the replies do not depend on the order between partitions.
