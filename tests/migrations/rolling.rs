@@ -31,6 +31,35 @@ async fn a_new_rolling_operator_does_not_claim_a_complete_horizon() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon() {
+    let (site, t) = (Site::new(&["in", "out", "copy"], 1), ago(20 * DAY));
+    site.write("in", [("ann", 1, t)]);
+    site.run(topology(|builder| payments(builder, false, false)))
+        .await
+        .unwrap();
+    let mut features = Rolling::<i64>::named("recent");
+    let ([count], query) = (features.count("payments", [days(10)]), features.queryable::<String>());
+    let builder = StreamsBuilder::new();
+    let cards = builder.stream::<String, i64>("in").group_by_key();
+    cards.rolling(features, move |_, recent| recent[count]).to("out");
+    let app = site.app().start_on(site.cluster.clone(), builder.build().unwrap());
+    let app = app.await.unwrap();
+    app.until_running(site.left()).await.unwrap();
+    let local = app.local(&query).unwrap();
+    let is_complete = |day: i64| {
+        local
+            .preview(&"ann".to_owned(), &1_i64, t + day * DAY)
+            .unwrap()
+            .is_complete(count)
+    };
+    assert!(!is_complete(1));
+    site.write("in", [("ann", 1, t + DAY)]);
+    app.until_caught_up(site.left()).await.unwrap();
+    assert_eq!([2, 12].map(is_complete), [false, true]);
+    site.close(app).await.unwrap();
+}
+
 /// Most partitions of the operator get their first record only after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_that_was_there_from_the_start_is_complete() {

@@ -147,7 +147,9 @@ impl Assemble for Assembler {
             if time < newest.saturating_sub(plan.grace).max(0) {
                 return Ok(Err(LATE));
             }
-            let mut update = Update::open(plan, rows, newest.max(time), -1)?;
+            // Before the first record of a store, only its task knows whether the operator was added to a running application.
+            let now = newest.max(time);
+            let mut update = Update::open(plan, rows, now, now)?;
             update.evaluate(time, 0, |input, out| {
                 out.extend_from_slice(inputs[input].unwrap_or_default());
                 Ok(inputs[input].is_some())
