@@ -108,7 +108,8 @@ impl Endpoints {
         headers: HeaderMap,
         body: Body,
     ) -> Result<String, Failure> {
-        let Path((topic, key)) = path.map_err(|error| Failure::invalid(error.status(), error.body_text()))?;
+        let why = "the path must be /requests/TOPIC/KEY, with a key in UTF-8";
+        let Path((topic, key)) = path.map_err(|_| Failure::invalid(StatusCode::BAD_REQUEST, why))?;
         let options = options.map_err(|error| Failure::invalid(error.status(), error.body_text()))?;
         let Some(endpoint) = self.by_topic.get(&topic) else {
             let why = format!("this instance accepts requests only for the topics {self:?}");
@@ -192,6 +193,7 @@ impl From<RequestError> for Failure {
             RequestError::NotSent(_) => (StatusCode::SERVICE_UNAVAILABLE, "not_sent"),
             RequestError::Unknown(_) => (StatusCode::GATEWAY_TIMEOUT, "unknown"),
             RequestError::Rejected(_) => (StatusCode::BAD_REQUEST, "rejected"),
+            RequestError::NoResult(_) => (StatusCode::UNPROCESSABLE_ENTITY, "no_result"),
             RequestError::UnreadableReply(_) => (StatusCode::BAD_GATEWAY, "unreadable_reply"),
         };
         let text = error.to_string();

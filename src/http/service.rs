@@ -149,6 +149,7 @@ impl HttpService {
             .route("/tables/{store}/", get(tables::missing_key))
             .route("/tables/{store}/{*key}", get(tables::one))
             .route("/instance/rows/{store}", post(instances::rows))
+            .route("/requests/{topic}/", self.endpoints.route())
             .route("/requests/{topic}/{*key}", self.endpoints.route())
             .layer(DefaultBodyLimit::max(KEY_BYTES))
             .layer(map_response(rejection_as_json))

@@ -11,9 +11,12 @@ use futures::future::{join_all, poll_immediate};
 use millstream::{
     ErrorKind,
     client::{RequestError, Requester},
-    cluster::memory::{
-        RequestKind,
-        transport::{Connection, Delivery, Message, Network},
+    cluster::{
+        Cluster, TopicInfo,
+        memory::{
+            RequestKind,
+            transport::{Connection, Delivery, Message, Network},
+        },
     },
     prelude::*,
 };
@@ -173,7 +176,7 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&[REQUESTS], 3).unwrap();
     cluster.create_topics(&[REPLIES], 1).unwrap();
-    let client = client(&cluster);
+    let clients = [client(&cluster), client(&cluster)];
     cluster.add_partitions(REPLIES, 3).unwrap();
     let topology = totals(0, EventTime::default(), REPLIES);
     let app = application(&dir).start_on(cluster.clone(), topology).await.unwrap();
@@ -181,8 +184,91 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
     let card = cards
         .find(|card| millstream::partition_of(card.as_bytes(), 3) == 2)
         .unwrap();
-    let missed = client.request(&card, 5).id("a").timeout(millis(300)).await;
+    let missed = clients[0].request(&card, 5).id("a").timeout(millis(300)).await;
     assert!(matches!(missed, Err(RequestError::Unknown(_))), "{missed:?}");
-    assert_eq!(client.request(&card, 5).id("a").await, Ok(5));
+    let with_own_timeout = tokio::time::timeout(millis(100), clients[1].request(&card, 5).id("a"));
+    assert!(with_own_timeout.await.is_err());
+    for client in clients {
+        assert_eq!(client.request(&card, 5).id("a").await, Ok(5));
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let limits = TopicInfo {
+        name: "limits".to_owned(),
+        partitions: 1,
+        configs: vec![("message.timestamp.type".to_owned(), "LogAppendTime".to_owned())],
+        ..TopicInfo::default()
+    };
+    let mut admin = cluster.admin("test").unwrap();
+    admin.create_topics(&[limits], seconds(30)).unwrap();
+    let builder = StreamsBuilder::new();
+    let limits = builder.versioned_global_table::<String, i64>("limits", seconds(1));
+    let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
+    let limits = limits.with_timestamps();
+    (payments.join_global(&limits, |card, _| card.clone(), |_, limit| limit.timestamp)).reply();
+    let app = application(&dir).start_on(cluster.clone(), builder.build().unwrap());
+    let (app, client) = (app.await.unwrap(), client(&cluster));
+    let before = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
+    let mut writer = cluster.writer("limits", StringSerde, I64Serde).unwrap();
+    writer.send_at("card", 100, 1).unwrap();
+    writer.flush().unwrap();
+    tokio::time::sleep(millis(1_020)).await;
+    let in_force_since = client.request("card", 5).await.unwrap();
+    assert!(in_force_since > before + 900, "{in_force_since} and {before}");
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_at_once() {
+    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
+    let requests = TopicInfo {
+        name: REQUESTS.to_owned(),
+        partitions: 1,
+        replication_factor: 1,
+        configs: vec![("max.message.bytes".to_owned(), "1000".to_owned())],
+    };
+    cluster
+        .admin("test")
+        .unwrap()
+        .create_topics(&[requests], seconds(30))
+        .unwrap();
+    cluster.create_topics(&[REPLIES], 1).unwrap();
+    let builder = StreamsBuilder::new();
+    builder
+        .requests::<String, i64>(REQUESTS, REPLIES)
+        .filter(|_, n| *n > 0)
+        .reply();
+    let app = application(&dir).start_on(cluster.clone(), builder.build().unwrap());
+    let (app, client) = (app.await.unwrap(), client(&cluster));
+    let rejected = client.request("card".repeat(1_000), 1).await;
+    assert!(matches!(rejected, Err(RequestError::Rejected(_))), "{rejected:?}");
+    let dropped = client.request("card", 0).await;
+    assert!(matches!(dropped, Err(RequestError::NoResult(_))), "{dropped:?}");
+    assert_eq!(client.request("card", 1).await, Ok(1));
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_in_another_partition_than_its_key_is_reported() {
+    super::log::keep();
+    let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
+    cluster.create_topics(&["growing"], 1).unwrap();
+    let requester = || cluster.requester::<String, i64, i64>("growing", REPLIES).unwrap();
+    let outdated = requester();
+    cluster.add_partitions("growing", 3).unwrap();
+    builder.requests::<String, i64>("growing", REPLIES).reply();
+    let app = application(&dir).start_on(cluster.clone(), builder.build().unwrap());
+    let app = app.await.unwrap();
+    for (client, is_reported) in [(requester(), false), (outdated, true)] {
+        for card in 0..10 {
+            assert_eq!(client.request(card.to_string(), 5).await, Ok(5));
+        }
+        let warning = "requests in topic growing are not in the default partition";
+        assert_eq!(super::log::kept().contains(warning), is_reported);
+    }
     app.close(CloseOptions::default()).await.unwrap();
 }

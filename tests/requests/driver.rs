@@ -49,8 +49,13 @@ fn a_retry_is_counted_once_and_gets_the_first_reply() {
 
 #[test]
 fn an_expired_id_starts_a_new_request_with_its_own_reply() {
-    let topology = totals(1, EventTime::default(), Replies::to(REPLIES).retention(seconds(10)));
-    let driver = TopologyTestDriver::new(&topology).unwrap();
+    let builder = StreamsBuilder::new();
+    let as_it_is = TimestampExtractor::<String, i64>::custom(|record| record.timestamp);
+    let source = Consumed::<String, i64>::topic(REQUESTS).timestamps(as_it_is);
+    let payments = builder.requests(source, Replies::to(REPLIES).retention(seconds(10)));
+    let cards = payments.repartition().group_by_key();
+    cards.reduce(|a, b| a + b).to_stream().reply();
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
     assert_eq!(pay(&driver, "a", "card").unwrap(), 5);
     // A timestamp from the future expires nothing.
     pipe(&driver, FIVE, i64::MAX / 2, &[(CORRELATION, b"future")]).unwrap();
@@ -141,6 +146,26 @@ fn an_invalid_request_gets_an_error_reply_and_changes_nothing() {
 }
 
 #[test]
+fn a_request_sees_all_earlier_arrivals_whatever_the_clocks_of_the_callers() {
+    let builder = StreamsBuilder::new();
+    let mut features = Rolling::<i64>::named("recent").grace(seconds(1));
+    let [spent] = features.sum("spent", [hours(1)], |cents| *cents);
+    let cards = builder.requests::<String, i64>(REQUESTS, REPLIES).group_by_key();
+    cards.rolling(features, move |_, recent| recent[spent]).reply();
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    driver.advance_wall_clock(minutes(1)).unwrap();
+    for (id, time) in [("a", 60_000), ("b", 59_999), ("c", 0), ("d", 61_000)] {
+        pipe(&driver, FIVE, time, &[(CORRELATION, id.as_bytes())]).unwrap();
+    }
+    let expected = ["a Some(5)", "b Some(10)", "c Some(15)", "d Some(20)"];
+    assert_eq!(replies(&driver, REPLIES), expected);
+    // This request would otherwise move all later ones to a time at which the sum is empty.
+    pipe(&driver, FIVE, 9_000_000, &[(CORRELATION, b"future")]).unwrap();
+    assert!(replies(&driver, REPLIES)[0].contains("max_ahead"));
+    assert_eq!(pay(&driver, "e", "card").unwrap(), 25);
+}
+
+#[test]
 fn a_record_without_a_caller_is_read_as_by_a_stream() {
     let driver = TopologyTestDriver::new(&totals(0, EventTime::default(), REPLIES)).unwrap();
     pipe(&driver, FIVE, 0, &[]).unwrap();
@@ -161,7 +186,71 @@ fn a_request_has_at_most_one_reply() {
     assert_eq!(pay(&driver, "a", "card").unwrap(), 0);
     assert_eq!((replies(&driver, REPLIES).len(), driver.dropped_records()), (1, 4));
     let dropped = driver.request::<String, i64, i64>(REQUESTS, "b", "card", 0);
-    assert!(matches!(dropped, Err(DriverError::NoReply)));
+    assert!(matches!(dropped, Err(DriverError::NoResult(_))));
+}
+
+#[test]
+fn a_dropped_request_and_its_retries_get_an_error_reply() {
+    for repartitions in [false, true] {
+        let builder = StreamsBuilder::new();
+        let source = Consumed::<String, i64>::topic(REQUESTS).on_error(LogAndContinue);
+        let source = source.timestamps(TimestampExtractor::<String, i64>::custom(|record| record.timestamp));
+        let payments = builder.requests(source, REPLIES);
+        // A branch that does not lead to the reply must not count.
+        payments.repartition().to("audit");
+        let bytes = payments
+            .filter(|_, n| *n != 0)
+            .try_map_values(|n| u8::try_from(*n).map(i64::from));
+        let mut features = Rolling::<i64>::named("recent").grace(seconds(1));
+        let [count] = features.count("payments", [hours(1)]);
+        let known = bytes.join(&builder.table::<String, i64>("cards"), |n, _| *n);
+        let counts = known.group_by_key().rolling(features, move |_, recent| recent[count]);
+        if repartitions { counts.repartition() } else { counts }.reply();
+        let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+        driver.pipe("cards", "card".to_owned(), Some(1_i64)).unwrap();
+        driver.advance_wall_clock(minutes(1)).unwrap();
+        assert_eq!(pay(&driver, "a", "card").unwrap(), 1);
+        for (id, card, cents) in [
+            ("filtered", "card", 0),
+            ("failed", "card", 999),
+            ("unmatched", "other", 5),
+        ] {
+            for cents in [cents, 5] {
+                let outcome = driver.request::<String, i64, i64>(REQUESTS, id, card, cents);
+                assert!(matches!(outcome, Err(DriverError::NoResult(_))), "{id}: {outcome:?}");
+            }
+        }
+        pipe(&driver, FIVE, 0, &[(CORRELATION, b"late")]).unwrap();
+        assert!(matches!(pay(&driver, "late", "card"), Err(DriverError::NoResult(_))));
+        assert_eq!(pay(&driver, "b", "card").unwrap(), 2);
+        assert_eq!(replies(&driver, REPLIES).len(), 10, "one for each attempt");
+    }
+}
+
+#[test]
+fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
+    let builder = StreamsBuilder::new();
+    let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
+    let copies = payments
+        .flat_map_values(|n| [0, *n])
+        .repartition()
+        .filter(|_, n| *n > 0);
+    let held = payments.filter(|_, n| *n < 0).process(Slow::default);
+    copies.merge(&held).reply();
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    assert_eq!(pay(&driver, "a", "card").unwrap(), 5);
+    let waiting = driver.request::<String, i64, i64>(REQUESTS, "b", "card", -1);
+    assert!(matches!(waiting, Err(DriverError::NoReply)));
+    driver.advance_wall_clock(seconds(1)).unwrap();
+    assert_eq!(replies(&driver, REPLIES), ["a Some(5)", "b Some(-1)"]);
+
+    let builder = StreamsBuilder::new();
+    builder
+        .requests::<String, i64>(REQUESTS, REPLIES)
+        .process(Slow::default)
+        .reply();
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    assert!(matches!(pay(&driver, "a", "card"), Err(DriverError::NoReply)));
 }
 
 /// Adds a header, and cannot reach its registry.

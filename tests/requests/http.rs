@@ -33,6 +33,7 @@ async fn call(port: u16, target: &str, headers: &str, body: &str) -> (u16, Value
 async fn a_post_returns_the_reply_or_an_error_as_json() {
     let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
     let payments = builder.requests::<String, Payment>(REQUESTS, REPLIES);
+    let payments = payments.filter(|_, payment| payment.cents != 0).repartition();
     let cards = payments.filter(|_, payment| payment.cents > 0).group_by_key();
     let sums = cards.reduce(|a, b| Payment {
         cents: a.cents + b.cents,
@@ -67,6 +68,7 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
             400,
         ),
         ("POST /requests/other/card", JSON, five, 404),
+        ("POST /requests/payments/", JSON, five, 400),
         ("POST /requests/payments/%FF", JSON, five, 400),
         ("POST /requests/payments/card?timeout_ms=soon", JSON, five, 400),
         ("POST /requests/payments/card?timeout_ms=30001", JSON, five, 400),
@@ -76,8 +78,17 @@ async fn a_post_returns_the_reply_or_an_error_as_json() {
         assert_eq!((found, &error["outcome"]), (status, &json!("rejected")), "{error}");
         assert!(!error["error"].as_str().unwrap().contains("secret"), "{error}");
     }
-    // The topology drops these. One waits for its timeout, and leaves no room for the other.
-    let dropped = || call(port, "POST /requests/payments/a?timeout_ms=500", JSON, r#"{"cents":0}"#);
+    let (status, error) = call(port, card, JSON, r#"{"cents":0}"#).await;
+    assert_eq!((status, &error["outcome"]), (422, &json!("no_result")), "{error}");
+    // The topology drops these after its repartition. One waits for its timeout, and leaves no room for the other.
+    let dropped = || {
+        call(
+            port,
+            "POST /requests/payments/a?timeout_ms=500",
+            JSON,
+            r#"{"cents":-1}"#,
+        )
+    };
     let mut both: [_; 2] = tokio::join!(dropped(), dropped()).into();
     both.sort_by_key(|(status, _)| *status);
     let outcomes = both.map(|(status, error)| (status, error["outcome"].clone()));

@@ -10,6 +10,9 @@ mod client;
 mod driver;
 #[cfg(feature = "http")]
 mod http;
+#[expect(unreachable_pub, reason = "other tests have it in a public module")]
+#[path = "../support/log.rs"]
+mod log;
 
 use millstream::prelude::*;
 

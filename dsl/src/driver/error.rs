@@ -87,7 +87,10 @@ pub enum DriverError {
     /// A request got an error reply, with this text.
     #[error("the request was rejected: {0}")]
     Rejected(String),
-    /// A request got no reply.
+    /// A request was processed, and its reply says that an operator has dropped it.
+    #[error("the request has no result: {0}")]
+    NoResult(String),
+    /// A request got no reply, so its caller would time out.
     #[error("the request has no reply: the topology has dropped it, or still waits for a call")]
     NoReply,
 }

@@ -1,7 +1,7 @@
 //! Sends a request to the topology of a driver and returns its reply.
 use super::{DriverError, Result, TopologyTestDriver, output::read_part};
 use crate::{
-    operators::request_headers::{CORRELATION_ID, ERROR, TICKET},
+    operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT, TICKET},
     serde::{DefaultSerde, SerdeContext},
 };
 
@@ -10,7 +10,7 @@ impl TopologyTestDriver {
     /// Calling it again with the same ID and key is a retry.
     ///
     /// # Errors
-    /// `Rejected` for an error reply, and `NoReply` if the topology has dropped the request or still waits for a call.
+    /// `Rejected` or `NoResult` for an error reply, and `NoReply` if a caller would still be waiting.
     /// Otherwise as for [`pipe`](Self::pipe).
     pub fn request<K: DefaultSerde, V: DefaultSerde, R: DefaultSerde>(
         &self,
@@ -36,14 +36,19 @@ impl TopologyTestDriver {
                 return;
             }
             let at = SerdeContext::value(record.topic, headers);
-            reply = Some(match header(ERROR) {
-                Some(why) => Err(DriverError::Rejected(String::from_utf8_lossy(&why).into_owned())),
-                None => read_part(&*R::default_serde(), record.value, &at).map_err(|error| DriverError::Deserialize {
-                    name: record.topic.to_owned(),
-                    part: "value",
-                    source: error.into(),
-                }),
-            });
+            reply = Some(
+                match header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned()) {
+                    Some(why) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(why)),
+                    Some(why) => Err(DriverError::Rejected(why)),
+                    None => {
+                        read_part(&*R::default_serde(), record.value, &at).map_err(|error| DriverError::Deserialize {
+                            name: record.topic.to_owned(),
+                            part: "value",
+                            source: error.into(),
+                        })
+                    }
+                },
+            );
         });
         reply.unwrap_or(Err(DriverError::NoReply))
     }

@@ -49,6 +49,8 @@ pub struct TaskContext {
     /// Set until the task has passed the cut-over of a warm start.
     pub(super) output_from: Cell<Option<i64>>,
     pub(crate) effects: Effects,
+    /// Whether the current request has its reply, or has reached a node after which it may still get one.
+    pub(crate) request_continues: Cell<bool>,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
     commit_requested: Cell<bool>,
@@ -152,6 +154,7 @@ impl TaskContext {
             restores_until: Cell::new(None),
             output_from: Cell::new(None),
             effects: Effects::default(),
+            request_continues: Cell::new(false),
             poll: super::poll::PollState::default(),
             defers_deletions: Cell::new(false),
             commit_requested: Cell::new(false),

@@ -102,7 +102,7 @@ fn remedy(reason: DropReason) -> Option<&'static str> {
         DropReason::Null => "filter or replace null keys and values before this operator",
         DropReason::InvalidTimestamp => "correct the producer's timestamps or the timestamp extractor",
         DropReason::Deserialization | DropReason::Processing | DropReason::Production => {
-            "the error handler skipped them; a dead-letter topic keeps such records"
+            "the error handler skipped them; they are kept only if a dead-letter topic is set"
         }
         DropReason::Superseded | DropReason::NoPartition | DropReason::Other => return None,
     })

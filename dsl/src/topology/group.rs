@@ -40,6 +40,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             asked_copartitions: asked_copartitions(&writer),
             order_plan,
             history: writer.history.clone(),
+            request_exits: writer.request_exits.clone(),
             clocks,
             keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,

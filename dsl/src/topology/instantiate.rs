@@ -179,6 +179,9 @@ fn operator(
     if data.history.skipping.contains(&node.name) {
         port = port.wrapped(&node.name, Rc::new(SkipHistory));
     }
+    if data.request_exits.contains(&node.name) {
+        port = port.wrapped(&node.name, Rc::new(super::requests::Exit));
+    }
     if let Some(switch) = scope.switch() {
         port = port.wrapped(&node.name, switch);
     }

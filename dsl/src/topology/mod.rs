@@ -120,6 +120,8 @@ pub(crate) struct TopologyData {
     pub(crate) event_time: EventTime,
     pub(crate) order_plan: OrderPlan,
     pub(crate) history: HistoryPlan,
+    /// The nodes from which a request can continue later, or in another task.
+    pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     /// The sinks that pass on keys unchanged, each with its repartition topic.

@@ -5,10 +5,11 @@ use super::{
     StoreBuilder, TopologyWriter,
     holding::{beyond, holding},
     manifest::Kind,
-    node::users,
+    node::{Node, Role, users},
     ordering::internal_sink,
     time_flow::{parts, timing},
 };
+use crate::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
 
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
@@ -21,6 +22,26 @@ pub(crate) struct RequestSource {
     pub(crate) respond: Arc<str>,
     pub(crate) replies: StoreBuilder,
     pub(crate) reply_topics: Vec<Arc<str>>,
+}
+
+/// Wraps a node from which a request can continue later, or in another task.
+pub(super) struct Exit;
+
+impl Around for Exit {
+    fn around(
+        &self,
+        cx: &TaskContext,
+        _: &WrappedRecord<'_>,
+        process: &mut dyn FnMut() -> ProcessResult,
+    ) -> ProcessResult {
+        cx.request_continues.set(true);
+        process()
+    }
+}
+
+/// A custom processor may keep a record and its headers, and forward them later.
+fn is_exit(node: &Node) -> bool {
+    internal_sink(node).is_some() || holding(node).is_some() || matches!(node.role, Role::Processor(_))
 }
 
 impl TopologyWriter {
@@ -62,6 +83,8 @@ impl TopologyWriter {
                 let problem = "its callers would never get a reply: end the stream with reply()";
                 self.violation(&source.admit, problem);
             }
+            let exits = path.iter().map(|n| &self.nodes[*n]).filter(|node| is_exit(node));
+            self.request_exits.extend(exits.map(|node| node.name.clone()));
             let mut reported = BTreeSet::new();
             for index in path {
                 if let Some(problem) = self.prepare_for_requests(index)

@@ -34,6 +34,7 @@ pub(crate) struct TopologyWriter {
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
     pub(crate) requests: Vec<super::requests::RequestSource>,
+    pub(crate) request_exits: std::collections::BTreeSet<Arc<str>>,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,

@@ -1,17 +1,21 @@
 //! Authorizations: the caller waits for a verdict on the history of the card and the thresholds in force.
 //!
 //! The requests are keyed by card, so no repartition delays the reply.
-use millstream::cluster::Cluster;
+use std::time::Duration;
+
+use millstream::cluster::{Cluster, TopicInfo};
 use millstream::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::model::{Payment, Verdict};
-use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES, RULES};
+use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES, RULES, UNREADABLE_RULES};
 use crate::BoxError;
 use crate::setup::PARTITIONS;
 
 /// The key of the thresholds in [`RULES`].
 const THRESHOLDS: &str = "thresholds";
+/// A version takes effect this long after it was written, so that every instance and every replay agree on it.
+const LEAD_TIME: Duration = seconds(2);
 
 /// One version of the thresholds.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,46 +38,44 @@ struct History {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Authorization {
     verdict: Verdict,
-    features: Option<History>,
+    features: History,
     rule_version: Option<u32>,
 }
 
 millstream::json_serde!(Rules, Authorization);
 
-/// Without features or rules, the customer must confirm the payment.
-fn authorize(features: Option<&History>, rules: Option<&Rules>) -> Authorization {
-    let verdict = match features.zip(rules) {
-        Some((card, rules)) if card.payments_in_a_minute > rules.payments_in_a_minute => Verdict::Decline,
-        Some((card, rules)) if card.cents_in_an_hour <= rules.cents_in_an_hour => Verdict::Approve,
+/// Without rules, the customer must confirm the payment.
+fn authorize(card: &History, rules: Option<&Rules>) -> Authorization {
+    let verdict = match rules {
+        Some(rules) if card.payments_in_a_minute > rules.payments_in_a_minute => Verdict::Decline,
+        Some(rules) if card.cents_in_an_hour <= rules.cents_in_an_hour => Verdict::Approve,
         _ => Verdict::Ask,
     };
     Authorization {
         verdict,
-        features: features.cloned(),
+        features: card.clone(),
         rule_version: rules.map(|rules| rules.version),
     }
 }
 
 pub(super) fn add_to(builder: &StreamsBuilder) {
-    let rules = builder.global_table_with::<String, Rules>(RULES, "rules");
+    // After an unreadable version, the previous one stays in force.
+    let rules = Consumed::<String, Rules>::topic(RULES).on_error(LogAndContinue);
+    let rules = rules.dead_letters(UNREADABLE_RULES);
+    let rules = builder.versioned_global_table_with::<String, Rules>(rules, LEAD_TIME, "rules");
     let mut features = Rolling::<Payment>::named("authorized");
     let [payments] = features.count("payments", [minutes(1)]);
     let [cents] = features.sum("cents", [hours(1)], |payment| {
         i64::from(u32::try_from(payment.cents).unwrap_or(u32::MAX))
     });
-    let source = Consumed::<String, Payment>::topic(AUTHORIZATIONS).max_ahead(minutes(1));
+    // A payment that makes an operator fail gets an error reply, instead of stopping the service.
+    let source = Consumed::<String, Payment>::topic(AUTHORIZATIONS).on_error(LogAndContinue);
     let cards = builder.requests(source, REPLIES).group_by_key();
-    let late = cards.late("late-authorizations").map_values(|_| None);
-    let on_time = cards.rolling(features, move |_, recent| {
-        Some(History {
-            payments_in_a_minute: recent[payments],
-            cents_in_an_hour: recent[cents],
-        })
+    let histories = cards.rolling(features, move |_, recent| History {
+        payments_in_a_minute: recent[payments],
+        cents_in_an_hour: recent[cents],
     });
-    let key = |_: &String, _: &Option<History>| THRESHOLDS.to_owned();
-    let verdicts = on_time
-        .merge(&late)
-        .left_join_global(&rules, key, |card, rules| authorize(card.as_ref(), rules));
+    let verdicts = histories.left_join_global(&rules, |_, _| THRESHOLDS.to_owned(), authorize);
     verdicts.reply();
 
     // The in-process cluster has no other way in for a new version.
@@ -85,7 +87,24 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
 /// Creates the topics, and the first version of the rules if there is none.
 pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
     cluster.create_topics(&[AUTHORIZATIONS, REPLIES], PARTITIONS)?;
-    cluster.create_topics(&[RULES, RULE_CHANGES], 1)?;
+    // The topic keeps every version, with the time at which it was written.
+    let settings = [
+        ("cleanup.policy", "delete"),
+        ("retention.ms", "-1"),
+        ("retention.bytes", "-1"),
+        ("message.timestamp.type", "LogAppendTime"),
+    ];
+    let rules = TopicInfo {
+        name: RULES.to_owned(),
+        partitions: 1,
+        replication_factor: -1,
+        configs: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+    };
+    let (mut admin, limit) = (cluster.admin("decisions")?, seconds(30));
+    if !admin.topics(limit)?.contains(&rules.name) {
+        admin.create_topics(&[rules], limit)?;
+    }
+    cluster.create_topics(&[RULES, RULE_CHANGES, UNREADABLE_RULES], 1)?;
     let any = Option::<Vec<u8>>::default_serde;
     if cluster.read(RULES, any(), any())?.is_empty() {
         let first = Rules {

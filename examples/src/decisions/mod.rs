@@ -15,7 +15,8 @@
 //! The repartition topics are ordered by event time, so a backlog or a replay gives the same verdicts as live input.
 //!
 //! With `--authorize`, callers also await verdicts on the topic `authorizations`, or with `--http 8080` at
-//! `/requests/authorizations/CARD`. The thresholds come from the topic `authorization-rules`.
+//! `/requests/authorizations/CARD`. The thresholds come from the topic `authorization-rules`, and a new version takes effect
+//! after two seconds.
 mod authorization;
 #[cfg(feature = "rocksdb")]
 mod chaos;
@@ -49,6 +50,8 @@ pub const DECIDED: &str = "decided";
 const AUTHORIZATIONS: &str = "authorizations";
 /// The topic of thresholds.
 const RULES: &str = "authorization-rules";
+/// The dead letters of [`RULES`].
+const UNREADABLE_RULES: &str = "authorization-rules-unreadable";
 /// The topic of requests to change the thresholds.
 const RULE_CHANGES: &str = "rule-changes";
 /// The topic of replies to both kinds of request.

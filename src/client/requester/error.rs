@@ -14,6 +14,8 @@ pub enum RequestError {
     Unknown(String),
     /// The request is invalid or too large, and was not processed.
     Rejected(String),
+    /// The request was processed, and may have changed the state, but an operator has dropped it. A retry fails likewise.
+    NoResult(String),
     /// The request was processed, but the client's serde cannot read its reply.
     UnreadableReply(String),
 }
@@ -28,6 +30,7 @@ impl fmt::Display for RequestError {
             Self::NotSent(why) => write!(f, "the request was not sent: {why}"),
             Self::Unknown(why) => write!(f, "the outcome of the request is unknown: {why}"),
             Self::Rejected(why) => write!(f, "the request was rejected: {why}"),
+            Self::NoResult(why) => write!(f, "the request has no result: {why}"),
             Self::UnreadableReply(why) => write!(f, "the reply cannot be deserialized: {why}"),
         }
     }

@@ -2,7 +2,7 @@
 use std::{
     collections::BTreeMap,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use super::{
@@ -13,9 +13,9 @@ use crate::{
     client::{POLL_INTERVAL, TIMEOUT, no_topic},
     cluster::{
         Admin, Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
-        ProducerRecord, Result as Polled, Sent, StartOffset, TopicHandle, TopicPartition,
+        ProducerRecord, RecordPrint, Result as Polled, Sent, StartOffset, Step, TopicHandle, TopicPartition,
     },
-    dsl::operators::request_headers::{CORRELATION_ID, ERROR},
+    dsl::operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
     error::{Error, ErrorKind, Result},
     runtime::wake::Park,
 };
@@ -60,11 +60,25 @@ impl Sender {
     }
 
     fn step(&mut self, pending: &Pending) -> Polled<()> {
+        self.send_all(pending).inspect_err(|_| {
+            for refused in self
+                .producer
+                .take_refused()
+                .into_iter()
+                .filter(|refused| refused.certain)
+            {
+                pending.table().reject(refused.print, refused.message);
+            }
+        })
+    }
+
+    fn send_all(&mut self, pending: &Pending) -> Polled<()> {
         self.producer.serve()?;
         self.producer.take_acknowledged(&mut |_, partition, _| {
             self.owes_since.remove(&partition);
         });
-        let (mut from, mut has_sent, now) = (0, false, Instant::now());
+        let (mut from, now) = (0, Instant::now());
+        let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
         loop {
             let mut table = pending.table();
             let Some((&(partition, number), request)) = table.unsent.range((from, 0)..).next() else {
@@ -74,10 +88,11 @@ impl Sender {
                 from = partition + 1;
                 continue;
             }
-            match self.send(partition, request, &pending.correlation_id(number)) {
+            let print = RecordPrint::of(request.key.as_deref(), request.value.as_deref(), Some(now_ms));
+            match self.send(partition, request, &pending.correlation_id(number), now_ms) {
                 Ok(Sent::Queued) => {
                     self.owes_since.entry(partition).or_insert(now);
-                    has_sent = true;
+                    table.mark_sent(number, print);
                 }
                 Ok(Sent::Full) => break,
                 Err(error) if error.class == ErrorClass::Refused => {
@@ -87,14 +102,14 @@ impl Sender {
             }
             table.unsent.remove(&(partition, number));
         }
-        if has_sent {
-            // Ends the linger. The next step sees the outcome.
-            self.producer.poll_flush()?;
+        // Ends the linger. A batch that the broker has recognized as a duplicate is acknowledged only here, without an offset.
+        if !self.owes_since.is_empty() && matches!(self.producer.poll_flush()?, Step::Done(())) {
+            self.owes_since.clear();
         }
         Ok(())
     }
 
-    fn send(&mut self, partition: i32, request: &Message, correlation_id: &[u8]) -> Polled<Sent> {
+    fn send(&mut self, partition: i32, request: &Message, correlation_id: &[u8], now_ms: i64) -> Polled<Sent> {
         let headers = request.headers();
         headers.add(CORRELATION_ID, Some(correlation_id));
         self.producer.send(&ProducerRecord {
@@ -102,7 +117,7 @@ impl Sender {
             partition,
             key: request.key.as_deref(),
             value: request.value.as_deref(),
-            timestamp: None,
+            timestamp: Some(now_ms),
             headers: Some(&headers),
         })
     }
@@ -179,8 +194,9 @@ fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
     let Some(number) = header(CORRELATION_ID).and_then(|id| pending.number_of(&id)) else {
         return;
     };
-    let outcome = match header(ERROR) {
-        Some(why) => Err(RequestError::Rejected(String::from_utf8_lossy(&why).into_owned())),
+    let outcome = match header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned()) {
+        Some(why) if headers.last(NO_RESULT).is_some() => Err(RequestError::NoResult(why)),
+        Some(why) => Err(RequestError::Rejected(why)),
         None => Ok(Message::new(None, value, headers)),
     };
     let mut table = pending.table();
@@ -195,7 +211,8 @@ struct Io {
     replies: Arc<str>,
     sender: Option<Sender>,
     listener: Option<Listener>,
-    failed_at: Instant,
+    /// No client is replaced before this time.
+    open_at: Instant,
 }
 
 /// Connects, starts the thread, and returns the partition count of the request topic.
@@ -212,7 +229,7 @@ pub(super) fn start(
         pending,
         requests,
         replies,
-        failed_at: Instant::now(),
+        open_at: Instant::now(),
     };
     let thread = std::thread::Builder::new().name("millstream-requester".into());
     match thread.spawn(move || io.run()) {
@@ -227,8 +244,15 @@ impl Io {
             let has_records = self.step().unwrap_or_else(|error| {
                 let topic = &*self.requests;
                 tracing::warn!(topic, %error, "a client of the requester has failed, and will be replaced");
-                self.pending.table().last_error = Some(format!("the last error was: {error}"));
-                self.failed_at = Instant::now();
+                let mut table = self.pending.table();
+                table.last_error = Some(format!("the last error was: {error}"));
+                // One bad request must not stop the others for a second.
+                let pause = if std::mem::take(&mut table.has_rejected) {
+                    Duration::ZERO
+                } else {
+                    BACKOFF
+                };
+                self.open_at = Instant::now() + pause;
                 false
             });
             if !has_records {
@@ -238,7 +262,7 @@ impl Io {
     }
 
     fn step(&mut self) -> Result<bool> {
-        let may_open = self.failed_at.elapsed() > BACKOFF;
+        let may_open = Instant::now() >= self.open_at;
         if self.listener.is_none() && may_open {
             self.listener = Some(Listener::open(&*self.cluster, &self.replies, &self.pending)?);
         }

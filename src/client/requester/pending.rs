@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use super::RequestError;
 use crate::{
-    cluster::{Headers, Waker},
+    cluster::{Headers, RecordPrint, Waker},
     runtime::wake::ThreadWaker,
 };
 
@@ -57,11 +57,18 @@ pub(super) struct Limits {
     pub(super) timeout: Duration,
 }
 
+struct Attempt {
+    bytes: usize,
+    caller: oneshot::Sender<Outcome>,
+    /// Set once the producer has taken it.
+    print: Option<RecordPrint>,
+}
+
 #[derive(Default)]
 pub(super) struct Table {
     next: u64,
-    /// The size and the caller of each attempt, by its number.
-    waiting: FxHashMap<u64, (usize, oneshot::Sender<Outcome>)>,
+    /// By number.
+    waiting: FxHashMap<u64, Attempt>,
     bytes: usize,
     /// What the producer has not taken yet, by partition and number.
     pub(super) unsent: BTreeMap<(i32, u64), Message>,
@@ -69,19 +76,36 @@ pub(super) struct Table {
     pub(super) last_error: Option<String>,
     /// Whether a reply was missed since the reply topic was last examined.
     pub(super) has_missed: bool,
+    /// Whether the producer has failed because a broker rejected a request.
+    pub(super) has_rejected: bool,
 }
 
 impl Table {
-    fn remove(&mut self, number: u64) -> Option<oneshot::Sender<Outcome>> {
-        let (bytes, caller) = self.waiting.remove(&number)?;
-        self.bytes -= bytes;
-        Some(caller)
+    fn remove(&mut self, number: u64) -> Option<Attempt> {
+        self.waiting
+            .remove(&number)
+            .inspect(|attempt| self.bytes -= attempt.bytes)
+    }
+
+    pub(super) fn mark_sent(&mut self, number: u64, print: RecordPrint) {
+        self.waiting
+            .entry(number)
+            .and_modify(|attempt| attempt.print = Some(print));
+    }
+
+    /// Fails the attempt that a broker has rejected. Of several with this fingerprint, some may have been written.
+    pub(super) fn reject(&mut self, print: RecordPrint, why: String) {
+        self.has_rejected = true;
+        let equal = self.waiting.iter().filter(|(_, attempt)| attempt.print == Some(print));
+        if let [number] = equal.map(|(number, _)| *number).collect::<Vec<_>>()[..] {
+            self.complete(number, Err(RequestError::Rejected(why)));
+        }
     }
 
     pub(super) fn complete(&mut self, number: u64, outcome: Outcome) {
-        if let Some(caller) = self.remove(number) {
+        if let Some(attempt) = self.remove(number) {
             // The caller may have stopped waiting.
-            let _ = caller.send(outcome);
+            let _ = attempt.caller.send(outcome);
         }
     }
 }
@@ -157,7 +181,8 @@ impl Pending {
         let number = table.next;
         table.next += 1;
         table.bytes += bytes;
-        table.waiting.insert(number, (bytes, caller));
+        let print = None;
+        table.waiting.insert(number, Attempt { bytes, caller, print });
         table.unsent.insert((partition, number), request);
         drop(table);
         self.waker.wake();
@@ -181,7 +206,6 @@ impl Slot<'_> {
     fn expire(&self, timeout: Duration) -> RequestError {
         let mut table = self.pending.table();
         let is_unsent = table.unsent.remove(&(self.partition, self.number)).is_some();
-        table.has_missed |= !is_unsent;
         let cause = table.last_error.as_deref();
         if is_unsent {
             let cause = cause.unwrap_or("check the brokers and the network");
@@ -196,6 +220,9 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut table = self.pending.table();
         table.unsent.remove(&(self.partition, self.number));
-        table.remove(self.number);
+        // The caller may have a timeout of its own, so this is not left to `expire`.
+        if table.remove(self.number).is_some_and(|attempt| attempt.print.is_some()) {
+            table.has_missed = true;
+        }
     }
 }

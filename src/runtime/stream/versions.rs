@@ -10,7 +10,7 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 const STALE: &str = "tasks wait because a versioned global table has not been read to its end; check its brokers and \
     look for an open transaction in its topic, or for a stream time in the future";
 const AHEAD: &str = "a record from the future waits until a versioned global table is complete for its time, and blocks \
-    its task; reject such records with Consumed::max_ahead";
+    its task; reject such records with a Consumed::max_ahead of at most half the lead time";
 
 /// Since when some task has been waiting.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The values that requests keep in headers, stores and repartition topics, and their stored formats.
 use millstream_state::Headers;
 
-use super::headers::{CORRELATION_ID, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID};
+use super::headers::{CORRELATION_ID, ERROR, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID};
 use crate::serde::{
     Serde, SerdeError,
     framing::{Malformed, Reader, put_field},
@@ -100,6 +100,14 @@ impl Ticket {
 pub(super) struct Reply {
     pub(super) value: Option<Vec<u8>>,
     pub(super) headers: Headers,
+}
+
+impl Reply {
+    pub(super) fn error(why: &str) -> Self {
+        let (value, headers) = (None, Headers::new());
+        headers.add(ERROR, Some(why.as_bytes()));
+        Self { value, headers }
+    }
 }
 
 /// A row of the reply store, or an update to one.

@@ -8,7 +8,9 @@ pub const REPLY_TOPIC: &str = "kafka_replyTopic";
 pub const REPLY_PARTITION: &str = "kafka_replyPartition";
 /// Equal in all attempts of a request.
 pub const REQUEST_ID: &str = "millstream.request-id";
-/// Why a request was rejected, in UTF-8.
+/// Why a reply has no result, in UTF-8.
 pub const ERROR: &str = "millstream.error";
+/// Accompanies [`ERROR`] if the request was processed. Without it, the request was rejected and has left no trace.
+pub const NO_RESULT: &str = "millstream.no-result";
 /// Accompanies a record from its source to `reply`. It is null if no caller waits.
 pub(crate) const TICKET: &str = "millstream.request";

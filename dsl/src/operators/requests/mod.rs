@@ -19,14 +19,14 @@ use std::{sync::Arc, time::Duration};
 
 use self::{
     format::{Outcome, OutcomeSerde},
-    source::Checks,
+    source::{Checks, MAX_AHEAD_MS},
 };
 use super::{merge::PassThrough, repartition::added_repartition};
 use crate::{
     engine::port,
     serde::{BytesSerde, Serde, SharedSerde},
     store::Store,
-    stream::{Consumed, KStream, StreamsBuilder, factory},
+    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
     topology::{
         Builder, GraphNode, SourceTopics, StoreBuilder, TopologyWriter,
         node::{NodeKind, Role},
@@ -103,6 +103,9 @@ impl StreamsBuilder {
     /// attempt. An unreadable or oversized request gets an error reply. Records without request headers are read as by
     /// [`stream`](Self::stream), and get no reply.
     ///
+    /// A request that is older than its predecessor in the partition gets the predecessor's time, and one that is more than
+    /// [`max_ahead`](Consumed::max_ahead) (default: 1 s) in the future is rejected. A custom event time is taken as it is.
+    ///
     /// The IDs and the replies are kept in the stores `TOPIC-request-ids` and `TOPIC-replies`.
     ///
     /// ```
@@ -128,6 +131,8 @@ impl StreamsBuilder {
             SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
             _ => None,
         };
+        let in_arrival_order = !matches!(consumed.extractor, TimestampExtractor::Custom(_));
+        let max_ahead_ms = (in_arrival_order && consumed.max_ahead.is_none()).then_some(MAX_AHEAD_MS);
         let input = self.stream(consumed);
         let builder = &mut *self.inner.borrow_mut();
         // Another stream of the topic would see every retry, so it must not share this source.
@@ -149,6 +154,9 @@ impl StreamsBuilder {
             reply_topics: replies.topics.clone(),
         };
         let checks = Arc::new(Checks {
+            topic,
+            in_arrival_order,
+            max_ahead_ms,
             key,
             value,
             max_bytes: replies.max_request_bytes,
@@ -197,8 +205,9 @@ fn write_requests<K: 'static, V: 'static>(
 impl<K: 'static, V: 'static> KStream<K, V> {
     /// Sends each value to the caller whose [request](StreamsBuilder::requests) caused it.
     ///
-    /// Call it once for each topic of requests, after merging any branches. A request must lead to one record here: it
-    /// times out without one, and further records are dropped with a warning. Tables on the way forward every update.
+    /// Call it once for each topic of requests, after merging any branches. A request should lead to one record here.
+    /// Further records are dropped with a warning. Without one, the caller gets an error reply, or a timeout if the request
+    /// has reached a repartition, an async call or a custom processor. Tables on the way forward every update.
     /// `build()` rejects operators on the way that merge records or hold them until event time advances.
     ///
     /// ```

@@ -5,7 +5,7 @@ use millstream_state::Headers;
 
 use super::{
     format::{Address, Outcome, Reply, Ticket, request_id},
-    headers::TICKET,
+    headers::{NO_RESULT, TICKET},
     outbox::{Outbox, take_child},
 };
 use crate::{
@@ -47,6 +47,9 @@ fn discard(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &
 const SECOND_RESULT: &str =
     "their request already has a result; give reply() one record per request, and use exactly-once processing";
 
+const DROPPED: &str = "an operator has dropped the request: a filter, a join without a match, a late record, or an error \
+                       that a handler has skipped";
+
 /// Forwards the first attempt of a request with a ticket, and diverts the others.
 struct Admit<K, V> {
     name: Arc<str>,
@@ -86,28 +89,52 @@ impl<K, V> Admit<K, V> {
             .map_err(|e| failed(&self.name, e))?;
         Ok((token, true))
     }
+
+    fn forward(&self, cx: &TaskContext, record: Record<'_, K, V>, ticket: Option<&Ticket>) -> ProcessResult {
+        // A caller must not supply its own ticket. Dead letters of the source keep the original headers.
+        let headers = record.headers.clone();
+        headers.remove(TICKET);
+        headers.add(TICKET, ticket.map(Ticket::encode).as_deref());
+        self.children.forward(cx, record.with_own_headers(&headers))
+    }
+
+    fn send_to_store(&self, cx: &TaskContext, token: &Vec<u8>, update: &Outcome, timestamp: i64) -> ProcessResult {
+        deliver(
+            cx,
+            &self.retries,
+            Record::new(token, update, timestamp, cx.no_headers()),
+        )
+    }
 }
 
 impl<K, V> Receiver<K, V> for Admit<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let mut ticket = None;
-        if let Some(id) = request_id(record.headers) {
-            let address = Address::of(record.headers, &id);
-            match self.token(cx, &record, &id) {
-                Ok((token, true)) => ticket = Some(Ticket { token, address }.encode()),
-                Ok((token, false)) => {
-                    let retry = Outcome::Awaited(vec![address]);
-                    let retry = Record::new(&token, &retry, record.timestamp, cx.no_headers());
-                    return deliver(cx, &self.retries, retry);
-                }
-                Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
+        let Some(id) = request_id(record.headers) else {
+            return self.forward(cx, record, None);
+        };
+        let (token, is_first) = match self.token(cx, &record, &id) {
+            Ok(found) => found,
+            Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
+        };
+        let address = Address::of(record.headers, &id);
+        let ticket = Ticket { token, address };
+        if is_first {
+            let outer = cx.request_continues.replace(false);
+            self.forward(cx, record, Some(&ticket))?;
+            if cx.request_continues.replace(outer) {
+                return Ok(());
             }
+            // No copy of the request is left, so no result can contradict this reply. The caller gets it like a retry.
+            let reply = Reply::error(DROPPED);
+            reply.headers.add(NO_RESULT, Some(&[]));
+            self.send_to_store(cx, &ticket.token, &Outcome::Replied(reply), record.timestamp)?;
         }
-        // A caller must not supply its own ticket. Dead letters of the source keep the original headers.
-        let headers = record.headers.clone();
-        headers.remove(TICKET);
-        headers.add(TICKET, ticket.as_deref());
-        self.children.forward(cx, record.with_own_headers(&headers))
+        self.send_to_store(
+            cx,
+            &ticket.token,
+            &Outcome::Awaited(vec![ticket.address]),
+            record.timestamp,
+        )
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
@@ -169,6 +196,7 @@ impl<K, V> Receiver<K, V> for Respond<V> {
             Ok(reply) => reply,
             Err(error) => return cx.production_failed(error.in_sink(), record.timestamp, record.headers),
         };
+        cx.request_continues.set(true);
         self.outbox.send(cx, &address, &reply, record.timestamp)?;
         let replied = Outcome::Replied(reply);
         let replied = Record::new(&token, &replied, record.timestamp, cx.no_headers());

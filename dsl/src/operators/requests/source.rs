@@ -5,18 +5,26 @@ use millstream_state::Headers;
 
 use super::{
     format::{Address, Reply, request_id},
-    headers::ERROR,
     outbox::Outbox,
 };
 use crate::{
     engine::{
-        DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext,
-        Upcoming, warnings::Throttle,
+        DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SinkTopic, SourceFactory, SourcePort,
+        TaskContext, Upcoming, murmur2, partition_of_hash, warnings::Throttle,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
 
+/// The default `max_ahead` of a request. A later time would also become that of the requests behind it.
+pub(super) const MAX_AHEAD_MS: i64 = 1_000;
+
 pub(super) struct Checks<K, V> {
+    pub(super) topic: Arc<str>,
+    /// Whether no request is older than the one before it. Callers stamp their requests before they race to the broker,
+    /// and a request that did not see an earlier one could pass a limit that the two exceed together.
+    pub(super) in_arrival_order: bool,
+    /// Unless the source has its own.
+    pub(super) max_ahead_ms: Option<i64>,
     pub(super) key: SharedSerde<K>,
     pub(super) value: SharedSerde<V>,
     pub(super) max_bytes: usize,
@@ -39,6 +47,7 @@ impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
             name: scope.name().clone(),
             checks: self.1.clone(),
             warning: RefCell::default(),
+            misplaced: RefCell::default(),
         }))
     }
 
@@ -66,6 +75,7 @@ struct Checked<K, V> {
     inner: Rc<dyn SourcePort>,
     outbox: Outbox,
     warning: RefCell<Throttle>,
+    misplaced: RefCell<Throttle>,
 }
 
 impl<K, V> Checked<K, V>
@@ -92,6 +102,24 @@ where
         }
     }
 
+    /// Only warns, because all callers may agree on another partitioner.
+    fn check_partition(&self, cx: &TaskContext, key: &[u8]) {
+        let Checks { topic, key: serde, .. } = &*self.checks;
+        let hash = murmur2(serde.partition_bytes(key).unwrap_or(key));
+        if let Ok(partitions @ 2..) = cx.collector().partition_count(SinkTopic::Dynamic(topic))
+            && partition_of_hash(hash, partitions) != cx.partition()
+            && let Some(count) = self.misplaced.borrow_mut().add(cx.wall_clock_ms())
+        {
+            tracing::warn!(
+                task = cx.task_id(),
+                offset = cx.offset(),
+                count,
+                "requests in topic {topic} are not in the default partition of their key, so other callers split the \
+                 key's state, and their retries count again; with librdkafka, set partitioner=murmur2_random"
+            );
+        }
+    }
+
     #[cold]
     fn reject(&self, cx: &TaskContext, address: &Address, why: &str, timestamp: i64) -> ProcessResult {
         let now = cx.wall_clock_ms().max(0);
@@ -100,11 +128,9 @@ where
             let (task, offset) = (cx.task_id(), cx.offset());
             tracing::warn!(task, offset, count, "requests got an error reply: {why}");
         }
-        let (value, headers) = (None, Headers::new());
-        headers.add(ERROR, Some(why.as_bytes()));
         // The broker could reject the caller's timestamp.
         let timestamp = Some(timestamp).filter(|time| (0..now).contains(time)).unwrap_or(now);
-        self.outbox.send(cx, address, &Reply { value, headers }, timestamp)
+        self.outbox.send(cx, address, &Reply::error(why), timestamp)
     }
 }
 
@@ -115,11 +141,20 @@ impl<K: 'static, V: 'static> SourcePort for Checked<K, V> {
         raw: &RawRecord<'_>,
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
-        self.inner.extract_timestamp(cx, raw, partition_time).or_else(|error| {
+        let is_request = || {
             let headers = Headers::new();
             raw.headers.read_into(&headers);
-            request_id(&headers).map(|_| -1).ok_or(error)
-        })
+            request_id(&headers).is_some()
+        };
+        let is_ahead =
+            |time: i64| (self.checks.max_ahead_ms).is_some_and(|ms| time.saturating_sub(ms) > cx.real_time_ms());
+        let is_behind = |time: i64| self.checks.in_arrival_order && (0..partition_time).contains(&time);
+        match self.inner.extract_timestamp(cx, raw, partition_time) {
+            Err(_) if is_request() => Ok(-1),
+            Ok(time) if is_ahead(time) && is_request() => Ok(-1),
+            Ok(time) if is_behind(time) && is_request() => Ok(partition_time),
+            extracted => extracted,
+        }
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
@@ -144,8 +179,11 @@ impl<K: 'static, V: 'static> SourcePort for Checked<K, V> {
                 return self.reject(cx, &address, &why, raw.timestamp);
             }
             if timestamp < 0 && self.inner.can_read(cx, raw) {
-                let why = "the request has no valid event time, or one beyond max_ahead";
+                let why = "the request has no valid event time, or one beyond max_ahead; check the caller's clock";
                 return self.reject(cx, &address, why, raw.timestamp);
+            }
+            if let Some(key) = raw.key {
+                self.check_partition(cx, key);
             }
         }
         self.inner.process(cx, raw, timestamp, headers)

@@ -17,6 +17,11 @@ const OWN: &str = "own";
 const OWN_PARTITIONS: i32 = 2;
 const REQUESTS: i64 = 50;
 
+/// Whether a request passes the filter. The others get an error reply.
+fn passes(request: i64) -> bool {
+    request % 10 != 9
+}
+
 /// A request is its number. Its key and its group are derived from that.
 struct Attempt {
     request: i64,
@@ -52,7 +57,10 @@ fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
     let ordered = EventTime::ordered().max_delay(millis(200));
     let unordered = EventTime::default();
     builder.event_time(setup.pick(&[unordered, unordered, ordered, ordered.slack(seconds(2))]));
-    let mut requests = builder.requests::<i64, i64>(INPUT, Replies::to(OUTPUT).or_to(OWN));
+    // No jump of the clock may reject a request.
+    let source = Consumed::<i64, i64>::topic(INPUT).max_ahead(days(3_650));
+    let all = builder.requests(source, Replies::to(OUTPUT).or_to(OWN));
+    let mut requests = all.filter(|_, n| passes(*n));
     let mut groups = 7;
     for modulus in [5, 3].into_iter().take(setup.pick(&[0, 0, 1, 1, 2])) {
         requests = requests.select_key(move |_, n| n % modulus).repartition();
@@ -121,7 +129,7 @@ fn check(run: &Run, attempts: &[Attempt], groups: i64, exactly_once: bool) -> Re
     let replies = replies(run);
     let mut balance = BTreeMap::new();
     for attempt in attempts {
-        let request = attempt.is_readable.then_some(attempt.request);
+        let request = Some(attempt.request).filter(|n| attempt.is_readable && passes(*n));
         *balance.entry((request, attempt.own)).or_insert(0) -= 1;
     }
     for (request, own, _) in &replies {
@@ -147,7 +155,9 @@ fn check(run: &Run, attempts: &[Attempt], groups: i64, exactly_once: bool) -> Re
         }
     }
     let mut found: Vec<_> = positions.iter().map(|(n, position)| (n % groups, *position)).collect();
-    let mut expected: Vec<_> = (0..REQUESTS).map(|n| (n % groups, n / groups + 1)).collect();
+    let position = |n: i64| (0..=n).filter(|m| passes(*m) && m % groups == n % groups).count() as i64;
+    let passed = (0..REQUESTS).filter(|n| passes(*n));
+    let mut expected: Vec<_> = passed.map(|n| (n % groups, position(n))).collect();
     found.sort_unstable();
     expected.sort_unstable();
     same(&found, &expected).map(|_| replies.len() as u64)
