@@ -8,7 +8,7 @@ use millstream::{
 };
 use millstream_examples::{
     log::log_to_terminal,
-    setup::{CommonArguments, StateDir, connect, serve},
+    setup::{CommonArguments, Extension, StateDir, connect, serve_with},
 };
 
 #[derive(Parser)]
@@ -24,6 +24,15 @@ struct Arguments {
     /// Send the numbers below this one, instead of running the application.
     #[arg(long)]
     call: Option<i64>,
+    /// Set `commit_when_idle`.
+    #[arg(long)]
+    commit_when_idle: bool,
+}
+
+impl Extension for Arguments {
+    fn settings(&self, builder: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+        builder.commit_when_idle(self.commit_when_idle)
+    }
 }
 
 #[tokio::main]
@@ -52,7 +61,15 @@ async fn main() -> Result<(), BoxError> {
         }
     });
     counted.reply();
-    serve(name, builder.build()?, &cluster, common, &StateDir::of(common)?).await
+    serve_with(
+        name,
+        builder.build()?,
+        &cluster,
+        common,
+        &StateDir::of(common)?,
+        &arguments,
+    )
+    .await
 }
 
 /// Some timeouts are shorter than the commit interval, so retries also meet attempts that are in flight.

@@ -8,6 +8,7 @@ use millstream::testing::{Faults, Run, Simulator};
 use super::super::scenarios::{Draw, REBALANCE_TIMEOUT, commits_when_idle, in_group, pick};
 use super::build::{self, MAX_DELAY_MS};
 use super::compare::compare;
+use super::ingress;
 use super::model::{self, Results};
 use super::plan::{Op, Plan, Promise, source_topic};
 
@@ -63,7 +64,7 @@ impl Case<'_> {
                     failure.violation().to_owned(),
                 )
             })?;
-            match compare(self.plan, self.results, &run, origin) {
+            match ingress::check(self.plan, &run).and_then(|()| compare(self.plan, self.results, &run, origin)) {
                 Ok(compared) => Ok((run, compared)),
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
@@ -144,8 +145,13 @@ impl Case<'_> {
         for source in plan.sources() {
             simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
         }
+        Ok(self.feed(ingress::prepare(simulator, plan, origin), draw, origin, lasting_ms))
+    }
+
+    fn feed(&self, mut simulator: Simulator, draw: &mut Draw, origin: i64, lasting_ms: u64) -> Simulator {
+        let plan = self.plan;
         let (input, slow_partition) = (model::stamped(plan), draw.below(3) as i32);
-        for (time, partition, record) in &input {
+        for (number, (time, partition, record)) in input.iter().enumerate() {
             let written_ms = match self.arrival {
                 Arrival::Backlog => 0,
                 Arrival::Live if plan.closes_when_idle => time.unsigned_abs(),
@@ -163,10 +169,11 @@ impl Case<'_> {
                 None => written,
             };
             let node = &plan.nodes[record.source];
-            let value = match node.op {
-                Op::SourceTable { .. } => node.algebra.row(record.key, record.value),
-                _ => Some(record.value),
-            };
+            if matches!(node.op, Op::Source { .. }) {
+                simulator = ingress::feed(simulator, plan, (number, record), (origin, written));
+                continue;
+            }
+            let value = node.algebra.row(record.key, record.value);
             let record_at = [(record.key, value, origin + record.time)];
             simulator = simulator
                 .timed_records(
@@ -177,7 +184,7 @@ impl Case<'_> {
                 )
                 .written_at(written);
         }
-        Ok(simulator)
+        simulator
     }
 }
 

@@ -6,6 +6,7 @@ mod compare;
 mod coverage;
 mod draw;
 mod functions;
+mod ingress;
 mod model;
 mod plan;
 mod replay;
@@ -182,6 +183,19 @@ impl Combination {
         let (live, mut backlog) = (run(Arrival::Live)?, run(Arrival::Backlog)?);
         if REPLAY_SEEDS.contains(seed) {
             backlog.1 = replay::compare(plan, &backlog.0, *seed)?;
+        }
+        if let Some(ingress) = ingress::Ingress::of(*seed, plan) {
+            let case = Case {
+                seed: *seed,
+                plan: &Plan {
+                    ingress,
+                    ..plan.clone()
+                },
+                results,
+                // Live input is ahead of the wall clock, and a join with versions would wait for that.
+                arrival: if ingress.rules { Arrival::Backlog } else { Arrival::Live },
+            };
+            (case.run(adjust, keeps_trace)).map_err(|violation| format!("{violation}, with {ingress:?}"))?;
         }
         Ok([live, backlog])
     }

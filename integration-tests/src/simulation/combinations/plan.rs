@@ -220,6 +220,7 @@ pub(super) struct Plan {
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
     pub(super) earlier_nodes: Option<usize>,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
+    pub(super) ingress: super::ingress::Ingress,
     /// In offset order.
     pub(super) input: Vec<Input>,
 }

@@ -10,6 +10,7 @@ mod ordered_topologies;
 mod page;
 mod providers;
 mod requests;
+mod rules;
 mod schema_registry;
 mod sqlite_windows;
 mod warm_start;

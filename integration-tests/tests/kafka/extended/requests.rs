@@ -180,3 +180,9 @@ fn each_id_counts_once_while_instances_and_callers_are_killed() {
     survives_kills(7, &["--group-protocol", "classic"]);
     survives_kills(3, &["--repartition"]);
 }
+
+/// Nearly every transaction sends its offsets before its records, and many kills fall into a commit.
+#[test]
+fn each_id_counts_once_with_commits_when_idle() {
+    survives_kills(3, &["--repartition", "--commit-when-idle"]);
+}

@@ -29,6 +29,7 @@ enum Built {
 struct Site<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
+    rules: Option<&'a GlobalKTable<i64, i64>>,
     built: &'a [Built],
     node: &'a Node,
     algebra: Algebra,
@@ -70,11 +71,12 @@ fn define(plan: &Plan, nodes: usize, origin: i64) -> Result<(StreamsBuilder, Vec
             false => ordered,
         });
     }
-    let mut built = Vec::new();
+    let (rules, mut built) = (plan.ingress.rules(&builder), Vec::new());
     for node in &plan.nodes[..nodes] {
         let site = Site {
             plan,
             builder: &builder,
+            rules: rules.as_ref(),
             built: &built,
             node,
             algebra: node.algebra,
@@ -156,7 +158,7 @@ impl Site<'_> {
     fn add(&self) -> Option<Built> {
         let (algebra, topic) = (self.algebra, self.plan.consumed(self.built.len(), self.origin));
         let stream = match self.node.op {
-            Op::Source { .. } => self.builder.stream(topic),
+            Op::Source { .. } => self.plan.ingress.stream(self.builder, topic, self.rules),
             Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic, self.store()))),
             Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),
             Op::FlatMap => self

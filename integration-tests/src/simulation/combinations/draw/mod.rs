@@ -88,6 +88,7 @@ impl<'a> Generator<'a> {
             nodes: Vec::new(),
             earlier_nodes: None,
             warm_start: None,
+            ingress: Default::default(),
             input: Vec::new(),
         };
         Self { draw, plan, depth: 0 }

@@ -1,0 +1,156 @@
+//! Feeds the streams of a plan through requests, an error handler or a versioned global table.
+//!
+//! The input is distorted in a way that only these features undo, so the model's results stay the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use millstream::prelude::*;
+use millstream::testing::{Run, Simulator};
+
+use super::plan::{Input, Op, Plan, Promise, source_topic};
+
+const RULES: &str = "rules";
+const REPLIES: &str = "replies";
+const DEAD_LETTERS: &str = "unreadable";
+const LEAD_MS: i64 = 1_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ingress {
+    /// Every record is a request, and some are sent twice.
+    retries: bool,
+    /// Some records are followed by an unreadable one.
+    unreadable: bool,
+    /// Each value is masked with the version of a rule that is in force at its time.
+    pub(super) rules: bool,
+}
+
+impl Ingress {
+    /// One seed in five has some of the features.
+    pub(super) fn of(seed: u64, plan: &Plan) -> Option<Self> {
+        let bits = seed / 5 % 7 + 1;
+        let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none();
+        (is_plain && seed % 5 == 1).then_some(Self {
+            retries: bits & 1 != 0,
+            unreadable: bits & 2 != 0,
+            rules: bits & 4 != 0,
+        })
+    }
+
+    pub(super) fn rules(self, builder: &StreamsBuilder) -> Option<GlobalKTable<i64, i64>> {
+        let rules = Consumed::<i64, i64>::topic(RULES).on_error(LogAndContinue);
+        (self.rules).then(|| builder.versioned_global_table(rules, millis(LEAD_MS.unsigned_abs())))
+    }
+
+    pub(super) fn stream(
+        self,
+        builder: &StreamsBuilder,
+        mut topic: Consumed<i64, i64>,
+        rules: Option<&GlobalKTable<i64, i64>>,
+    ) -> KStream<i64, i64> {
+        if self.unreadable {
+            topic = topic.on_error(LogAndContinue).dead_letters(DEAD_LETTERS);
+        }
+        let stream = if self.retries {
+            // The model takes timestamps as they are, and no jump of the clock may expire an ID.
+            let topic = topic.timestamps(TimestampExtractor::<i64, i64>::custom(|record| record.timestamp));
+            let requests = builder.requests(topic, Replies::to(REPLIES).retention(days(3_650)));
+            requests.reply();
+            requests
+        } else {
+            builder.stream(topic)
+        };
+        match rules {
+            Some(rules) => stream.left_join_global(rules, |_, _| 0_i64, |value, mask| value ^ mask.unwrap_or(&0)),
+            None => stream,
+        }
+    }
+}
+
+/// A record of a stream as it is written.
+struct Written {
+    value: Vec<u8>,
+    request_id: Option<String>,
+}
+
+/// Versions take effect at every third time of the input, so some records are exactly on a boundary.
+fn version_times(plan: &Plan) -> Vec<i64> {
+    let times: BTreeSet<_> = plan.input.iter().map(|record| record.time).collect();
+    let times = times.into_iter().skip(1).step_by(3);
+    times.filter(|_| plan.ingress.rules).collect()
+}
+
+/// Returns what is written for the record with this number.
+fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
+    let ingress = plan.ingress;
+    let mask = version_times(plan).partition_point(|time| *time <= record.time) as i64;
+    let attempt = || Written {
+        value: (record.value ^ mask).to_be_bytes().to_vec(),
+        request_id: ingress.retries.then(|| number.to_string()),
+    };
+    let unreadable = (ingress.unreadable && number % 4 == 1).then(|| Written {
+        value: (number as u32).to_be_bytes().to_vec(),
+        request_id: None,
+    });
+    let retry = (ingress.retries && number % 3 == 1).then(attempt);
+    [attempt()].into_iter().chain(unreadable).chain(retry).collect()
+}
+
+/// Adds the topics and the rules. An unreadable version follows each one, and must leave it in force.
+pub(super) fn prepare(mut simulator: Simulator, plan: &Plan, origin: i64) -> Simulator {
+    if plan.ingress == Ingress::default() {
+        return simulator;
+    }
+    for (mask, time) in (1_i64..).zip(version_times(plan)) {
+        for value in [mask.to_be_bytes().to_vec(), vec![0]] {
+            let rule = [(0_i64, value, origin + time - LEAD_MS)];
+            simulator = (simulator.timed_records(RULES, I64Serde, BytesSerde, rule)).written_at(Duration::ZERO);
+        }
+    }
+    let simulator = simulator.topic(RULES, 1).topic(REPLIES, 1).topic(DEAD_LETTERS, 1);
+    simulator.restart_after(|error| error.to_string().contains("global"))
+}
+
+/// Adds a record of a stream.
+pub(super) fn feed(
+    mut simulator: Simulator,
+    plan: &Plan,
+    (number, record): (usize, &Input),
+    (origin, written_at): (i64, Duration),
+) -> Simulator {
+    for Written { value, request_id } in distort(plan, number, record) {
+        let (topic, timed) = (source_topic(record.source), [(record.key, value, origin + record.time)]);
+        simulator = (simulator.timed_records(&topic, I64Serde, BytesSerde, timed)).written_at(written_at);
+        if let Some(id) = request_id {
+            simulator = simulator.header("kafka_correlationId", id);
+        }
+    }
+    simulator
+}
+
+/// Each attempt must have a reply, and each unreadable record a dead letter. Only at-least-once may repeat them.
+pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
+    let mut surplus: BTreeMap<(&str, Vec<u8>), i64> = BTreeMap::new();
+    for (number, (.., record)) in super::model::stamped(plan).iter().enumerate() {
+        let is_stream = matches!(plan.nodes[record.source].op, Op::Source { .. });
+        for written in distort(plan, number, record).into_iter().filter(|_| is_stream) {
+            let topic = match written.request_id {
+                Some(_) => REPLIES,
+                None if written.value.len() < 8 => DEAD_LETTERS,
+                None => continue,
+            };
+            *surplus.entry((topic, written.value)).or_default() -= 1;
+        }
+    }
+    for topic in [REPLIES, DEAD_LETTERS] {
+        for record in run.records(topic) {
+            let expected = surplus.get_mut(&(topic, record.value.clone().unwrap_or_default()));
+            *expected.ok_or_else(|| format!("offset {} of {topic} has no cause", record.offset))? += 1;
+        }
+    }
+    let may_repeat = matches!(plan.promise, Promise::NoLoss | Promise::Convergence);
+    match surplus.iter().find(|(_, n)| **n < 0 || (**n > 0 && !may_repeat)) {
+        Some(((topic, value), n)) => Err(format!("{topic} has a surplus of {n} records with the value {value:?}")),
+        None => Ok(()),
+    }
+}
