@@ -32,7 +32,7 @@ pub(crate) struct Input {
 
 pub(crate) struct Broker {
     admin: Box<dyn Admin>,
-    cluster: KafkaCluster,
+    pub(crate) cluster: KafkaCluster,
     server: JvmCluster,
     relay: Relay,
     /// The partition count of new topics.
@@ -53,11 +53,17 @@ impl Waker for Unpark {
 }
 
 impl Broker {
-    pub(crate) fn start(partitions: u16) -> Result<Self, BoxError> {
+    pub(crate) fn start(
+        partitions: u16,
+        brokers: usize,
+        adjust: impl FnOnce(ServerConfig) -> ServerConfig,
+    ) -> Result<Self, BoxError> {
         let relayed = free_ports(1)?[0];
         let relay = Relay::start(relayed)?;
-        let config = ServerConfig::new(1)
-.second_listener(relayed, relay.port)            .for_measuring()
+        let mut config = ServerConfig::new(brokers)
+            .for_measuring()
+            // The CPU time of a compiler thread is lost when it exits.
+            .jvm_option("-XX:-UseDynamicNumberOfCompilerThreads".to_owned())
             // Lets Millstream pause before it has tasks.
             .property("group.streams.initial.rebalance.delay.ms", 200)
             .property("group.streams.assignment.interval.ms", 0)
@@ -67,7 +73,10 @@ impl Broker {
             .property("log.cleaner.min.compaction.lag.ms", 240 * HOUR)
             .property("log.segment.delete.delay.ms", 100)
             .property("log.initial.task.delay.ms", 0);
-        let server = JvmCluster::start(&config)?;
+        if brokers == 1 {
+            config = config.second_listener(relayed, relay.port);
+        }
+        let server = JvmCluster::start(&adjust(config))?;
         let cluster = KafkaCluster::connect(&server.bootstrap(), &[])?;
         Ok(Self {
             admin: cluster.admin("compare")?,
@@ -83,6 +92,10 @@ impl Broker {
 
     pub(crate) fn bootstrap(&self, round_trip_ms: Option<u16>) -> String {
         round_trip_ms.map_or_else(|| self.server.bootstrap(), |ms| self.relay.with_round_trip(ms))
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.server.pids()
     }
 
     pub(crate) fn create(&self, topic: &str) -> Result<(), BoxError> {
@@ -131,7 +144,9 @@ impl Broker {
 
     pub(crate) fn group(&mut self, job: &Job) -> Result<Group, BoxError> {
         let mut topics = self.topics_of(job)?;
-        topics.retain(|topic| !topic.ends_with("-changelog") && *topic != job.output && !job.inputs.contains(topic));
+        // The group commits no offsets for these.
+        topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
+        topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
         let client = self
             .cluster
