@@ -13,7 +13,7 @@ use crate::connect::ConnectError;
 type Checked<T = ()> = Result<T, ConnectError>;
 
 /// How long a call may take, and how long the system may take to deliver the next message.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn broken(rule: &str, observed: impl Display) -> ConnectError {
     ConnectError::fatal(format!("the adapter breaks the rule `{rule}`: {observed}"))
@@ -25,8 +25,8 @@ fn require(holds: bool, rule: &str, observed: impl Display) -> Checked {
 
 /// Returns the adapter's result, or fails if there is none in time.
 async fn in_time<T>(method: &str, call: impl Future<Output = T>) -> Checked<T> {
-    let result = tokio::time::timeout(PATIENCE, call).await;
-    result.map_err(|_| broken("waiting", format!("`{method}` did not return within {PATIENCE:?}")))
+    let result = tokio::time::timeout(TIMEOUT, call).await;
+    result.map_err(|_| broken("waiting", format!("`{method}` did not return within {TIMEOUT:?}")))
 }
 
 /// Makes a call that must succeed.

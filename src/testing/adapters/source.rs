@@ -8,7 +8,7 @@ use std::{
 use futures::future::select_ok;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Checked, PATIENCE, broken, call, check_description, failed, in_time, require};
+use super::{Checked, TIMEOUT, broken, call, check_description, failed, in_time, require};
 use crate::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -90,7 +90,7 @@ async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnM
 
     run.fail_during_a_read().await?;
     publish(run.ledger.next_values(1)).await;
-    run.fail_after_a_patient_read().await?;
+    run.fail_after_a_long_read().await?;
     run.read_all(SMALL).await?;
     run.check_acknowledged_stay_away().await
 }
@@ -111,7 +111,7 @@ struct Split {
 impl Split {
     /// Retries, because the system may not have noticed yet that the previous reader is gone.
     async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> Checked<Self> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let reader = loop {
             match in_time("open", source.open(&name, position.as_deref())).await? {
                 Ok(reader) => break reader,
@@ -257,10 +257,10 @@ impl Run<'_> {
     }
 
     async fn read_all(&mut self, limit: Limit) -> Checked {
-        let patience = PATIENCE.saturating_add(self.ledger.window.unwrap_or_default());
+        let max_wait = TIMEOUT.saturating_add(self.ledger.window.unwrap_or_default());
         let mut progress_at = Instant::now();
         while let Some(missing) = (0..self.ledger.published).find(|n| !self.ledger.stored.contains(n)) {
-            if progress_at.elapsed() > patience {
+            if progress_at.elapsed() > max_wait {
                 return Err(self.ledger.loss(missing));
             }
             let before = self.ledger.stored.len();
@@ -277,7 +277,7 @@ impl Run<'_> {
         let is_done = |b: &Batch| b.messages.is_empty() && b.caught_up && b.backlog.unwrap_or(0) == 0;
         while !self.round(SMALL).await?.iter().all(is_done) {
             let observed = "nothing is left, but reads do not report it, or report a backlog";
-            require(start.elapsed() < PATIENCE, "caught up", observed)?;
+            require(start.elapsed() < TIMEOUT, "caught up", observed)?;
         }
         Ok(())
     }
@@ -324,14 +324,14 @@ impl Run<'_> {
     async fn fail_during_a_read(&mut self) -> Checked {
         for split in &mut self.splits {
             // The result is lost, as it is when the runtime gives up a split.
-            let _ = timeout(WAIT, split.reader.read(Limit::new(7, 1 << 20, PATIENCE))).await;
+            let _ = timeout(WAIT, split.reader.read(Limit::new(7, 1 << 20, TIMEOUT))).await;
         }
         self.reopen().await
     }
 
     /// One message is available, so the read of its split must not wait for the batch to fill.
-    async fn fail_after_a_patient_read(&mut self) -> Checked {
-        let limit = Limit::new(7, 1 << 20, PATIENCE * 2);
+    async fn fail_after_a_long_read(&mut self) -> Checked {
+        let limit = Limit::new(7, 1 << 20, TIMEOUT * 2);
         let reads = self.splits.iter_mut().map(|split| {
             Box::pin(async move {
                 while split.read(limit).await?.messages.is_empty() {
