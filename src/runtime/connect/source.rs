@@ -18,7 +18,7 @@ use super::{
     transaction::{Read, Split, Stored, Transaction},
 };
 use crate::{
-    clock::Now,
+    clock::{Now, before},
     cluster::Isolation,
     connect::{
         Limit, Recovery,
@@ -85,7 +85,7 @@ pub(super) struct SourceWorker {
     pending_since: Option<Duration>,
     /// The group must accept a heartbeat from after this time before the split is claimed again. Otherwise a zombie and the
     /// new owner would keep fencing each other.
-    doubted_ms: Option<i64>,
+    doubted_at: Option<Duration>,
     idle_commit_at: Duration,
 }
 
@@ -116,7 +116,7 @@ impl SourceWorker {
             lag: plan.options.max_lag.map(|max| LagLimit::new(&endpoint.topic, max)),
             retry: Retry::default(),
             pending_since: None,
-            doubted_ms: None,
+            doubted_at: None,
             idle_commit_at: Duration::ZERO,
         }
     }
@@ -168,8 +168,12 @@ impl SourceWorker {
     fn claim(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
         let (b, split) = (&cx.b, &mut self.split);
         if self.writer.is_none() {
-            let is_confirmed = |since_ms| b.places.assignment().is_active_since(turn.task, since_ms);
-            if turn.now.elapsed < self.retry.at || !self.doubted_ms.is_none_or(is_confirmed) || turn.is_stopping {
+            // Heartbeats have wall-clock times, and that clock may have been set back since.
+            let is_confirmed = |at| {
+                let since_ms = before(turn.now.wall_ms, turn.now.elapsed.saturating_sub(at));
+                b.places.assignment().is_active_since(turn.task, since_ms)
+            };
+            if turn.now.elapsed < self.retry.at || !self.doubted_at.is_none_or(is_confirmed) || turn.is_stopping {
                 return Err(Failure::Unfinished(POLL));
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
@@ -212,7 +216,7 @@ impl SourceWorker {
             }
             (self.stored, self.reader, self.transaction) = (Some(Stored { position, ids: all }), None, None);
         }
-        (self.claim, self.doubted_ms, self.pending_since) = (None, None, None);
+        (self.claim, self.doubted_at, self.pending_since) = (None, None, None);
         Ok(())
     }
 
@@ -281,7 +285,7 @@ impl SourceWorker {
             return Err(error);
         }
         if error.kind() == ErrorKind::Migrated || self.retry.failures > 0 {
-            self.doubted_ms = Some(now.wall_ms);
+            self.doubted_at = Some(now.elapsed);
         }
         self.retry.failed(&self.status, &error, now.elapsed);
         (self.reader, self.transaction) = (None, None);

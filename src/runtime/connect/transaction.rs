@@ -57,6 +57,8 @@ pub(super) struct Transaction {
     /// Including duplicates and invalid ones.
     pub(super) messages: u64,
     backlog: Option<u64>,
+    /// Otherwise the position has an earlier time of catching up, which may be from the clock of another instance.
+    caught_up: bool,
     is_sent: bool,
 }
 
@@ -128,6 +130,7 @@ impl Transaction {
             expired,
             messages,
             backlog: batch.backlog,
+            caught_up: batch.caught_up,
             is_sent: false,
         })
     }
@@ -149,7 +152,10 @@ impl Transaction {
         status.rejected += rejected;
         status.complete_to_ms = self.position.complete_to;
         status.duplicates += self.messages - records - rejected;
-        (status.lag, status.caught_up_ms) = (self.backlog, self.position.caught_up_ms.max(status.caught_up_ms));
+        status.lag = self.backlog;
+        if self.caught_up {
+            status.caught_up_ms = self.position.caught_up_ms;
+        }
     }
 
     pub(super) fn apply(self, stored: &mut Stored) {
