@@ -14,6 +14,7 @@ mod behaviour;
 mod classic_groups;
 mod client;
 mod commands;
+mod connectors;
 mod deployments;
 mod exactly_once_kill;
 mod examples;
