@@ -20,9 +20,9 @@ pub(crate) fn site() -> Site {
     site
 }
 
-/// One payment every ten seconds of an hour that ended two minutes ago.
+/// One payment every ten seconds of an hour that ended at least two minutes ago.
 fn backlog() -> Vec<Message> {
-    let start_ms = now_ms() - 62 * 60_000;
+    let start_ms = (now_ms() / 60_000 - 62) * 60_000;
     let payment = |n: usize| {
         let mut payment = message(n);
         payment.key = Some(format!("card-{}", n % 3).into());
@@ -120,6 +120,10 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     builder.event_time(time.close_when_idle(millis(200)));
     let payments = builder.stream::<String, String>("payments");
     count_windows(&if per_split { payments.repartition() } else { payments });
+    let logins = builder.stream::<String, String>("logins").group_by_key();
+    let windows = logins.windowed_by(TimeWindows::of(millis(100)));
+    let closed = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+    closed.map(|window, _| (window.key.clone(), "0".to_owned())).to("out");
     broker.publish(backlog());
     broker.withhold("0", 100);
     let (site, source) = (site(), source(&broker));
@@ -131,7 +135,12 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
     let app = site.app("a").source("payments", source);
     let app = (app.start_on(site.cluster.clone(), builder.build().unwrap()).await).unwrap();
     until("the first part is copied", || broker.lock().acknowledged == 260).await;
-    sleep(PAUSE * 2).await;
+    // A topic without a source shows that idle time has advanced, however slow the machine is.
+    let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
+    logins.send_at("card", "login", now_ms() + 1_000).unwrap();
+    logins.flush().unwrap();
+    until("idle time advances elsewhere", || site.numbers("out").len() == 1).await;
+    sleep(PAUSE).await;
     broker.withhold("0", 0);
     until("every window closes", || counted(&site) == PAYMENTS || late(&app) > 0).await;
     assert_eq!(late(&app), 0);

@@ -7,6 +7,7 @@
 )]
 
 mod adapter_checks;
+mod deployments;
 mod event_time;
 mod fakes;
 mod monitoring;

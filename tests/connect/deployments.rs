@@ -1,0 +1,69 @@
+//! Sources and sinks that are added, removed or renamed.
+
+use millstream::dsl::topology::manifest;
+
+use super::*;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_belongs_to_the_name_and_the_manifest_stays_the_same() {
+    let (site, log, target) = (Site::new(), Broker::new(Recovery::Position, 1), Target::with_offsets());
+    let with = |name: &str| {
+        let app = site.app("a").source("in", SourceOptions::new(log.clone()).named(name));
+        app.sink("out", SinkOptions::new(target.clone()).named(name))
+    };
+    // Only a topology with internal topics has a manifest.
+    let builder = StreamsBuilder::new();
+    builder.stream::<String, String>("in").repartition().to("out");
+    let topology = builder.build().unwrap();
+    let run = async |app: KafkaStreamsBuilder| {
+        let app = app.start_on(site.cluster.clone(), topology.clone()).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        app.close(CloseOptions::default()).await.unwrap();
+    };
+    let manifests = || {
+        let (topic, serde) = (manifest::topic("app"), || OptionSerde::new(BytesSerde));
+        site.cluster.read(&topic, serde(), serde()).unwrap().len()
+    };
+    site.write(0..10);
+    run(site.app("a")).await;
+    assert_eq!(manifests(), 1);
+
+    log.publish((10..20).map(message));
+    run(with("first")).await;
+    assert_eq!(target.numbers(), up_to(20), "an added sink starts at the beginning");
+
+    log.publish((30..40).map(message));
+    site.write(20..30);
+    run(site.app("a")).await;
+    assert_eq!((site.numbers("out"), target.numbers()), (up_to(30), up_to(20)));
+    run(with("first")).await;
+    assert_eq!(target.numbers(), up_to(40), "both continue after their removal");
+
+    target.lock().values.clear();
+    run(with("second")).await;
+    assert_eq!(target.numbers(), sorted((0..40).chain(10..20).chain(30..40)));
+    assert_eq!(manifests(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolling_deployment_adds_and_removes_a_source_that_holds_back_event_time() {
+    let builder = StreamsBuilder::new();
+    builder.event_time(event_time::ordered());
+    builder.stream::<String, String>("in").repartition().to("out");
+    let (topology, site, queue) = (builder.build().unwrap(), Site::new(), Broker::queue());
+    let start = async |app: KafkaStreamsBuilder| app.start_on(site.cluster.clone(), topology.clone()).await.unwrap();
+    let old = start(site.app("a")).await;
+    let source = SourceOptions::new(queue.clone()).max_disorder(millis(100));
+    let new = start(site.app("b").source("in", source)).await;
+    queue.publish((0..20).map(message));
+    old.close(CloseOptions::default()).await.unwrap();
+    new.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(site.numbers("out"), up_to(20));
+
+    // Its last position stays in the topic, and must hold nothing back.
+    let without = start(site.app("a")).await;
+    new.close(CloseOptions::default()).await.unwrap();
+    site.write(20..22);
+    without.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(site.numbers("out"), up_to(22));
+}
