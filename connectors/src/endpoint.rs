@@ -145,7 +145,7 @@ impl Server {
         attempt: impl Future<Output = Result<T, ConnectError>>,
     ) -> Result<T, ConnectError> {
         let result = tokio::time::timeout(CONNECT_TIMEOUT, attempt).await;
-        result.map_err(|_| ConnectError::unavailable(format!("{self} did not answer within {CONNECT_TIMEOUT:?}")))?
+        result.map_err(|_| ConnectError::unavailable(format!("{self} did not respond within {CONNECT_TIMEOUT:?}")))?
     }
 }
 

@@ -19,6 +19,10 @@ mod task;
 #[cfg(feature = "endpoint")]
 mod tls;
 
+#[cfg(all(doctest, feature = "postgres", feature = "rabbitmq", feature = "redis"))]
+#[doc = include_str!("../../docs/connectors.md")]
+mod manual {}
+
 #[cfg(feature = "postgres")]
 pub use self::postgres::Postgres;
 #[cfg(feature = "rabbitmq")]

@@ -1,6 +1,6 @@
 //! The task that drives a client's connection.
 
-/// Ends the task when dropped, so that the socket closes even if the server never answers a pending request.
+/// Ends the task when dropped, so that the socket closes even if the server never responds to a pending request.
 pub(crate) struct ConnectionTask(tokio::task::AbortHandle);
 
 impl ConnectionTask {

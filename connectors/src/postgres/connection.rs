@@ -126,7 +126,7 @@ fn tls(endpoint: &Endpoint) -> Result<Option<TlsFiles>, &'static str> {
 }
 
 fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
-    let Some(refusal) = error.as_db_error() else {
+    let Some(response) = error.as_db_error() else {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         let is_io = error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>());
         return match is_io && !is_tls_failure(error) {
@@ -134,21 +134,21 @@ fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
             false => ConnectError::fatal(format!("{endpoint}: {error}{cause}")),
         };
     };
-    let code = refusal.code().code();
-    let message = || format!("{endpoint}: {} (SQLSTATE {code})", refusal.message());
+    let code = response.code().code();
+    let message = || format!("{endpoint}: {} (SQLSTATE {code})", response.message());
     match code.get(..2).unwrap_or_default() {
-        "21" | "22" | "23" | "44" | "54" | "P0" => ConnectError::rejected(rejection(refusal)),
+        "21" | "22" | "23" | "44" | "54" | "P0" => ConnectError::rejected(rejection(response)),
         // Connections, read-only or timed-out transactions, conflicts, resources, shutdowns and the disk.
         "08" | "25" | "40" | "53" | "57" | "58" => ConnectError::unavailable(message()),
         // A lock timeout, or a column that was dropped since the table was described.
-        _ if code == "55P03" || code == "42703" && refusal.where_().is_none() => ConnectError::unavailable(message()),
+        _ if code == "55P03" || code == "42703" && response.where_().is_none() => ConnectError::unavailable(message()),
         _ => ConnectError::fatal(message()),
     }
 }
 
 /// Leaves the server's message out, because it quotes the values.
-fn rejection(refusal: &DbError) -> String {
-    let code = refusal.code().code();
+fn rejection(response: &DbError) -> String {
+    let code = response.code().code();
     let reason = match code {
         "22001" => "a value is too long",
         "22003" => "a number is out of range",
@@ -159,7 +159,7 @@ fn rejection(refusal: &DbError) -> String {
         _ => "the server's log has the reason",
     };
     let mut text = format!("PostgreSQL refuses the row: {reason} (SQLSTATE {code})");
-    for (kind, name) in [("column", refusal.column()), ("constraint", refusal.constraint())] {
+    for (kind, name) in [("column", response.column()), ("constraint", response.constraint())] {
         if let Some(name) = name {
             let _ = write!(text, "; {kind} {name}");
         }

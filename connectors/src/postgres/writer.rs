@@ -42,7 +42,7 @@ impl Writer {
         })
     }
 
-    /// Lets the server plan each statement, which checks the user's rights and the primary key.
+    /// Lets the server plan each statement, which checks the user's permissions and the primary key.
     pub(super) async fn check(&self) -> Result<(), ConnectError> {
         let columns: Vec<_> = (0..self.table.columns.len()).collect();
         for sql in [self.table.upsert(&columns), self.table.delete()] {

@@ -127,8 +127,8 @@ fn uri(endpoint: &Endpoint) -> Result<AMQPUri, &'static str> {
 }
 
 fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
-    let refusal = match error.kind() {
-        ErrorKind::ProtocolError(refusal) => refusal,
+    let response = match error.kind() {
+        ErrorKind::ProtocolError(response) => response,
         ErrorKind::InvalidProtocolVersion(_) | ErrorKind::AuthProviderError(_) => {
             return ConnectError::fatal(format!("{endpoint}: {error}"));
         }
@@ -145,11 +145,11 @@ fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
         }
         _ => return ConnectError::unavailable(format!("{endpoint}: {error}")),
     };
-    let text = refusal.get_message().as_str();
+    let text = response.get_message().as_str();
     // A refused topic is the key of a record.
     let shown = text.split_inclusive("access to topic").next().unwrap_or_default();
-    let message = format!("{endpoint} answered {shown}");
-    match refusal.get_id() {
+    let message = format!("{endpoint} returned {shown}");
+    match response.get_id() {
         PRECONDITION_FAILED if text.contains("message size") => ConnectError::rejected(message),
         // RabbitMQ also uses this code while the node of a queue is down.
         NOT_FOUND if text.contains("- no ") => ConnectError::fatal(format!("{message}; declare it first")),

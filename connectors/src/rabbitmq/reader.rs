@@ -79,7 +79,7 @@ impl SourceReader for Reader {
         }
         let waiting = self.connection.inspect_queue(&self.queue).await?.message_count();
         if waiting == 0 {
-            // The count can overtake deliveries that have left the queue. The answer to a later request cannot.
+            // The count can overtake deliveries that have left the queue. The response to a later request cannot.
             self.connection.inspect_queue(&self.queue).await?;
         }
         while let Some(next) = self.consumer.next().now_or_never() {

@@ -119,7 +119,7 @@ fn classify(endpoint: &Endpoint, error: &RedisError) -> ConnectError {
         .filter_map(|start| detail.find(start))
         .min();
     let message = format!(
-        "{endpoint} answered {code} {}",
+        "{endpoint} returned {code} {}",
         &detail[..quote.unwrap_or(detail.len())]
     );
     match code {

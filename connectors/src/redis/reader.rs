@@ -37,7 +37,7 @@ impl Reader {
         })
     }
 
-    /// Also checks the server's version and the user's rights.
+    /// Also checks the server's version and the user's permissions.
     pub(super) async fn exists(&mut self) -> Result<bool, ConnectError> {
         self.fetch(1).await?;
         self.connection.has_stream(&self.name).await

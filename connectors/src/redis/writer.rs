@@ -179,7 +179,7 @@ impl Writer {
         })
     }
 
-    /// Redis closes the connection of an oversized request, which would look like an outage and be retried forever.
+    /// Redis closes the connection of an oversized request, so the record could never be skipped.
     async fn check_size(&mut self, script: &Cmd) -> Result<(), ConnectError> {
         const FRAMING: usize = 16;
         let sizes = script.args_iter().map(|argument| match argument {

@@ -90,7 +90,7 @@ mod extended {
     use super::*;
     use crate::harness::{
         Server, SinkSystem,
-        instances::{Kafka, OUTPUT, PATIENCE, serve_if_child},
+        instances::{Kafka, OUTPUT, TIMEOUT, serve_if_child},
     };
 
     source_tests!(file_source, Directory);
@@ -124,7 +124,7 @@ mod extended {
         let until_published = async |target: &mut Directory, rounds: u64| {
             let start = Instant::now();
             while !target.read_back().await.into_iter().eq(0..rounds * RECORDS_PER_ROUND) {
-                assert!(start.elapsed() < PATIENCE, "the records are not published once each");
+                assert!(start.elapsed() < TIMEOUT, "the records are not published once each");
                 sleep(millis(100)).await;
             }
         };

@@ -15,7 +15,7 @@ use millstream_test_broker::ServerConfig;
 
 use super::{
     SinkSystem, SourceSystem,
-    instances::{INPUT, Kafka, OUTPUT, PATIENCE, TICK},
+    instances::{INPUT, Kafka, OUTPUT, TICK, TIMEOUT},
     record, source_options,
 };
 
@@ -69,7 +69,7 @@ async fn read_all(source: &dyn Source) -> Duration {
     }
     let (start, mut count) = (Instant::now(), 0);
     while count < messages() {
-        assert!(start.elapsed() < PATIENCE * 5, "only {count} messages arrived");
+        assert!(start.elapsed() < TIMEOUT * 5, "only {count} messages arrived");
         for reader in &mut readers {
             let batch = reader.read(Limit::new(BATCH, 1 << 20, TICK)).await.unwrap();
             if !batch.messages.is_empty() {
@@ -136,6 +136,10 @@ async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaS
 fn report(name: &str, runtime: Duration, adapter: Duration, client: Option<Duration>) {
     let rate = |time: Duration| format!("{:.0}", messages() as f64 / time.as_secs_f64());
     let share = 100.0 * client.unwrap_or(adapter).as_secs_f64() / runtime.as_secs_f64();
+    let name = name
+        .split_once("::")
+        .map_or(name, |(_, path)| path)
+        .trim_start_matches("extended::");
     let client = client.map_or("-".into(), rate);
     println!(
         "\n| {name} | {} | {} | {client} | {share:.0} % |",
@@ -161,7 +165,7 @@ impl Meter {
         let start = Instant::now();
         while self.done.lock().unwrap().0 < messages() {
             assert!(
-                app.error().is_none() && start.elapsed() < PATIENCE * 5,
+                app.error().is_none() && start.elapsed() < TIMEOUT * 5,
                 "{:?}",
                 app.error()
             );

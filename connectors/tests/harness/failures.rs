@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::{
     Server, SinkSystem, SourceSystem,
-    instances::{INPUT, Instance, Kafka, OUTPUT, PATIENCE, TICK, serve_if_child},
+    instances::{INPUT, Instance, Kafka, OUTPUT, TICK, TIMEOUT, serve_if_child},
     number_of, record, source_options,
 };
 
@@ -153,7 +153,7 @@ impl<'a, E: Ends> Run<'a, E> {
             if statuses.iter().all(Option::is_some) {
                 return self.note(&format!("both instances died at {failpoint}"));
             }
-            assert!(start.elapsed() < PATIENCE, "an instance never reaches {failpoint}");
+            assert!(start.elapsed() < TIMEOUT, "an instance never reaches {failpoint}");
             self.send(5).await;
             sleep(TICK).await;
         }
@@ -170,7 +170,7 @@ impl<'a, E: Ends> Run<'a, E> {
             if arrived.len() > count {
                 (count, progress_at) = (arrived.len(), Instant::now());
             }
-            let is_moving = progress_at.elapsed() < PATIENCE / 2;
+            let is_moving = progress_at.elapsed() < TIMEOUT / 2;
             assert!(is_moving, "{count} of {} messages arrived; {first} is lost", self.sent);
             sleep(TICK * 4).await;
         }

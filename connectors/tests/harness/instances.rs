@@ -14,7 +14,7 @@ use tempfile::TempDir;
 pub(crate) const INPUT: &str = "input";
 pub(crate) const OUTPUT: &str = "output";
 /// Generous, because a loaded machine starts processes slowly and SQS redelivers late.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 
 const BOOTSTRAP: &str = "MILLSTREAM_TEST_BOOTSTRAP";
@@ -99,7 +99,7 @@ impl Instance {
         drop(self.child.stdin.take());
         let start = Instant::now();
         while self.exit_status().is_none() {
-            assert!(start.elapsed() < PATIENCE, "an instance does not close");
+            assert!(start.elapsed() < TIMEOUT, "an instance does not close");
             tokio::time::sleep(TICK).await;
         }
         assert!(self.exit_status().unwrap().success(), "an instance failed");

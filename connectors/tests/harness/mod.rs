@@ -89,8 +89,9 @@ macro_rules! adapter_tests {
                 $crate::harness::failures::$kind::<$system>(concat!(module_path!(), "::survives_failures")).await;
             }
 
-            #[tokio::test(flavor = "multi_thread")]
-            #[ignore = "run it with `cargo xtask bench connectors`"]
+            // Only an optimised build gives a meaningful rate.
+            #[cfg_attr(not(debug_assertions), tokio::test(flavor = "multi_thread"))]
+            #[allow(dead_code, reason = "other builds only compile it")]
             async fn benchmark() {
                 $crate::harness::benchmark::$kind::<$system>(module_path!()).await;
             }

@@ -1,6 +1,6 @@
 //! PostgreSQL on loopback, with logical replication.
 use std::fs;
-use std::os::unix::{fs::MetadataExt, process::CommandExt};
+use std::os::unix::{fs::MetadataExt, fs::PermissionsExt, process::CommandExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ const SETTINGS: [&str; 7] = [
 
 /// A server with the user and database `postgres`, and no password. It stops when this value is dropped.
 pub struct PostgresServer {
-    _server: Server,
+    server: Option<Server>,
     port: u16,
     dir: TempDir,
 }
@@ -47,19 +47,49 @@ impl PostgresServer {
             "--no-sync",
         ];
         output(program("initdb", dir.path())?.args(options))?;
-        let port = free_ports(1)?[0];
-        let child = program("postgres", dir.path())?
-            .arg(format!("--port={port}"))
+        let mut server = Self {
+            server: None,
+            port: free_ports(1)?[0],
+            dir,
+        };
+        server.restart().map(|()| server)
+    }
+
+    /// Stops the server without a checkpoint if it runs, and starts it with its data and on its port.
+    pub fn restart(&mut self) -> Result<()> {
+        self.stop();
+        let child = program("postgres", self.dir.path())?
+            .arg(format!("--port={}", self.port))
             .args(SETTINGS)
             .spawn();
         let child = child.context(|| "starting PostgreSQL".to_owned())?;
-        let _server = Server::attend("PostgreSQL", child, port, START_LIMIT)?;
-        let (server, start) = (Self { _server, port, dir }, Instant::now());
+        self.server = Some(Server::attend("PostgreSQL", child, self.port, START_LIMIT)?);
         // The port opens before recovery ends.
-        while server.sql("").is_err() && start.elapsed() < START_LIMIT {
+        let start = Instant::now();
+        while self.sql("").is_err() && start.elapsed() < START_LIMIT {
             std::thread::sleep(Duration::from_millis(100));
         }
-        server.sql("").map(|_| server)
+        self.sql("").map(drop)
+    }
+
+    /// SIGKILL alone would leak shared memory.
+    fn stop(&mut self) {
+        if let Ok(mut control) = program("pg_ctl", self.dir.path()) {
+            let _ = control.args(["stop", "--mode=immediate"]).output();
+        }
+        self.server = None;
+    }
+
+    /// Writes a file of the data directory, such as `pg_hba.conf` or `server.key`.
+    pub fn write_file(&self, name: &str, content: &[u8]) -> Result<()> {
+        let path = self.dir.path().join("data").join(name);
+        let write = || {
+            let owner = self.dir.path().metadata()?;
+            fs::write(&path, content)?;
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
+            std::os::unix::fs::chown(&path, Some(owner.uid()), Some(owner.gid()))
+        };
+        write().context(|| format!("writing {}", path.display()))
     }
 
     /// Returns the port on 127.0.0.1.
@@ -82,11 +112,8 @@ impl PostgresServer {
 }
 
 impl Drop for PostgresServer {
-    /// SIGKILL alone would leak shared memory.
     fn drop(&mut self) {
-        if let Ok(mut control) = program("pg_ctl", self.dir.path()) {
-            let _ = control.args(["stop", "--mode=immediate"]).output();
-        }
+        self.stop();
     }
 }
 

@@ -22,52 +22,71 @@ const PATHS: [&str; 6] = [
 
 /// A server with the user `guest`. It stops when this value is dropped.
 pub struct RabbitServer {
-    _server: Server,
-    _port_mapper: Server,
-    _dir: TempDir,
+    server: Option<Server>,
+    port_mapper: Option<Server>,
+    dir: TempDir,
     port: u16,
+    mapper_port: u16,
+    cluster_port: u16,
 }
 
 impl RabbitServer {
     /// Starts the server and waits until it accepts connections.
     pub fn start() -> Result<Self> {
+        Self::start_with("")
+    }
+
+    /// Starts the server with these lines as its `rabbitmq.conf`.
+    pub fn start_with(settings: &str) -> Result<Self> {
         let what = || "starting RabbitMQ".to_owned();
         let dir = TempDir::with_prefix("millstream-rabbitmq-").context(what)?;
+        std::fs::write(dir.path().join("CONFIG_FILE.conf"), format!("{settings}\n")).context(what)?;
         let ports = free_ports(3)?;
-        let (port, mapper_port, cluster_port) = (ports[0], ports[1], ports[2]);
-        let command = |program: &str| {
-            let mut command = Command::new(program);
-            command
-                .env("HOME", dir.path())
-                .env("ERL_EPMD_ADDRESS", "127.0.0.1")
-                .env("ERL_EPMD_PORT", mapper_port.to_string())
-                .current_dir(&dir)
-                .stdin(Stdio::null());
-            command
+        let mut server = Self {
+            server: None,
+            port_mapper: None,
+            dir,
+            port: ports[0],
+            mapper_port: ports[1],
+            cluster_port: ports[2],
         };
         // Erlang would start its port mapper as a daemon that outlives the test.
-        let mapper = command("epmd").spawn().context(what)?;
-        let _port_mapper = Server::attend("epmd", mapper, mapper_port, START_LIMIT)?;
-        let child = command(SCRIPT)
-            .envs(PATHS.map(|name| (format!("RABBITMQ_{name}"), dir.path().join(name))))
-            .env("RABBITMQ_LOG_BASE", dir.path())
+        let mapper = server.command("epmd").spawn().context(what)?;
+        server.port_mapper = Some(Server::attend("epmd", mapper, server.mapper_port, START_LIMIT)?);
+        server.restart().map(|()| server)
+    }
+
+    /// Kills the server if it runs, and starts it with its data and on its port.
+    pub fn restart(&mut self) -> Result<()> {
+        self.server = None;
+        let dir = self.dir.path();
+        let child = self
+            .command(SCRIPT)
+            .envs(PATHS.map(|name| (format!("RABBITMQ_{name}"), dir.join(name))))
+            .env("RABBITMQ_LOG_BASE", dir)
             .env("RABBITMQ_NODENAME", "rabbit@localhost")
             .env("RABBITMQ_NODE_IP_ADDRESS", "127.0.0.1")
-            .env("RABBITMQ_NODE_PORT", port.to_string())
-            .env("RABBITMQ_DIST_PORT", cluster_port.to_string())
+            .env("RABBITMQ_NODE_PORT", self.port.to_string())
+            .env("RABBITMQ_DIST_PORT", self.cluster_port.to_string())
             .env("ERL_FLAGS", "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}")
             // Makes the script replace itself with the server, so that a signal reaches the server.
             .env("RUNNING_UNDER_SYSTEMD", "true")
             .stdout(Stdio::null())
             .spawn()
-            .context(what)?;
-        let _server = Server::attend("RabbitMQ", child, port, START_LIMIT)?;
-        Ok(Self {
-            _server,
-            _port_mapper,
-            _dir: dir,
-            port,
-        })
+            .context(|| "starting RabbitMQ".to_owned())?;
+        self.server = Some(Server::attend("RabbitMQ", child, self.port, START_LIMIT)?);
+        Ok(())
+    }
+
+    fn command(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command
+            .env("HOME", self.dir.path())
+            .env("ERL_EPMD_ADDRESS", "127.0.0.1")
+            .env("ERL_EPMD_PORT", self.mapper_port.to_string())
+            .current_dir(&self.dir)
+            .stdin(Stdio::null());
+        command
     }
 
     /// Returns the AMQP port on 127.0.0.1.

@@ -1,0 +1,149 @@
+//! An adapter inside an application on the in-process cluster, with a search for secrets in all that it logs.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use millstream::client::ReceivedRecord;
+use millstream::cluster::memory::{MemoryClusterConfig, SystemClock};
+use millstream::prelude::*;
+use tempfile::TempDir;
+use tracing_subscriber::filter::LevelFilter;
+
+use super::SECRET;
+
+pub(crate) const TOPIC: &str = "in";
+pub(crate) const DEAD: &str = "dead";
+/// The `max.message.bytes` of [`TOPIC`].
+pub(crate) const MAX_BYTES: usize = 20_000;
+
+static LOGGED: AtomicUsize = AtomicUsize::new(0);
+static LEAKS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+struct Search;
+
+impl std::io::Write for Search {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        let (text, as_numbers) = (String::from_utf8_lossy(line), format!("{:?}", SECRET.as_bytes()));
+        if text.contains(SECRET) || text.contains(as_numbers.trim_matches(['[', ']'])) {
+            LEAKS.lock().unwrap().push(text.into_owned());
+        }
+        LOGGED.fetch_add(1, Relaxed);
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(crate) struct Application {
+    cluster: MemoryCluster,
+    dir: TempDir,
+}
+
+impl Application {
+    pub(crate) fn new() -> Self {
+        let log = tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE);
+        let _ = log.with_writer(|| Search).try_init();
+        let config = MemoryClusterConfig {
+            heartbeat_interval_ms: 50,
+            ..MemoryClusterConfig::default()
+        };
+        let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
+        let limits = [
+            ("max.message.bytes", &*MAX_BYTES.to_string()),
+            ("retention.ms", "3600000"),
+        ];
+        cluster.create_topic(TOPIC, 1, &limits).unwrap();
+        cluster.create_topics(&[DEAD], 1).unwrap();
+        let dir = TempDir::new().unwrap();
+        Self { cluster, dir }
+    }
+
+    pub(crate) fn builder(&self) -> KafkaStreamsBuilder {
+        KafkaStreams::builder("app")
+            .state_dir(self.dir.path())
+            .commit_interval(millis(20))
+    }
+
+    /// Skips the records that a sink rejects, and writes them to [`DEAD`].
+    pub(crate) fn lenient(&self) -> KafkaStreamsBuilder {
+        self.builder().handlers(Handlers {
+            production: Arc::new(LogAndContinue),
+            dead_letter_topic: Some(DEAD.into()),
+            ..Handlers::default()
+        })
+    }
+
+    async fn start(&self, builder: KafkaStreamsBuilder) -> millstream::Result<KafkaStreams> {
+        let topology = StreamsBuilder::new();
+        topology.stream::<String, Option<String>>(TOPIC).for_each(|_, _| {});
+        builder.start_on(self.cluster.clone(), topology.build().unwrap()).await
+    }
+
+    /// Runs an instance until it has caught up.
+    pub(crate) async fn run(&self, builder: KafkaStreamsBuilder) {
+        let app = self.start(builder).await.unwrap();
+        app.until_caught_up(seconds(60)).await.unwrap();
+        app.close(CloseOptions::default()).await.unwrap();
+        assert!(LOGGED.load(Relaxed) > 0, "the log is not searched");
+        assert_no_secret("");
+    }
+
+    pub(crate) async fn fails_to_start(&self, builder: KafkaStreamsBuilder, text: &str) {
+        let Err(error) = self.start(builder).await else {
+            panic!("it started; expected `{text}`");
+        };
+        assert_error(&error, text);
+    }
+
+    pub(crate) async fn stops(&self, builder: KafkaStreamsBuilder, text: &str) {
+        let (app, start) = (self.start(builder).await.unwrap(), Instant::now());
+        while app.error().is_none() {
+            assert!(start.elapsed() < seconds(60), "it keeps running; expected `{text}`");
+            tokio::time::sleep(millis(20)).await;
+        }
+        assert_error(&app.until_stopped().await.unwrap_err(), text);
+    }
+
+    pub(crate) fn write(&self, records: &[(&str, &str)]) {
+        let records = records.iter().copied();
+        self.cluster.write(TOPIC, StringSerde, StringSerde, records).unwrap();
+    }
+
+    pub(crate) fn values(&self) -> Vec<String> {
+        let records = self.cluster.read(TOPIC, StringSerde, StringSerde).unwrap();
+        records.into_iter().map(|(_, value)| value).collect()
+    }
+
+    /// Asserts that there is one dead letter for each reason.
+    #[track_caller]
+    pub(crate) fn assert_dead_letters(&self, reasons: &[&str]) {
+        let (bytes, mut found) = (|| OptionSerde::new(BytesSerde), Vec::new());
+        let each = |record: ReceivedRecord<_, _>| {
+            let reasons = record
+                .headers
+                .into_iter()
+                .filter(|(name, _)| name == "__streams.errors.message");
+            found.extend(reasons.map(|(_, reason)| String::from_utf8(reason.unwrap()).unwrap()));
+        };
+        let reader = self.cluster.reader(DEAD, bytes(), bytes(), StartOffset::Earliest);
+        reader.unwrap().read_to_end(each).unwrap();
+        let has = |reason: &&str| found.iter().any(|message| message.contains(reason));
+        assert!(found.len() == reasons.len() && reasons.iter().all(has), "{found:#?}");
+        assert_no_secret(&found.concat());
+    }
+}
+
+fn assert_error(error: &millstream::Error, text: &str) {
+    let shown = format!("{error} {error:?}");
+    assert!(shown.contains(text), "{error} lacks `{text}`");
+    assert_no_secret(&shown);
+}
+
+fn assert_no_secret(text: &str) {
+    assert!(!text.contains(SECRET), "{text}");
+    let leaks = LEAKS.lock().unwrap().clone();
+    assert!(leaks.is_empty(), "{leaks:#?}");
+}
