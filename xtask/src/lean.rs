@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::paths;
 use crate::run::{Result, default_env, output};
+use crate::{connectors, paths};
 
 /// The package of the default demo.
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
@@ -37,6 +37,8 @@ const FEATURES: &str =
     "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,millstream-examples/http";
 /// Crates that compile C or C++, or search for prebuilt libraries.
 const NATIVE_BUILD_CRATES: [&str; 4] = ["cc", "cmake", "bindgen", "pkg-config"];
+
+const ADAPTER_CLIENTS: [&str; 5] = ["fe2o3-amqp", "lapin", "pulsar", "redis", "tokio-postgres"];
 
 /// Returns the invoking cargo, run in the repository with its default target directory.
 pub(crate) fn plain_cargo() -> Command {
@@ -87,22 +89,34 @@ pub(crate) fn program(package: &str, name: &str, features: &[&str]) -> Command {
     command
 }
 
-/// Checks the dependencies of the demo.
+/// Checks the dependencies of the demo and of the connectors.
 pub(crate) fn check() -> Result<Vec<String>> {
-    let mut tree = cargo_on("tree", DEMO);
-    tree.args(["--edges", "normal,build", "--prefix", "none"]);
-    Ok(findings(&output(&mut tree)?))
+    let tree = |package| output(cargo_on("tree", package).args(["--edges", "normal,build", "--prefix", "none"]));
+    let mut all = findings(&tree(DEMO)?);
+    all.extend(connector_findings(&tree("millstream")?, &tree(connectors::PACKAGE)?));
+    Ok(all)
 }
 
 /// `tree` has a line `name version ...` for each occurrence of a crate.
+fn crates(tree: &str) -> BTreeSet<(&str, &str)> {
+    let words = tree.lines().map(str::split_whitespace);
+    words.filter_map(|mut words| words.next().zip(words.next())).collect()
+}
+
+/// An application compiles the client of a system only if it enables that adapter.
+fn connector_findings(library: &str, without_adapters: &str) -> Vec<String> {
+    let (library, without_adapters) = (crates(library), crates(without_adapters));
+    let is_unwanted = |found: &&(&str, &str)| {
+        ADAPTER_CLIENTS.contains(&found.0) || (!library.contains(*found) && found.0 != connectors::PACKAGE)
+    };
+    let unwanted = without_adapters.iter().filter(is_unwanted);
+    unwanted
+        .map(|(name, _)| format!("connectors/Cargo.toml: `{name}` is compiled without any adapter; make it optional"))
+        .collect()
+}
+
 fn findings(tree: &str) -> Vec<String> {
-    let crates: BTreeSet<(&str, &str)> = tree
-        .lines()
-        .filter_map(|line| {
-            let mut words = line.split_whitespace();
-            Some((words.next()?, words.next()?))
-        })
-        .collect();
+    let crates = crates(tree);
     let mut findings: Vec<String> = crates
         .iter()
         .filter(|(name, _)| NATIVE_BUILD_CRATES.contains(name))
@@ -122,6 +136,14 @@ fn findings(tree: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crate_that_only_an_adapter_needs_is_found() {
+        let own = "millstream-connectors v0.1.0\ntokio v1.0.0\n";
+        assert_eq!(connector_findings("tokio v1.0.0", own), Vec::<String>::new());
+        assert_eq!(connector_findings("tokio v1.0.0", &format!("{own}url v2.0.0")).len(), 1);
+        assert_eq!(connector_findings("redis v1.0.0", "redis v1.0.0").len(), 1);
+    }
 
     #[test]
     fn too_many_crates_and_those_that_compile_c_are_found() {

@@ -1,42 +1,13 @@
 //! The worked examples against PostgreSQL, Kafka Connect, RabbitMQ and Redis.
-use std::path::Path;
 use std::process::Command;
 
-use crate::prerequisites::{self, Need};
+use crate::prerequisites::Need;
 use crate::run::{self, Result};
-
-/// Debian starts these on installation. The tests run their own servers.
-const SERVICES: [&str; 5] = [
-    "redis-server.service",
-    "rabbitmq-server.service",
-    "epmd.socket",
-    "epmd.service",
-    "postgresql.service",
-];
+use crate::servers;
 
 /// Installs what is missing and runs the examples. `tests` is `cargo test` on the workspace.
 pub(crate) fn run(mut tests: Command) -> Result {
-    let is_installed = |unit: &&str| Path::new("/lib/systemd/system").join(unit).exists();
-    let absent: Vec<&str> = SERVICES.into_iter().filter(|unit| !is_installed(unit)).collect();
-    let installed = prerequisites::ensure(&[Need::Java, Need::Maven, Need::Postgres, Need::RabbitMq, Need::Redis]);
-    installed.and(absent.into_iter().filter(is_installed).try_for_each(disable))?;
+    servers::ensure(&[Need::Java, Need::Maven, Need::Postgres, Need::RabbitMq, Need::Redis])?;
     tests.args(["--features", "millstream-pipelines/servers", "--test", "pipelines"]);
     run::run(tests.args(["--", "--test-threads=1"]))
-}
-
-fn disable(unit: &str) -> Result {
-    let name = unit.trim_end_matches(".service");
-    let line = if Path::new("/run/systemd/system").exists() {
-        format!("systemctl disable --now {unit}")
-    } else if Path::new("/etc/init.d").join(name).exists() {
-        format!("invoke-rc.d {name} stop && update-rc.d {name} disable")
-    } else {
-        return Ok(());
-    };
-    let Some([shell, arguments @ ..]) = prerequisites::privilege() else {
-        return Err(format!(
-            "the installation started a service; stop it as root with `{line}`"
-        ));
-    };
-    run::run(Command::new(shell).args(arguments).args(["-c", &line]))
 }

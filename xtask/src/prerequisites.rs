@@ -38,6 +38,8 @@ pub(crate) enum Need {
     RabbitMq,
     /// The server.
     Redis,
+    /// The Protobuf compiler, for the Pulsar client.
+    Protoc,
 }
 
 impl Need {
@@ -61,6 +63,7 @@ impl Need {
                 versions.iter().any(|dir| dir.join("bin/initdb").exists()) || succeeds("initdb", &["--version"])
             }
             Self::Redis => succeeds("redis-server", &["--version"]),
+            Self::Protoc => succeeds("protoc", &["--version"]),
             Self::RabbitMq => Path::new("/usr/lib/rabbitmq/bin/rabbitmq-server").exists(),
             Self::Kerberos => {
                 let servers = ["/usr/sbin/krb5kdc", "/usr/sbin/kadmin.local"];
@@ -84,6 +87,7 @@ impl Need {
             Self::Browser => "Chromium",
             Self::Postgres => "PostgreSQL",
             Self::Redis => "Redis",
+            Self::Protoc => "protoc",
             Self::RabbitMq => "RabbitMQ",
             Self::Kerberos => "MIT Kerberos with its headers and servers",
         }
@@ -103,6 +107,7 @@ impl Need {
             Self::Browser => "chromium",
             Self::Postgres => "postgresql",
             Self::Redis => "redis-server",
+            Self::Protoc => "protobuf-compiler",
             Self::RabbitMq => "rabbitmq-server",
             Self::Kerberos => "libkrb5-dev krb5-kdc krb5-admin-server",
         }

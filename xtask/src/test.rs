@@ -9,7 +9,7 @@ use crate::prerequisites::{self, Need};
 use crate::progress::Progress;
 use crate::run::{self, FAULT_FEATURES, RUST_FEATURES, Result, built, cargo, cargo_for_faults, cargo_for_tests};
 use crate::test_programs::Build;
-use crate::{api, lean, outside, paths, pipelines, rocksdb, tidy};
+use crate::{api, connectors, lean, outside, paths, pipelines, rocksdb, servers, tidy};
 
 /// Options of `test`.
 #[derive(Args)]
@@ -38,13 +38,13 @@ enum Step {
     Format,
     /// The architecture rules.
     Tidy,
-    /// Clippy on the workspace. This also builds the tests.
+    /// Clippy on the workspace, and on the default demo without features. This also builds the tests.
     Lints,
     /// Recorded behaviour of Kafka Streams.
     Conformance,
     /// The examples in the documentation. They run during `tests` if that is selected too.
     DocTests,
-    /// Unit tests, simulation, RocksDB and real Kafka.
+    /// Unit tests, simulation, RocksDB, real Kafka and the Redis adapter.
     Tests,
     /// Broker tests again, with TLS, SASL and an authorizer.
     Secured,
@@ -52,6 +52,8 @@ enum Step {
     Extended,
     /// The examples with PostgreSQL, Kafka Connect, RabbitMQ and Redis.
     Pipelines,
+    /// Lints and tests of every source and sink, against RabbitMQ, ActiveMQ, ElasticMQ, Pulsar, Redis and PostgreSQL.
+    Connectors,
     /// Long simulation runs and mutation tests.
     Simulation,
     /// Clippy without RocksDB and librdkafka.
@@ -66,7 +68,7 @@ enum Step {
     Messages,
     /// An application and the CLI outside the checkout, from a path, from git and from packages.
     Outside,
-    /// Clippy and unit tests with every feature of the published crates.
+    /// Clippy and unit tests with every feature of the published crates, except the connectors.
     Features,
 }
 
@@ -78,6 +80,14 @@ const EXTENDED: &str = "extended::";
 /// Broker tests that `Secured` skips: they set up their own connections, or take long and send no other requests.
 const NOT_SECURED: &str = "beside_kafka_streams chaos_smoke client::faults client::tls cluster_events deployments \
     harness kerberos large_state log_identity page producer providers schema_registry secured";
+
+/// The files whose tests the workspace's build must contain. The excluded ones have steps of their own.
+const WORKSPACE_TESTS: [&str; 4] = [
+    ":(glob)**/tests/**/*.rs",
+    ":!dsl/tests/messages.rs",
+    ":!examples/pipelines",
+    ":!connectors",
+];
 
 /// Arguments of `simulate`. The default tier runs the first seeds of each range.
 const SIMULATIONS: [&str; 6] = [
@@ -98,7 +108,7 @@ pub(crate) fn run(options: &Options) -> Result {
         return Err("none of the steps in --only belongs to --quick".to_owned());
     }
     prerequisites::ensure_rust_components()?;
-    prerequisites::ensure(&needs(&steps))?;
+    servers::ensure(&needs(&steps))?;
     Progress::new("test").run(&steps, options.keep_going, |step| options.run(step))
 }
 
@@ -111,6 +121,7 @@ fn needs(steps: &[Step]) -> Vec<Need> {
     if has(&[Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
+    needs.extend(has(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
     if has(&[Step::Extended]) {
         needs.extend([Need::Kerberos, Need::Sqlite]);
     }
@@ -135,7 +146,7 @@ impl Options {
         match step {
             Step::Format => run::run(cargo().args(["fmt", "--all", "--check"])),
             Step::Tidy => tidy::run(),
-            Step::Lints => build().and_then(|build| build.deny_warnings().and(build.deny_unbuilt_tests())),
+            Step::Lints => lints(&build()?),
             Step::Conformance => run::run(build()?.binary("conformance")?.arg(paths::root().join(CASES))),
             Step::DocTests => run::run(&mut self.doc_tests()),
             Step::Tests => std::thread::scope(|scope| {
@@ -168,6 +179,7 @@ impl Options {
                 )
             }
             Step::Pipelines => pipelines::run(self.workspace("test")),
+            Step::Connectors => connectors::test(),
             Step::Simulation => {
                 run::run(&mut optimised())?;
                 let results = SIMULATIONS.map(|arguments| run::run(built("simulate").args(arguments.split(' '))));
@@ -187,7 +199,8 @@ impl Options {
                 let mut tests = self.workspace("test");
                 // The bundled OpenSSL takes minutes to compile; the system's exercises the same code of ours.
                 tests.args(["--lib", "--no-run"]).env("OPENSSL_NO_VENDOR", "1");
-                for (package, features) in run::published_crates()? {
+                let crates = run::published_crates()?.into_iter();
+                for (package, features) in crates.filter(|(name, _)| name != connectors::PACKAGE) {
                     tests.args(features.iter().map(|name| format!("--features={package}/{name}")));
                 }
                 Build::of(&mut tests).and_then(|build| build.deny_warnings().and(build.run_without_brokers()))
@@ -203,6 +216,7 @@ impl Options {
             RUST_FEATURES,
             run::ZSTD_FILES,
             FAULT_FEATURES,
+            connectors::DEFAULT_FEATURE,
             "millstream-integration-tests/kerberos",
         ];
         cargo.args(["--features", &features.join(",")]);
@@ -240,7 +254,15 @@ impl Options {
     }
 }
 
-fn compiler() -> PathBuf {
+fn lints(workspace: &Build) -> Result {
+    workspace
+        .deny_warnings()
+        .and(workspace.deny_unbuilt_tests(&WORKSPACE_TESTS))?;
+    // Some member of the workspace always enables `http`, which hides code that wrongly depends on it.
+    Build::of(&mut lean::cargo_on("clippy", lean::DEMO))?.deny_warnings()
+}
+
+pub(crate) fn compiler() -> PathBuf {
     match cfg!(unix) {
         true => paths::root().join("xtask/compile-for-tests"),
         false => "clippy-driver".into(),

@@ -17,8 +17,6 @@ const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
 /// Programs that only compute, so that no delay can fail them.
 const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation", "state/tests/kinds", "dsl"];
-/// Tests that a step of their own builds.
-const BUILT_ELSEWHERE: [&str; 2] = [":!dsl/tests/messages.rs", ":!examples/pipelines"];
 
 struct Program {
     executable: PathBuf,
@@ -66,7 +64,8 @@ impl Build {
     }
 
     /// Fails if a file in a `tests` directory has tests but is part of no program, for example for lack of a `mod` line.
-    pub(crate) fn deny_unbuilt_tests(&self) -> Result {
+    /// `pathspecs` select the files for git.
+    pub(crate) fn deny_unbuilt_tests(&self, pathspecs: &[&str]) -> Result {
         let resolve = |file: &str| paths::root().join(file).canonicalize().ok();
         let mut built = BTreeSet::new();
         for program in self.programs.iter().filter(|program| program.is_test) {
@@ -74,15 +73,8 @@ impl Build {
             built.extend(dep_info.lines().filter_map(|line| resolve(line.strip_suffix(':')?)));
         }
         let mut git = Command::new("git");
-        git.args([
-            "grep",
-            "--untracked",
-            "-lE",
-            r"^ *#\[(tokio::)?test",
-            "--",
-            ":(glob)**/tests/**/*.rs",
-        ]);
-        let files = run::output(git.args(BUILT_ELSEWHERE).current_dir(paths::root()))?;
+        git.args(["grep", "--untracked", "-lE", r"^ *#\[(tokio::)?test", "--"]);
+        let files = run::output(git.args(pathspecs).current_dir(paths::root()))?;
         let unbuilt = files
             .lines()
             .find(|file| !resolve(file).is_some_and(|path| built.contains(&path)));
@@ -221,6 +213,6 @@ mod tests {
     fn tests_that_were_not_built_are_an_error() {
         let build = build("true", "test", true);
         assert!(build.broker_tests().is_err());
-        assert!(build.deny_unbuilt_tests().unwrap_err().contains("never run"));
+        assert!(build.deny_unbuilt_tests(&["tests"]).unwrap_err().contains("never run"));
     }
 }

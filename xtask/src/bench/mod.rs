@@ -36,6 +36,14 @@ enum What {
     },
     /// The same workloads on Kafka Streams and on Millstream, run in turn with the same broker and data.
     Peer(peer::Options),
+    /// Each source and sink through the runtime, compared with a bare loop on the same client.
+    Connectors {
+        /// Only the adapters with this in their name, such as `redis`.
+        filter: Option<String>,
+        /// Messages per measurement.
+        #[arg(long, default_value_t = 100_000)]
+        messages: usize,
+    },
     /// The native consumer compared with librdkafka.
     Consume(consume::Options),
     /// The time until reads and tasks resume after an instance is killed or frozen.
@@ -73,6 +81,7 @@ pub(crate) fn run(options: &Options) -> Result {
             run::run(program("backfill")?.args(arguments))
         }
         Some(What::Peer(options)) => peer::run(options),
+        Some(What::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
         Some(What::Consume(options)) => consume::run(options),
         Some(What::Failover { arguments }) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;

@@ -55,7 +55,8 @@ fn newcomer(folder: &Path) -> Result {
     unpack_packages(folder)?;
     let packaged = format!("{{ version = \"{VERSION}\", default-features = false }}");
     run_with(format!(
-        "millstream = {packaged}\nmillstream-files = {packaged}\nmillstream-schemas = {packaged}"
+        "millstream = {packaged}\nmillstream-files = {packaged}\nmillstream-schemas = {packaged}\n\
+         millstream-connectors = {{ version = \"{VERSION}\", features = [\"redis\"] }}"
     ))?;
 
     let cli = folder.join(format!("{CLI}-{VERSION}"));

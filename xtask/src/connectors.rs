@@ -1,0 +1,79 @@
+//! Every adapter against its real server. The default tier has only Redis, as part of the workspace's build.
+use std::process::Command;
+
+use crate::prerequisites::Need;
+use crate::run::{self, Result};
+use crate::test_programs::Build;
+use crate::{servers, test};
+
+pub(crate) const PACKAGE: &str = "millstream-connectors";
+/// The one adapter of the default tier.
+pub(crate) const DEFAULT_FEATURE: &str = "millstream-connectors/redis";
+const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
+
+/// Maven fetches the other servers.
+fn ensure_prerequisites() -> Result {
+    use Need::{Compiler, Java, Maven, Postgres, Protoc, RabbitMq, Redis};
+    servers::ensure(&[Compiler, Protoc, Java, Maven, Postgres, RabbitMq, Redis])
+}
+
+/// Selects only this package, so that neither RocksDB nor librdkafka is compiled again for other features of their dependencies.
+fn cargo(subcommand: &str) -> Command {
+    let mut cargo = run::cargo();
+    cargo.args([subcommand, "--locked", "--package", PACKAGE]);
+    for name in ["CARGO_PROFILE_DEV_DEBUG", "CARGO_INCREMENTAL"] {
+        run::default_env(&mut cargo, name, "0");
+    }
+    cargo
+}
+
+pub(crate) fn test() -> Result {
+    ensure_prerequisites()?;
+    let with_all = |subcommand| {
+        let mut cargo = cargo(subcommand);
+        cargo.arg("--all-features");
+        cargo.env("RUSTC_WORKSPACE_WRAPPER", test::compiler());
+        cargo
+    };
+    let build = Build::of(with_all("build").arg("--all-targets"))?;
+    build.deny_warnings()?;
+    build.deny_unbuilt_tests(&["connectors/tests"])?;
+    // Users enable one feature, which must not rely on the dependencies of another.
+    for adapter in ADAPTERS {
+        Build::of(cargo("clippy").args(["--features", adapter]))?.deny_warnings()?;
+    }
+    run::run(with_all("doc").arg("--no-deps").env("RUSTDOCFLAGS", "-D warnings"))?;
+    // Two at a time, because each test starts its own servers.
+    run::run(with_all("test").args(["--no-fail-fast", "--", "--test-threads=2"]))
+}
+
+/// Prints the rate of the adapters whose benchmarks match `filter`.
+pub(crate) fn bench(filter: Option<&str>, messages: usize) -> Result {
+    ensure_prerequisites()?;
+    let tests = |arguments: &[&str]| {
+        let mut tests = cargo("test");
+        tests
+            .args(["--release", "--all-features", "--tests", "--"])
+            .args(arguments);
+        tests.env("MILLSTREAM_BENCH_MESSAGES", messages.to_string());
+        println!("> {}", run::text(&tests));
+        run::output(&mut tests)
+    };
+    let list = tests(&["--list"])?;
+    let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
+    let mut rows = Vec::new();
+    for name in names.filter(|name| name.ends_with("::benchmark") && name.contains(filter.unwrap_or_default())) {
+        let output = tests(&["--exact", name, "--nocapture"])?;
+        let row = output.lines().find(|line| line.starts_with("| "));
+        let row = row.ok_or(format!("{name} printed no result"))?;
+        println!("{row}");
+        rows.push(row.to_owned());
+    }
+    if rows.is_empty() {
+        return Err("no benchmark of an adapter matches the filter".to_owned());
+    }
+    println!("Messages per second. The share is that of the runtime in the client's rate, or else in the adapter's.\n");
+    println!("| Adapter | Runtime | Adapter alone | Client alone | Share |\n|---|---|---|---|---|");
+    println!("{}", rows.join("\n"));
+    Ok(())
+}
