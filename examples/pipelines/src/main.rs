@@ -2,10 +2,12 @@
 mod amqp_bridge;
 mod message_counts;
 mod order_details;
-mod redis_sink;
 
 use clap::Parser;
-use millstream::prelude::*;
+use millstream::{TopologyChanges, prelude::*};
+use millstream_connectors::Redis;
+
+use crate::amqp_bridge::TOPIC;
 
 #[derive(Parser)]
 enum Program {
@@ -25,19 +27,37 @@ enum Program {
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     tracing_subscriber::fmt().init();
-    let (id, topology) = match Program::parse() {
-        Program::OrderDetails => ("order-details", order_details::topology()?),
-        Program::MessageCounts => ("message-counts", message_counts::topology()?),
-        Program::RedisSink { url } => ("redis-sink", redis_sink::topology(&url).await?),
-        Program::AmqpBridge(options) => return amqp_bridge::run(&options, &config("amqp-bridge")?.cluster()?).await,
+    let (app, topology) = match Program::parse() {
+        Program::OrderDetails => (app("order-details")?, order_details::topology()?),
+        Program::MessageCounts => (app("message-counts")?, message_counts::topology()?),
+        Program::AmqpBridge(options) => {
+            let app = app("amqp-bridge")?.source(TOPIC, amqp_bridge::source(&options));
+            (app, idle(TOPIC)?)
+        }
+        Program::RedisSink { url } => {
+            // An earlier version may have left pending calls in its state. The sink publishes their records too.
+            let app = app("redis-sink")?.topology_changes(TopologyChanges::Always);
+            let app = app.sink("recommendations", Redis::keys(url, "recommendations:"));
+            (app, idle("recommendations")?)
+        }
     };
-    let config = config(id)?.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let application = KafkaStreams::with_config(config).start(topology).await?;
-    Ok(application.until_stopped().await?)
+    Ok(app.start(topology).await?.until_stopped().await?)
 }
 
-fn config(id: &str) -> millstream::Result<StreamsConfig> {
-    StreamsConfig::new(id)
+fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
+    let config = StreamsConfig::new(id)
         .bootstrap_servers("localhost:9092")
-        .read_env("MILLSTREAM_")
+        .read_env("MILLSTREAM_")?;
+    Ok(KafkaStreams::with_config(
+        config.processing_guarantee(ProcessingGuarantee::ExactlyOnce),
+    ))
+}
+
+/// Sources and sinks run where a task does, so a program that only copies still needs a topology.
+fn idle(topic: &str) -> Result<Topology, BuildError> {
+    let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
+    builder
+        .stream(Consumed::topic(topic).with(bytes(), bytes()))
+        .for_each(|_, _| {});
+    builder.build()
 }

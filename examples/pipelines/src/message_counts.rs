@@ -1,4 +1,4 @@
-//! Counts the messages of the bridge by routing key, without its duplicates.
+//! Counts the messages of the bridge by routing key, without those that a publisher repeats.
 use millstream::prelude::*;
 
 use crate::amqp_bridge::{Message, TOPIC};
@@ -7,7 +7,6 @@ pub(crate) fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     builder
         .stream(Consumed::topic(TOPIC).with(StringSerde, json::<Message>()))
-        // Records have the bridge's time, so this must exceed its longest downtime.
         .deduplicate_with(|_, message| message.id.clone(), hours(24), "seen")
         .group_by_key()
         .count_with(Materialized::named("counts"))

@@ -101,8 +101,9 @@ async fn a_backlog_gives_the_same_alerts() -> Result<(), BoxError> {
 fn the_topology_has_at_most_80_lines_and_the_cookbook_quotes_tested_code() {
     let source = include_str!("../../src/payment_alerts.rs");
     assert!(source.lines().count() <= 80);
-    for source in [source, include_str!("../../pipelines/src/redis_sink.rs")] {
-        let code = source.split_once('\n').map_or(source, |(_, code)| code);
+    let sink = r#"app.sink("recommendations", Redis::keys(url, "recommendations:"))"#;
+    assert!(include_str!("../../pipelines/src/main.rs").contains(sink));
+    for code in [source.split_once('\n').map_or(source, |(_, code)| code), sink] {
         assert!(
             include_str!("../../../docs/cookbook.md").contains(code),
             "the cookbook lacks:\n{code}"

@@ -17,36 +17,44 @@ const KEYS: usize = 20;
 const ROUNDS: usize = 4;
 const PER_ROUND: usize = 500;
 
-/// Forwards one connection up to its third acknowledgement, which never reaches RabbitMQ. Then hands out both sockets,
-/// so that the test can kill the bridge at exactly that point.
+/// Forwards connections up to the first acknowledgement, which never reaches RabbitMQ. Then hands out both sockets, so that
+/// the test can kill the bridge at exactly that point.
 fn withhold_acknowledgement(rabbit: u16) -> (u16, Receiver<[TcpStream; 2]>) {
-    const METHOD_FRAME: u8 = 1;
-    const BASIC_ACK: [u8; 4] = [0, 60, 0, 80];
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
-        let (bridge, _) = listener.accept().unwrap();
-        let mut server = TcpStream::connect(("127.0.0.1", rabbit)).unwrap();
-        let (mut from, mut to) = (server.try_clone().unwrap(), bridge.try_clone().unwrap());
-        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
-        let read = |length: u32| {
-            let mut bytes = vec![0; length as usize];
-            (&bridge).read_exact(&mut bytes).unwrap();
-            bytes
-        };
-        // The protocol header precedes the frames.
-        let (mut frame, mut acknowledgements) = (read(8), 0);
-        while acknowledgements < 3 {
-            server.write_all(&frame).unwrap();
-            frame = read(7);
-            let body = read(u32::from_be_bytes(frame[3..].try_into().unwrap()) + 1);
-            acknowledgements += usize::from(frame[0] == METHOD_FRAME && body.starts_with(&BASIC_ACK));
-            frame.extend(body);
+        // The bridge's first connection only checks the queue.
+        for bridge in listener.incoming().map(Result::unwrap) {
+            let server = TcpStream::connect(("127.0.0.1", rabbit)).unwrap();
+            if forward_until_acknowledgement(&bridge, &server).is_ok() {
+                return sender.send([bridge, server]).unwrap();
+            }
         }
-        sender.send([bridge, server]).unwrap();
     });
     (port, receiver)
+}
+
+fn forward_until_acknowledgement(mut bridge: &TcpStream, mut server: &TcpStream) -> std::io::Result<()> {
+    const METHOD_FRAME: u8 = 1;
+    const BASIC_ACK: [u8; 4] = [0, 60, 0, 80];
+    let (mut from, mut to) = (server.try_clone()?, bridge.try_clone()?);
+    std::thread::spawn(move || std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+    let mut read = |length: u32| {
+        let mut bytes = vec![0; length as usize];
+        bridge.read_exact(&mut bytes).map(|()| bytes)
+    };
+    // The protocol header precedes the frames.
+    let mut frame = read(8)?;
+    loop {
+        server.write_all(&frame)?;
+        frame = read(7)?;
+        let body = read(u32::from_be_bytes(frame[3..].try_into().unwrap()) + 1)?;
+        if frame[0] == METHOD_FRAME && body.starts_with(&BASIC_ACK) {
+            return Ok(());
+        }
+        frame.extend(body);
+    }
 }
 
 /// All bodies are equal, so only the ID tells messages apart.
@@ -99,20 +107,22 @@ async fn each_message_counts_once_although_the_bridge_is_killed_before_it_acknow
         let [_, server] = &withheld.recv_timeout(TIMEOUT).unwrap();
         drop(bridge);
         server.shutdown(Shutdown::Both).unwrap();
-        // The counter is killed too, between the originals and their duplicates.
+        // The counter is killed too.
         counter.wait_while(|| (counted() < distinct()).then(|| format!("counted {}", counted())));
     }
 
     let total = ROUNDS * PER_ROUND;
     let mut bridge = start_bridge(rabbit.port());
     bridge.wait_while(|| (distinct() < total).then(|| format!("{} messages arrived", distinct())));
-    assert!(records().len() >= total + ROUNDS, "each kill repeats a message");
+    assert_eq!(records().len(), total, "a kill repeats a message");
     let mut counter = start(&["message-counts"]);
     // A last record per key follows all duplicates in its partition. Its timestamp shows when it has been counted.
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
     let end = i64::try_from((now + minutes(10)).as_millis()).unwrap();
     let mut writer = cluster.writer("messages", StringSerde, StringSerde).unwrap();
     for key in 0..KEYS {
+        let repeated = format!(r#"{{"id":"{key}","body":"click"}}"#);
+        writer.send(format!("page-{key}"), repeated).unwrap();
         writer
             .send_at(format!("page-{key}"), format!(r#"{{"id":"end-{key}","body":""}}"#), end)
             .unwrap();

@@ -1,51 +1,11 @@
 //! Redis ends up with the latest recommendations, although the application and the server are killed.
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Instant;
-
 use millstream::prelude::*;
-use millstream_test_broker::free_ports;
+use millstream_test_broker::RedisServer;
 
-use crate::support::{Program, TIMEOUT, kafka};
+use crate::support::{Program, kafka};
 
 const PEOPLE: usize = 100;
 const UPDATES: usize = 10;
-
-/// Dropping it sends SIGKILL.
-struct Redis(Child, redis::Client);
-
-impl Redis {
-    fn start(port: u16, dir: &Path) -> Self {
-        let child = Command::new("redis-server")
-            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
-            .args(["--appendonly", "yes", "--appendfsync", "no"])
-            .current_dir(dir)
-            .stdout(Stdio::null())
-            .spawn();
-        let mut server = Self(child.unwrap(), redis::Client::open(("127.0.0.1", port)).unwrap());
-        let start = Instant::now();
-        while server.lists().is_err() {
-            assert!(
-                server.0.try_wait().unwrap().is_none() && start.elapsed() < TIMEOUT,
-                "Redis did not start"
-            );
-            std::thread::sleep(millis(20));
-        }
-        server
-    }
-
-    fn lists(&self) -> redis::RedisResult<Vec<Option<String>>> {
-        let keys: Vec<_> = (0..PEOPLE).map(|person| format!("recommendations:{person}")).collect();
-        redis::cmd("MGET").arg(keys).query(&mut self.1.get_connection()?)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn list(person: usize, version: usize) -> Option<String> {
     (!(person + version).is_multiple_of(7)).then(|| format!("item-{person} item-{version}"))
@@ -54,8 +14,8 @@ fn list(person: usize, version: usize) -> Option<String> {
 #[test]
 fn redis_has_the_latest_list_of_each_person_after_crashes() {
     let (broker, cluster) = kafka(&["recommendations"]);
-    let (state, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let port = free_ports(1).unwrap()[0];
+    let (state, mut server) = (tempfile::tempdir().unwrap(), RedisServer::start(&[]).unwrap());
+    let port = server.port();
     let start = || {
         Program::start(
             &["redis-sink", &format!("redis://127.0.0.1:{port}")],
@@ -70,27 +30,30 @@ fn redis_has_the_latest_list_of_each_person_after_crashes() {
             .write("recommendations", StringSerde, OptionSerde::new(StringSerde), records)
             .unwrap();
     };
-    let expect = |program: &mut Program, server: &Redis, round: usize| {
-        let expected: Vec<_> = (0..PEOPLE).map(|person| list(person, round * UPDATES)).collect();
-        program.wait_while(|| (server.lists().unwrap() != expected).then(|| format!("round {round}")));
+    let expect = |program: &mut Program, server: &RedisServer, round: usize| {
+        let lists = (0..PEOPLE).map(|person| list(person, round * UPDATES).map_or("0\n".into(), |l| format!("1\n{l}")));
+        let expected = lists.collect::<Vec<_>>().join("\n");
+        let commands: String = (0..PEOPLE)
+            .map(|n| format!("EXISTS recommendations:{n}\nGET recommendations:{n}\n"))
+            .collect();
+        program.wait_while(|| (server.cli(&commands).unwrap() != expected.trim()).then(|| format!("round {round}")));
     };
 
-    let server = Redis::start(port, data.path());
     write(1);
     let mut program = start();
     expect(&mut program, &server, 1);
 
     // The running application reconnects and retries.
-    drop(server);
+    server.kill();
     write(2);
-    let server = Redis::start(port, data.path());
+    server.restart().unwrap();
     expect(&mut program, &server, 2);
 
-    // The application has time to commit records whose calls are pending, and is then killed.
-    drop(server);
+    // The application is killed while its writes fail.
+    server.kill();
     write(3);
     std::thread::sleep(seconds(1));
     drop(program);
-    let server = Redis::start(port, data.path());
+    server.restart().unwrap();
     expect(&mut start(), &server, 3);
 }
