@@ -1,8 +1,11 @@
 //! Redis ends up with the latest recommendations, although the application and the server are killed.
+use std::sync::Arc;
+
 use millstream::prelude::*;
 use millstream_test_broker::RedisServer;
+use tokio::sync::Notify;
 
-use crate::support::{Program, kafka};
+use crate::support::{Program, TIMEOUT, kafka};
 
 const PEOPLE: usize = 100;
 const UPDATES: usize = 10;
@@ -56,4 +59,35 @@ fn redis_has_the_latest_list_of_each_person_after_crashes() {
     drop(program);
     server.restart().unwrap();
     expect(&mut start(), &server, 3);
+}
+
+/// The released `redis-sink` called Redis from an async operator, whose store holds the pending calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pending_calls_of_the_released_version_are_published() {
+    let (broker, cluster) = kafka(&["recommendations"]);
+    let (state, server) = (tempfile::tempdir().unwrap(), RedisServer::start(&[]).unwrap());
+    let records = [("ann", "item-1"), ("ann", "item-2")];
+    cluster
+        .write("recommendations", StringSerde, StringSerde, records)
+        .unwrap();
+    let (builder, called) = (StreamsBuilder::new(), Arc::new(Notify::new()));
+    let on_call = called.clone();
+    let call = move |_: Call<String, Option<String>>| {
+        on_call.notify_one();
+        std::future::pending::<std::io::Result<()>>()
+    };
+    let options = Async::named("publish").order(CallOrder::Key).retries(10);
+    let input = builder.stream::<String, Option<String>>("recommendations");
+    input.for_each_async(call, options);
+    let released = KafkaStreams::builder("redis-sink")
+        .bootstrap_servers(broker.bootstrap())
+        .state_dir(state.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let released = released.start(builder.build().unwrap()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, called.notified()).await.unwrap();
+    released.close(CloseOptions::default()).await.unwrap();
+
+    let url = format!("redis://127.0.0.1:{}", server.port());
+    let mut program = Program::start(&["redis-sink", &url], &broker, state.path());
+    program.wait_while(|| Some(server.cli("GET recommendations:ann").unwrap()).filter(|list| list != "item-2"));
 }
