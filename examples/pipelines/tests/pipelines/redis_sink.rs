@@ -1,51 +1,14 @@
 //! Redis ends up with the latest recommendations, although the application and the server are killed.
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::sync::Arc;
 
 use millstream::prelude::*;
-use millstream_test_broker::free_ports;
+use millstream_test_broker::RedisServer;
+use tokio::sync::Notify;
 
 use crate::support::{Program, TIMEOUT, kafka};
 
 const PEOPLE: usize = 100;
 const UPDATES: usize = 10;
-
-/// Dropping it sends SIGKILL.
-struct Redis(Child, redis::Client);
-
-impl Redis {
-    fn start(port: u16, dir: &Path) -> Self {
-        let child = Command::new("redis-server")
-            .args(["--bind", "127.0.0.1", "--port", &port.to_string()])
-            .args(["--appendonly", "yes", "--appendfsync", "no"])
-            .current_dir(dir)
-            .stdout(Stdio::null())
-            .spawn();
-        let mut server = Self(child.unwrap(), redis::Client::open(("127.0.0.1", port)).unwrap());
-        let start = Instant::now();
-        while server.lists().is_err() {
-            assert!(
-                server.0.try_wait().unwrap().is_none() && start.elapsed() < TIMEOUT,
-                "Redis did not start"
-            );
-            std::thread::sleep(millis(20));
-        }
-        server
-    }
-
-    fn lists(&self) -> redis::RedisResult<Vec<Option<String>>> {
-        let keys: Vec<_> = (0..PEOPLE).map(|person| format!("recommendations:{person}")).collect();
-        redis::cmd("MGET").arg(keys).query(&mut self.1.get_connection()?)
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 fn list(person: usize, version: usize) -> Option<String> {
     (!(person + version).is_multiple_of(7)).then(|| format!("item-{person} item-{version}"))
@@ -54,8 +17,8 @@ fn list(person: usize, version: usize) -> Option<String> {
 #[test]
 fn redis_has_the_latest_list_of_each_person_after_crashes() {
     let (broker, cluster) = kafka(&["recommendations"]);
-    let (state, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let port = free_ports(1).unwrap()[0];
+    let (state, mut server) = (tempfile::tempdir().unwrap(), RedisServer::start(&[]).unwrap());
+    let port = server.port();
     let start = || {
         Program::start(
             &["redis-sink", &format!("redis://127.0.0.1:{port}")],
@@ -70,27 +33,61 @@ fn redis_has_the_latest_list_of_each_person_after_crashes() {
             .write("recommendations", StringSerde, OptionSerde::new(StringSerde), records)
             .unwrap();
     };
-    let expect = |program: &mut Program, server: &Redis, round: usize| {
-        let expected: Vec<_> = (0..PEOPLE).map(|person| list(person, round * UPDATES)).collect();
-        program.wait_while(|| (server.lists().unwrap() != expected).then(|| format!("round {round}")));
+    let expect = |program: &mut Program, server: &RedisServer, round: usize| {
+        let lists = (0..PEOPLE).map(|person| list(person, round * UPDATES).map_or("0\n".into(), |l| format!("1\n{l}")));
+        let expected = lists.collect::<Vec<_>>().join("\n");
+        let commands: String = (0..PEOPLE)
+            .map(|n| format!("EXISTS recommendations:{n}\nGET recommendations:{n}\n"))
+            .collect();
+        program.wait_while(|| (server.cli(&commands).unwrap() != expected.trim()).then(|| format!("round {round}")));
     };
 
-    let server = Redis::start(port, data.path());
     write(1);
     let mut program = start();
     expect(&mut program, &server, 1);
 
     // The running application reconnects and retries.
-    drop(server);
+    server.kill();
     write(2);
-    let server = Redis::start(port, data.path());
+    server.restart().unwrap();
     expect(&mut program, &server, 2);
 
-    // The application has time to commit records whose calls are pending, and is then killed.
-    drop(server);
+    // The application is killed while its writes fail.
+    server.kill();
     write(3);
     std::thread::sleep(seconds(1));
     drop(program);
-    let server = Redis::start(port, data.path());
+    server.restart().unwrap();
     expect(&mut start(), &server, 3);
+}
+
+/// The released `redis-sink` called Redis from an async operator, whose store holds the pending calls.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pending_calls_of_the_released_version_are_published() {
+    let (broker, cluster) = kafka(&["recommendations"]);
+    let (state, server) = (tempfile::tempdir().unwrap(), RedisServer::start(&[]).unwrap());
+    let records = [("ann", "item-1"), ("ann", "item-2")];
+    cluster
+        .write("recommendations", StringSerde, StringSerde, records)
+        .unwrap();
+    let (builder, called) = (StreamsBuilder::new(), Arc::new(Notify::new()));
+    let on_call = called.clone();
+    let call = move |_: Call<String, Option<String>>| {
+        on_call.notify_one();
+        std::future::pending::<std::io::Result<()>>()
+    };
+    let options = Async::named("publish").order(CallOrder::Key).retries(10);
+    let input = builder.stream::<String, Option<String>>("recommendations");
+    input.for_each_async(call, options);
+    let released = KafkaStreams::builder("redis-sink")
+        .bootstrap_servers(broker.bootstrap())
+        .state_dir(state.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let released = released.start(builder.build().unwrap()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, called.notified()).await.unwrap();
+    released.close(CloseOptions::default()).await.unwrap();
+
+    let url = format!("redis://127.0.0.1:{}", server.port());
+    let mut program = Program::start(&["redis-sink", &url], &broker, state.path());
+    program.wait_while(|| Some(server.cli("GET recommendations:ann").unwrap()).filter(|list| list != "item-2"));
 }
