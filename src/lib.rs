@@ -78,6 +78,10 @@ pub mod testing;
 
 #[doc(hidden)]
 pub use application_scope::current_application_id;
+/// For other crates of this project that use AWS.
+#[cfg(feature = "msk-iam")]
+#[doc(hidden)]
+pub use cluster::connection::aws_context;
 /// For other crates of this project that use TLS.
 #[doc(hidden)]
 pub use cluster::connection::crypto_provider;

@@ -28,6 +28,8 @@ pub use wire::{WireClient, WireConfig};
 /// For the crate `millstream` only. Not covered by the compatibility promise.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "msk-iam")]
+    pub use crate::connection::aws_context;
     pub use crate::connection::{
         Verdict, closest_of, crypto_provider, is_security, judge, open_connections, same,
         table::{ClientProperty, Effect, PROPERTIES, names},

@@ -38,6 +38,8 @@ pub(crate) use open::{Connection, Parts};
 pub(crate) use properties::{Properties, names_of};
 pub use properties::{Verdict, judge};
 pub(crate) use request::Request;
+#[cfg(feature = "msk-iam")]
+pub use sasl::oauth::aws_context::aws_context;
 pub(crate) use security::is_prefixed_credential;
 pub use security::is_security;
 pub use settings::Settings;

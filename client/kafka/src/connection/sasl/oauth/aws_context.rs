@@ -22,6 +22,14 @@ pub(super) fn of_process(properties: &Properties) -> std::result::Result<Context
         .with_crypto(System))
 }
 
+/// Returns the context in which the adapters for other AWS services find credentials and sign requests. Its calls block.
+///
+/// # Errors
+/// If the HTTP client cannot be set up.
+pub fn aws_context() -> std::result::Result<Context, String> {
+    of_process(&Properties::default())
+}
+
 impl HttpSend for Http {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
         // The credential chain discards errors, and continues with its next source.

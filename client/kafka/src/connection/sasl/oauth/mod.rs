@@ -1,6 +1,6 @@
 //! Chooses the source of OAUTHBEARER tokens: the application's function, a file, a token endpoint or AWS IAM.
 #[cfg(feature = "msk-iam")]
-mod aws_context;
+pub(crate) mod aws_context;
 #[cfg(any(feature = "oidc", feature = "msk-iam"))]
 mod http;
 #[cfg(feature = "msk-iam")]
