@@ -81,7 +81,7 @@ const KAFKA: &str = "org.apache.kafka";
 const SLF4J: Artifact<'static> = ("org.slf4j", "slf4j-simple", SLF4J_VERSION);
 
 /// Returns the cache directory `name`, which holds the artifacts and their dependencies.
-fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
+pub(crate) fn libs(name: &str, wanted: &[Artifact<'_>]) -> Result<PathBuf> {
     once(name, |dir| download(wanted, dir))
 }
 
@@ -111,16 +111,25 @@ pub(crate) fn once(name: &str, fetch: impl Fn(&Path) -> Result<()>) -> Result<Pa
 }
 
 pub(crate) fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
-    let dependencies = wanted.iter().map(|(group, artifact, version)| {
-        format!(
-            "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId><version>{version}</version></dependency>"
-        )
-    });
+    download_pinned(wanted, &[], dir)
+}
+
+/// The POMs in `pins` determine the versions of indirect dependencies.
+pub(crate) fn download_pinned(wanted: &[Artifact<'_>], pins: &[Artifact<'_>], dir: &Path) -> Result<()> {
+    let list = |artifacts: &[Artifact<'_>], more: &str| {
+        let dependencies = artifacts.iter().map(|(group, artifact, version)| {
+            format!(
+                "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId><version>{version}</version>{more}</dependency>"
+            )
+        });
+        format!("<dependencies>{}</dependencies>", dependencies.collect::<String>())
+    };
     let pom = format!(
         "<project xmlns=\"http://maven.apache.org/POM/4.0.0\"><modelVersion>4.0.0</modelVersion>\
-         <groupId>millstream</groupId><artifactId>test-broker</artifactId><version>1</version><dependencies>\
-         {}</dependencies></project>",
-        dependencies.collect::<String>()
+         <groupId>millstream</groupId><artifactId>test-broker</artifactId><version>1</version>\
+         <dependencyManagement>{}</dependencyManagement>{}</project>",
+        list(pins, "<type>pom</type><scope>import</scope>"),
+        list(wanted, ""),
     );
     fs::write(dir.join("pom.xml"), pom).context(|| "writing pom.xml".to_owned())?;
     let mut maven = Command::new("mvn");
