@@ -1,19 +1,29 @@
 //! Sources and sinks for Millstream. Each system has a cargo feature.
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "activemq")]
+mod activemq;
+#[cfg(any(feature = "pulsar", feature = "sqs"))]
+mod client_log;
 #[cfg(feature = "endpoint")]
 #[allow(dead_code, reason = "no single adapter uses all of it")]
 mod endpoint;
+#[cfg(any(feature = "activemq", feature = "pulsar", feature = "sqs"))]
+mod filling;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod json;
 #[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "pulsar")]
+mod pulsar;
 #[cfg(feature = "rabbitmq")]
 mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "activemq", feature = "pulsar", feature = "redis"))]
 mod socket;
+#[cfg(feature = "sqs")]
+mod sqs;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod task;
 #[cfg(feature = "endpoint")]
@@ -23,9 +33,15 @@ mod tls;
 #[doc = include_str!("../../docs/connectors.md")]
 mod manual {}
 
+#[cfg(feature = "activemq")]
+pub use self::activemq::ActiveMq;
 #[cfg(feature = "postgres")]
 pub use self::postgres::Postgres;
+#[cfg(feature = "pulsar")]
+pub use self::pulsar::{Pulsar, PulsarSubscription};
 #[cfg(feature = "rabbitmq")]
 pub use self::rabbitmq::{RabbitMq, RabbitMqExchange, RabbitMqQueue};
 #[cfg(feature = "redis")]
 pub use self::redis::{Redis, RedisStream};
+#[cfg(feature = "sqs")]
+pub use self::sqs::Sqs;

@@ -1,0 +1,125 @@
+//! Opens a session, and classifies the broker's errors.
+
+use std::fmt;
+use std::time::Duration;
+
+use fe2o3_amqp::connection::{ConnectionHandle, OpenError};
+use fe2o3_amqp::sasl_profile::SaslProfile;
+use fe2o3_amqp::session::SessionHandle;
+use fe2o3_amqp::types::definitions::{self, AmqpError, ErrorCondition};
+use fe2o3_amqp::types::primitives::{Array, Symbol};
+use fe2o3_amqp::types::sasl::SaslCode;
+use fe2o3_amqp::{Connection, Session};
+use millstream::connect::ConnectError;
+
+use crate::endpoint::Endpoint;
+use crate::socket;
+use crate::tls::is_tls_failure;
+
+/// How long the broker may take to respond, or stay silent.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(super) struct Queue {
+    endpoint: Endpoint,
+    pub(super) name: String,
+    /// ActiveMQ Classic does not announce its limit, and closes the connection for a larger message.
+    pub(super) max_message_bytes: Option<u64>,
+}
+
+/// Dropping it closes the connection.
+pub(super) struct Channel {
+    pub(super) session: SessionHandle<()>,
+    pub(super) connection: ConnectionHandle<()>,
+}
+
+impl Queue {
+    pub(super) fn new(endpoint: Endpoint, name: String) -> Result<Self, ConnectError> {
+        let limit = endpoint.parameter("max_message_bytes").map(str::parse::<u64>);
+        let problem = if matches!(limit, Some(Ok(0) | Err(_))) {
+            "`max_message_bytes` must be a positive number"
+        } else if !endpoint.path.is_empty() {
+            "the URL must not have a path"
+        } else if endpoint.user.is_some() != endpoint.password.is_some() {
+            "give both a user and a password, or neither"
+        } else if name.is_empty() || name.contains("://") && !name.starts_with("queue://") {
+            // A topic would drop its messages while no source is connected.
+            "the name must be that of a queue"
+        } else {
+            return Ok(Self {
+                endpoint,
+                name,
+                max_message_bytes: limit.and_then(Result::ok),
+            });
+        };
+        Err(ConnectError::fatal(format!(
+            "cannot use ActiveMQ at {endpoint}: {problem}"
+        )))
+    }
+
+    /// Without this capability, Artemis treats an address as a topic.
+    pub(super) fn capabilities() -> Array<Symbol> {
+        Array(vec![Symbol::new("queue")])
+    }
+
+    pub(super) async fn connect(&self) -> Result<Channel, ConnectError> {
+        let profile = match (self.endpoint.user.clone(), self.endpoint.password.clone()) {
+            (Some(username), Some(password)) => SaslProfile::Plain { username, password },
+            _ => SaslProfile::Anonymous,
+        };
+        let socket = self.in_time(socket::connect(&self.endpoint)).await??;
+        let builder = Connection::builder()
+            .container_id(format!("millstream-{}", uuid::Uuid::new_v4()))
+            .hostname(self.endpoint.host.as_str())
+            .idle_time_out(TIMEOUT.as_millis() as u32)
+            .sasl_profile(profile);
+        let opened = self.in_time(Box::pin(builder.open_with_stream(socket))).await?;
+        let mut connection = opened.map_err(|error| self.not_opened(error))?;
+        let session = self.in_time(Session::begin(&mut connection)).await?;
+        let session = session.map_err(|error| self.lost(error))?;
+        Ok(Channel { session, connection })
+    }
+
+    pub(super) async fn in_time<T>(&self, call: impl Future<Output = T>) -> Result<T, ConnectError> {
+        let result = tokio::time::timeout(TIMEOUT, call).await;
+        result.map_err(|_| self.lost(format_args!("no response within {TIMEOUT:?}")))
+    }
+
+    pub(super) fn lost(&self, cause: impl fmt::Display) -> ConnectError {
+        ConnectError::unavailable(format!("the connection to {self} failed: {cause}"))
+    }
+
+    /// Reports only the condition, because the description can quote a message.
+    pub(super) fn refused(&self, error: &definitions::Error) -> ConnectError {
+        let advice = match error.condition {
+            ErrorCondition::AmqpError(AmqpError::UnauthorizedAccess) => "check the user's password and permissions",
+            ErrorCondition::AmqpError(AmqpError::NotFound | AmqpError::ResourceDeleted) => "create the queue",
+            _ => return self.lost(format_args!("{:?}", error.condition)),
+        };
+        ConnectError::fatal(format!("{self} responded with {:?}; {advice}", error.condition))
+    }
+
+    fn not_opened(&self, error: OpenError) -> ConnectError {
+        let advice = match &error {
+            OpenError::RemoteClosedWithError(error) => return self.refused(error),
+            OpenError::SaslError {
+                code: SaslCode::Auth | SaslCode::SysPerm,
+                ..
+            } => "authentication failed; check the user and the password",
+            OpenError::NotImplemented(_) => {
+                "the broker does not offer this login; it may need a user and a password, or none"
+            }
+            OpenError::ProtocolHeaderMismatch(_) => "the port does not speak AMQP 1.0; check it and the URL's scheme",
+            // In TLS 1.3, a client certificate is rejected after the handshake.
+            OpenError::Io(cause) if is_tls_failure(cause) => "TLS failed; check `cert_file` and `key_file`",
+            _ => return self.lost(error),
+        };
+        ConnectError::fatal(format!("cannot connect to {self}: {advice}"))
+    }
+}
+
+impl fmt::Display for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ActiveMQ queue {} at {}", self.name, self.endpoint)
+    }
+}

@@ -1,0 +1,103 @@
+//! ActiveMQ, over AMQP 1.0.
+
+mod connection;
+mod message;
+mod sink;
+mod source;
+
+use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWriter, Source, SourceReader};
+use millstream::prelude::async_trait;
+
+use self::connection::Queue;
+use crate::endpoint::{Endpoint, UrlFormat};
+
+const URL: UrlFormat = UrlFormat {
+    system: "ActiveMQ",
+    schemes: &[("amqp", 5672, false), ("amqps", 5671, true), ("amqp+ssl", 5671, true)],
+    variables: ["ACTIVEMQ_USER", "ACTIVEMQ_PASSWORD"],
+    parameters: &["max_message_bytes"],
+};
+
+/// A queue of ActiveMQ, as a source or a sink. The broker needs an AMQP connector.
+///
+/// ```
+/// use millstream_connectors::ActiveMq;
+///
+/// let payments = ActiveMq::queue("amqps://broker.example:5671", "payments");
+/// ```
+#[derive(Clone, Debug)]
+pub struct ActiveMq {
+    queue: Result<Queue, ConnectError>,
+    text: bool,
+}
+
+impl ActiveMq {
+    /// Uses the queue `name` of the broker at `amqp://host:port` or `amqps://host:port`. An invalid URL is an error at
+    /// start-up.
+    ///
+    /// Credentials come from the URL, or else from `ACTIVEMQ_USER` and `ACTIVEMQ_PASSWORD`. The parameters of the URL
+    /// are `ca_file`, `cert_file`, `key_file`, and `max_message_bytes`, above which a sink rejects a record.
+    pub fn queue(url: impl AsRef<str>, name: impl Into<String>) -> Self {
+        let endpoint = Endpoint::parse(url.as_ref(), &URL);
+        Self {
+            queue: endpoint.and_then(|endpoint| Queue::new(endpoint, name.into())),
+            text: false,
+        }
+    }
+
+    /// Makes a sink send values as text, which a JMS consumer receives as a `TextMessage` instead of a `BytesMessage`.
+    /// It then rejects a value that is not UTF-8. A source reads both kinds in any case.
+    #[must_use]
+    pub fn text(mut self) -> Self {
+        self.text = true;
+        self
+    }
+
+    fn valid(&self) -> Result<&Queue, ConnectError> {
+        self.queue.as_ref().map_err(Clone::clone)
+    }
+}
+
+#[async_trait]
+impl Source for ActiveMq {
+    fn describe(&self) -> String {
+        match &self.queue {
+            Ok(queue) => queue.to_string(),
+            Err(_) => "ActiveMQ queue with invalid settings".into(),
+        }
+    }
+
+    /// The broker does not confirm an acknowledgement, and may lose it in a crash.
+    fn recovery(&self) -> Recovery {
+        Recovery::Redelivery {
+            window: std::time::Duration::from_secs(60),
+        }
+    }
+
+    async fn splits(&self) -> Result<Vec<String>, ConnectError> {
+        let queue = self.valid()?;
+        // Only a read grants credit, so the broker sends nothing.
+        source::Reader::open(queue).await?;
+        Ok(vec![queue.name.clone()])
+    }
+
+    async fn open(&self, _: &str, _: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
+        Ok(Box::new(source::Reader::open(self.valid()?).await?))
+    }
+}
+
+#[async_trait]
+impl Sink for ActiveMq {
+    fn describe(&self) -> String {
+        Source::describe(self)
+    }
+
+    async fn check(&self) -> Result<(), ConnectError> {
+        Sink::open(self, &SinkPartition::default()).await.map(drop)
+    }
+
+    async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        let writer = sink::Writer::open(self.valid()?, partition.clone(), self.text).await?;
+        Ok(Box::new(writer))
+    }
+}

@@ -1,0 +1,158 @@
+//! Receives within link credit, and accepts messages after their commit.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use fe2o3_amqp::link::delivery::DeliveryInfo;
+use fe2o3_amqp::link::{CreditMode, LinkStateError, ReceiverAttachError, RecvError};
+use fe2o3_amqp::types::definitions::SenderSettleMode;
+use fe2o3_amqp::types::messaging::{Body, Source};
+use fe2o3_amqp::types::primitives::Value;
+use fe2o3_amqp::{Receiver, Session};
+use millstream::connect::{Batch, ConnectError, Limit, Message, SourceReader};
+use millstream::prelude::async_trait;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::connection::{Channel, Queue, TIMEOUT};
+use super::message::incoming;
+use crate::filling::Filling;
+
+/// AMQP does not report the length of a queue. It counts as empty once a responsive broker has sent nothing for this long.
+const QUIET: Duration = Duration::from_millis(500);
+/// The credit before the size of messages is known.
+const FIRST_CREDIT: usize = 16;
+/// The client's buffer for a link holds 65,535 frames. When it is full, the whole session blocks.
+const MAX_CREDIT: usize = 20_000;
+
+pub(super) struct Reader {
+    queue: Queue,
+    /// Taken only by `drop`.
+    link: Option<Link>,
+    unacknowledged: VecDeque<Vec<DeliveryInfo>>,
+    /// The mean size of the values of the last batch.
+    value_bytes: Option<usize>,
+    quiet_since: Option<Instant>,
+}
+
+struct Link {
+    receiver: Receiver,
+    channel: Channel,
+}
+
+impl Reader {
+    pub(super) async fn open(queue: &Queue) -> Result<Self, ConnectError> {
+        let mut channel = queue.connect().await?;
+        let source = Source::builder().address(queue.name.as_str());
+        let link = Receiver::builder()
+            .name("millstream-source")
+            .source(source.capabilities(Queue::capabilities()).build())
+            // Otherwise the broker may delete a message as it sends it.
+            .sender_settle_mode(SenderSettleMode::Unsettled)
+            .credit_mode(CreditMode::Manual);
+        let attached = queue.in_time(link.attach(&mut channel.session)).await?;
+        let receiver = attached.map_err(|error| match error {
+            ReceiverAttachError::RemoteClosedWithError(error) => queue.refused(&error),
+            error => queue.lost(error),
+        })?;
+        Ok(Self {
+            queue: queue.clone(),
+            link: Some(Link { receiver, channel }),
+            unacknowledged: VecDeque::new(),
+            value_bytes: None,
+            quiet_since: None,
+        })
+    }
+}
+
+impl Link {
+    /// Lets the broker send about one batch ahead. Credit is never withdrawn, because its messages may be in flight.
+    async fn grant(&mut self, queue: &Queue, limit: Limit, value_bytes: Option<usize>) -> Result<(), ConnectError> {
+        let fitting = value_bytes.map_or(FIRST_CREDIT, |bytes| limit.bytes / bytes.max(1));
+        let credit = fitting.min(limit.messages).clamp(1, MAX_CREDIT) as u32;
+        if credit <= self.receiver.credit() {
+            return Ok(());
+        }
+        self.receiver.set_credit(credit).await.map_err(|e| queue.lost(e))
+    }
+
+    /// AMQP has no request for a heartbeat, so an empty session serves as one.
+    async fn ping(&mut self, queue: &Queue) -> Result<(), ConnectError> {
+        let session = queue.in_time(Session::begin(&mut self.channel.connection)).await?;
+        let mut session = session.map_err(|error| queue.lost(error))?;
+        queue.in_time(session.end()).await?.map_err(|error| queue.lost(error))
+    }
+
+    /// Cancelling it loses nothing.
+    async fn receive(&mut self, queue: &Queue) -> Result<(DeliveryInfo, Message), ConnectError> {
+        match self.receiver.recv::<Body<Value>>().await {
+            Ok(delivery) => {
+                let (info, message) = delivery.into_parts();
+                Ok((info, incoming(message)))
+            }
+            Err(RecvError::MessageDecode(error)) => {
+                let mut message = Message::default();
+                message.error = Some("it is not a valid AMQP message".into());
+                Ok((error.info, message))
+            }
+            Err(RecvError::LinkStateError(LinkStateError::RemoteClosedWithError(error))) => Err(queue.refused(&error)),
+            Err(error) => Err(queue.lost(error)),
+        }
+    }
+}
+
+#[async_trait]
+impl SourceReader for Reader {
+    async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        let queue = &self.queue;
+        let link = self.link.as_mut().ok_or_else(|| queue.lost("it is closed"))?;
+        link.grant(queue, limit, self.value_bytes).await?;
+        let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET);
+        if self.quiet_since.is_some() {
+            link.ping(queue).await?;
+        }
+        let (mut filling, mut deliveries) = (Filling::new(limit), Vec::new());
+        while filling.has_room() && link.receiver.credit() > 0 {
+            let Ok(received) = timeout_at(filling.deadline, link.receive(queue)).await else {
+                break;
+            };
+            let (delivery, message) = received?;
+            deliveries.push(delivery);
+            filling.push(message);
+        }
+        let mut batch = filling.finish();
+        if deliveries.is_empty() {
+            // The broker may hold back messages until earlier ones are accepted.
+            if self.unacknowledged.is_empty() {
+                self.quiet_since.get_or_insert_with(Instant::now);
+            }
+            batch.caught_up = is_quiet;
+            return Ok(batch);
+        }
+        let bytes: usize = batch.messages.iter().flat_map(|m| &m.value).map(Vec::len).sum();
+        self.value_bytes = Some(bytes / deliveries.len());
+        self.quiet_since = None;
+        self.unacknowledged.push_back(deliveries);
+        link.grant(queue, limit, self.value_bytes).await?;
+        Ok(batch)
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), ConnectError> {
+        let link = self.link.as_mut().ok_or_else(|| self.queue.lost("it is closed"))?;
+        let deliveries = self.unacknowledged.pop_front().unwrap_or_default();
+        let accepted = link.receiver.accept_all(deliveries).await;
+        accepted.map_err(|error| self.queue.lost(error))
+    }
+}
+
+/// Closes the link first. Otherwise the end of the connection could overtake the last acknowledgements.
+impl Drop for Reader {
+    fn drop(&mut self) {
+        if let (Some(Link { receiver, channel }), Ok(runtime)) = (self.link.take(), Handle::try_current()) {
+            runtime.spawn(async move {
+                let _ = timeout(TIMEOUT, receiver.close()).await;
+                drop(channel);
+            });
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Collects the messages of one read within its limits.
+
+use std::time::Duration;
+
+use millstream::connect::{Batch, Limit, Message};
+use tokio::time::Instant;
+
+/// Messages that the server has already sent need a moment to pass through the client's tasks.
+const LINGER: Duration = Duration::from_millis(5);
+
+/// A batch that is being read.
+pub(crate) struct Filling {
+    limit: Limit,
+    batch: Batch,
+    bytes: usize,
+    /// After this, a read takes only messages that need no waiting.
+    pub(crate) deadline: Instant,
+}
+
+impl Filling {
+    pub(crate) fn new(limit: Limit) -> Self {
+        Self {
+            limit,
+            batch: Batch::default(),
+            bytes: 0,
+            deadline: Instant::now() + limit.wait,
+        }
+    }
+
+    pub(crate) fn has_room(&self) -> bool {
+        self.batch.messages.len() < self.limit.messages && self.bytes < self.limit.bytes
+    }
+
+    pub(crate) fn push(&mut self, message: Message) {
+        if self.batch.messages.is_empty() {
+            self.deadline = Instant::now() + LINGER;
+        }
+        self.bytes += message.value.as_ref().map_or(0, Vec::len);
+        self.batch.messages.push(message);
+    }
+
+    pub(crate) fn finish(self) -> Batch {
+        self.batch
+    }
+}

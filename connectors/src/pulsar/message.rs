@@ -1,0 +1,73 @@
+//! Converts between records and the messages of Pulsar.
+//!
+//! An empty payload stands for a tombstone, as in Pulsar's compaction. The client cannot carry the flag for a null value.
+
+use std::collections::HashMap;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use millstream::connect::{Message, SinkPartition, SinkRecord};
+use pulsar::{Payload, producer};
+
+/// The property by which a consumer recognizes a repeated record.
+const ID: &str = "millstream_id";
+
+pub(super) fn incoming(Payload { metadata, data }: Payload) -> Message {
+    let mut message = Message::default();
+    if metadata.num_chunks_from_msg() > 1 {
+        message.error = Some("it is a chunk of a larger message".into());
+    }
+    if !metadata.encryption_keys.is_empty() {
+        message.error = Some("it is encrypted".into());
+    }
+    let event_time = metadata.event_time.filter(|time| *time != 0);
+    message.timestamp = i64::try_from(event_time.unwrap_or(metadata.publish_time)).ok();
+    message.key = match (metadata.partition_key_b64_encoded(), metadata.partition_key) {
+        (true, Some(key)) => {
+            let key = BASE64_STANDARD.decode(key);
+            key.inspect_err(|_| message.error = Some("its key is not Base64".into()))
+                .ok()
+        }
+        (_, key) => key.map(String::into_bytes),
+    };
+    let properties = metadata.properties.into_iter();
+    message.headers = properties.map(|p| (p.key, Some(p.value.into_bytes()))).collect();
+    message.value = Some(data).filter(|data| !data.is_empty());
+    message
+}
+
+/// Returns `None` if a header is not text.
+pub(super) fn outgoing(record: &SinkRecord, partition: &SinkPartition) -> Option<producer::Message> {
+    let mut properties = HashMap::with_capacity(record.headers.len() + 1);
+    for (name, value) in &record.headers {
+        properties.insert(name.clone(), String::from_utf8(value.clone().unwrap_or_default()).ok()?);
+    }
+    properties.insert(ID.to_owned(), partition.message_id(record));
+    let key = record.key.as_deref().map(|key| match str::from_utf8(key) {
+        Ok(text) => (text.to_owned(), false),
+        Err(_) => (BASE64_STANDARD.encode(key), true),
+    });
+    let (partition_key, partition_key_b64_encoded) = key.unzip();
+    Some(producer::Message {
+        payload: record.value.clone().unwrap_or_default(),
+        properties,
+        partition_key,
+        partition_key_b64_encoded,
+        event_time: u64::try_from(record.timestamp).ok(),
+        ..Default::default()
+    })
+}
+
+/// An upper bound of the encoded size.
+pub(super) fn size(message: &producer::Message) -> usize {
+    let properties = message
+        .properties
+        .iter()
+        .map(|(name, value)| name.len() + value.len() + 16);
+    message.payload.len() + message.partition_key.as_ref().map_or(0, String::len) + properties.sum::<usize>() + 48
+}
+
+/// The default hash of the Java producer, so that both send a key to the same partition.
+pub(super) fn hash(key: &str) -> usize {
+    let units = key.encode_utf16();
+    (units.fold(0u32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into())) & 0x7fff_ffff) as usize
+}

@@ -1,0 +1,113 @@
+//! Apache Pulsar.
+
+mod client;
+mod message;
+mod position;
+mod sink;
+mod source;
+
+use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWriter, Source, SourceReader};
+use millstream::prelude::async_trait;
+
+use self::client::Topic;
+use crate::endpoint::{Endpoint, UrlFormat};
+
+const URL: UrlFormat = UrlFormat {
+    system: "Pulsar",
+    schemes: &[("pulsar", 6650, false), ("pulsar+ssl", 6651, true)],
+    variables: ["PULSAR_USER", "PULSAR_PASSWORD"],
+    parameters: &["token", "token_file"],
+};
+
+/// A topic of Pulsar, as a sink. [`subscription`](Self::subscription) makes it a source.
+///
+/// ```
+/// use millstream_connectors::Pulsar;
+///
+/// let url = "pulsar+ssl://pulsar.example:6651?token_file=/run/secrets/pulsar";
+/// let payments = Pulsar::topic(url, "bank/cards/payments").subscription("fraud");
+/// let alerts = Pulsar::topic(url, "bank/cards/alerts");
+/// ```
+#[derive(Clone, Debug)]
+pub struct Pulsar {
+    topic: Result<Topic, ConnectError>,
+}
+
+/// An exclusive subscription to a topic of Pulsar, as a source. Each partition is a split.
+#[derive(Clone, Debug)]
+pub struct PulsarSubscription {
+    pulsar: Pulsar,
+    name: String,
+}
+
+impl Pulsar {
+    /// Uses a persistent topic of the cluster at `pulsar://host:port` or `pulsar+ssl://host:port`. Its name is
+    /// `tenant/namespace/topic`, or only `topic` in `public/default`. An invalid URL is an error at start-up.
+    ///
+    /// A token comes from the URL's parameter `token` or `token_file`, or from `PULSAR_TOKEN`. A user and a password come
+    /// from the URL, or from `PULSAR_USER` and `PULSAR_PASSWORD`. The parameter `ca_file` names a private CA.
+    pub fn topic(url: impl AsRef<str>, name: impl AsRef<str>) -> Self {
+        let endpoint = Endpoint::parse(url.as_ref(), &URL);
+        Self {
+            topic: endpoint.and_then(|endpoint| Topic::new(endpoint, name.as_ref())),
+        }
+    }
+
+    /// Reads the topic through the subscription `name`, which nothing else may use. A new subscription starts at the
+    /// earliest message that Pulsar retains.
+    pub fn subscription(self, name: impl Into<String>) -> PulsarSubscription {
+        PulsarSubscription {
+            pulsar: self,
+            name: name.into(),
+        }
+    }
+
+    fn valid(&self) -> Result<&Topic, ConnectError> {
+        self.topic.as_ref().map_err(Clone::clone)
+    }
+}
+
+#[async_trait]
+impl Source for PulsarSubscription {
+    fn describe(&self) -> String {
+        format!("subscription {} of {}", self.name, self.pulsar.describe())
+    }
+
+    fn recovery(&self) -> Recovery {
+        Recovery::Position
+    }
+
+    async fn splits(&self) -> Result<Vec<String>, ConnectError> {
+        if self.name.is_empty() {
+            return Err(ConnectError::fatal("a Pulsar subscription needs a name"));
+        }
+        let client = self.pulsar.valid()?.connect().await?;
+        client.require_topic().await?;
+        client.partitions().await
+    }
+
+    async fn open(&self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
+        let client = self.pulsar.valid()?.connect().await?;
+        let reader = source::Reader::open(client, split, &self.name, position).await?;
+        Ok(Box::new(reader))
+    }
+}
+
+#[async_trait]
+impl Sink for Pulsar {
+    fn describe(&self) -> String {
+        match &self.topic {
+            Ok(topic) => topic.to_string(),
+            Err(_) => "Pulsar topic with invalid settings".into(),
+        }
+    }
+
+    async fn check(&self) -> Result<(), ConnectError> {
+        self.open(&SinkPartition::default()).await.map(drop)
+    }
+
+    async fn open(&self, partition: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        let client = self.valid()?.connect().await?;
+        Ok(Box::new(sink::Writer::open(client, partition.clone()).await?))
+    }
+}

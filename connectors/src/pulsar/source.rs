@@ -1,0 +1,200 @@
+//! Reads one partition through an exclusive subscription, and skips what Kafka already has.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use futures::StreamExt;
+use millstream::connect::{Batch, ConnectError, Limit, SourceReader};
+use millstream::prelude::async_trait;
+use pulsar::consumer::InitialPosition;
+use pulsar::error::{ConnectionError, ConsumerError};
+use pulsar::proto::MessageIdData;
+use pulsar::{Consumer, ConsumerOptions, Error, SubType, TokioExecutor};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::client::Client;
+use super::message::incoming;
+use super::position::Position;
+use crate::filling::Filling;
+
+/// The flow permits, and the size of the client's queue.
+const PREFETCH: u32 = 4000;
+/// The client answers no query while its queue is full, and only a read empties it.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Reader {
+    client: Client,
+    consumer: Consumer<Vec<u8>, TokioExecutor>,
+    split: String,
+    /// The last message that was returned, by this reader or an earlier one.
+    position: Option<Position>,
+    /// Whether it has skipped messages, and has not yet seen the one at `position`.
+    is_skipping: bool,
+    /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
+    complete: Option<MessageIdData>,
+    unacknowledged: VecDeque<Option<MessageIdData>>,
+    partitions: usize,
+    count_partitions_at: Instant,
+}
+
+impl Reader {
+    pub(super) async fn open(
+        client: Client,
+        split: &str,
+        subscription: &str,
+        position: Option<&[u8]>,
+    ) -> Result<Self, ConnectError> {
+        let invalid = || ConnectError::fatal(format!("the stored position of {split} is not one of Pulsar"));
+        let position = position
+            .map(|bytes| Position::parse(bytes).ok_or_else(invalid))
+            .transpose()?;
+        let partitions = client.partitions().await?.len();
+        let options = ConsumerOptions::default().with_initial_position(InitialPosition::Earliest);
+        let builder = (client.pulsar.consumer())
+            .with_topic(split)
+            .with_subscription(subscription)
+            .with_subscription_type(SubType::Exclusive)
+            .with_batch_size(PREFETCH)
+            .with_options(options.with_receiver_queue_size(PREFETCH));
+        Ok(Self {
+            consumer: builder.build().await.map_err(|error| client.topic.error(&error))?,
+            client,
+            split: split.into(),
+            position,
+            is_skipping: false,
+            complete: None,
+            unacknowledged: VecDeque::new(),
+            partitions,
+            count_partitions_at: Instant::now() + PARTITIONS_INTERVAL,
+        })
+    }
+
+    /// Returns whether the message is new. The broker repeats unacknowledged ones, also when the client reconnects.
+    fn advance(&mut self, id: &MessageIdData, payload: &pulsar::Payload) -> Result<bool, ConnectError> {
+        let found = Position::new(id, payload.metadata.publish_time);
+        let is_new = self.position.is_none_or(|position| found.id() > position.id());
+        if is_new && self.is_skipping {
+            return Err(self.foreign_position());
+        }
+        self.is_skipping = !is_new && self.position != Some(found);
+        if is_new {
+            self.position = Some(found);
+        }
+        // Skipped messages are acknowledged only once it is certain that they were the stored ones.
+        if found.index + 1 >= payload.metadata.num_messages_in_batch() as u32 && !self.is_skipping {
+            self.complete = Some(MessageIdData {
+                batch_index: None,
+                ..id.clone()
+            });
+        }
+        Ok(is_new)
+    }
+
+    fn foreign_position(&self) -> ConnectError {
+        ConnectError::fatal(format!(
+            "{} does not have the message at the stored position, but has earlier ones, so it is probably in another \
+             cluster now; rename the source or reset the application to read it from the start",
+            self.split
+        ))
+    }
+
+    async fn is_at_end(&mut self) -> Result<bool, ConnectError> {
+        let Ok(last) = timeout(QUERY_TIMEOUT, self.consumer.get_last_message_id()).await else {
+            return Ok(false);
+        };
+        let last = last.map_err(|error| self.client.topic.error(&error))?;
+        let Some(last) = last.first() else { return Ok(false) };
+        let end = Position::new(last, 0);
+        // A partition without entries reports the entry -1.
+        if last.entry_id == u64::MAX {
+            return Ok(true);
+        }
+        if self.is_skipping && self.position.is_some_and(|position| end.entry < position.entry) {
+            return Err(self.foreign_position());
+        }
+        match self.position {
+            Some(position) if position.entry == end.entry => Ok(position.index >= end.index),
+            // The subscription may be past entries that this source never saw, because they expired or were skipped.
+            _ => self.has_no_backlog().await,
+        }
+    }
+
+    async fn has_no_backlog(&mut self) -> Result<bool, ConnectError> {
+        let Ok(statistics) = timeout(QUERY_TIMEOUT, self.consumer.get_stats()).await else {
+            return Ok(false);
+        };
+        let statistics = statistics.map_err(|error| self.client.topic.error(&error))?;
+        Ok(statistics.first().is_some_and(|first| first.msg_backlog == Some(0)))
+    }
+
+    /// Splits are fixed at start-up, so the messages of a new partition would remain unread.
+    async fn check_partitions(&mut self) -> Result<(), ConnectError> {
+        self.count_partitions_at = Instant::now() + PARTITIONS_INTERVAL;
+        match self.client.partitions().await?.len() {
+            count if count == self.partitions => Ok(()),
+            count => Err(ConnectError::fatal(format!(
+                "{} now has {count} partitions; restart the application to read them all",
+                self.client.topic
+            ))),
+        }
+    }
+
+    async fn acknowledge_through(&mut self, entry: Option<MessageIdData>) -> Result<(), ConnectError> {
+        let Some(entry) = entry else { return Ok(()) };
+        let sent = self.consumer.cumulative_ack_with_id(&self.split, entry).await;
+        sent.map_err(|error| self.client.topic.lost(error))
+    }
+
+    /// The client omits an entry that it cannot decode, and continues with the next.
+    fn not_received(&self, error: &Error) -> ConnectError {
+        match error {
+            Error::Consumer(ConsumerError::Io(_)) | Error::Connection(ConnectionError::Decoding(_)) => {
+                ConnectError::fatal(format!(
+                    "cannot decode the next entry of {}; its producer must not use Snappy, zlib or encryption, or \
+                     compress chunks. Skip it with `pulsar-admin topics skip`",
+                    self.split
+                ))
+            }
+            _ => self.client.topic.error(error),
+        }
+    }
+}
+
+#[async_trait]
+impl SourceReader for Reader {
+    async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        if Instant::now() >= self.count_partitions_at {
+            self.check_partitions().await?;
+        }
+        let mut filling = Filling::new(limit);
+        while filling.has_room() {
+            let Ok(next) = timeout_at(filling.deadline, self.consumer.next()).await else {
+                break;
+            };
+            let next = next.ok_or_else(|| self.client.topic.lost("the consumer was closed"))?;
+            let message = next.map_err(|error| self.not_received(&error))?;
+            if self.advance(message.message_id(), &message.payload)? {
+                filling.push(incoming(message.payload));
+            }
+        }
+        let has_room = filling.has_room();
+        let mut batch = filling.finish();
+        if !batch.messages.is_empty() {
+            batch.position = self.position.map(|position| position.to_string().into_bytes());
+            self.unacknowledged.push_back(self.complete.take());
+        } else if self.unacknowledged.is_empty() {
+            let skipped = self.complete.take();
+            self.acknowledge_through(skipped).await?;
+        }
+        // Reads during a commit are frequent, and the backlog still counts the batch that is being committed.
+        let is_waiting = batch.messages.is_empty() && !self.unacknowledged.is_empty();
+        batch.caught_up = has_room && !is_waiting && self.is_at_end().await?;
+        Ok(batch)
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), ConnectError> {
+        let entry = self.unacknowledged.pop_front().flatten();
+        self.acknowledge_through(entry).await
+    }
+}

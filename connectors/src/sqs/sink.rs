@@ -1,0 +1,85 @@
+//! Sends records in concurrent batch requests.
+
+use std::hash::{BuildHasher, RandomState};
+
+use futures::future::try_join_all;
+use millstream::connect::{ConnectError, SinkPartition, SinkRecord, SinkWriter};
+use millstream::prelude::async_trait;
+
+use super::client::Client;
+use super::message::Outgoing;
+use super::{CONCURRENCY, REQUEST_MESSAGES};
+
+/// The limit of a message, and of all messages of a request.
+const MAX_BYTES: usize = 1 << 20;
+/// Several messages share a request only up to the earlier limit, which other implementations still have.
+const SHARED_BYTES: usize = 256 << 10;
+
+pub(super) struct Writer {
+    client: Client,
+    partition: SinkPartition,
+    max_bytes: usize,
+    base64: bool,
+}
+
+impl Writer {
+    pub(super) async fn open(client: Client, partition: SinkPartition, base64: bool) -> Result<Self, ConnectError> {
+        let max_bytes = client.attributes().await?.number("MaximumMessageSize");
+        Ok(Self {
+            client,
+            partition,
+            max_bytes: max_bytes.map_or(MAX_BYTES, |bytes| bytes as usize),
+            base64,
+        })
+    }
+
+    fn convert(&self, record: &SinkRecord) -> Result<Outgoing, String> {
+        let fifo = self.client.queue_name().ends_with(".fifo");
+        let message = Outgoing::new(record, &self.partition, fifo, self.base64)?;
+        match message.bytes <= self.max_bytes {
+            true => Ok(message),
+            false => Err(format!(
+                "its {} bytes exceed the limit of {}",
+                message.bytes, self.max_bytes
+            )),
+        }
+    }
+
+    /// Sends one request after another, which keeps the order of a message group.
+    async fn send(&self, mut messages: &[Outgoing]) -> Result<(), ConnectError> {
+        while !messages.is_empty() {
+            let mut bytes = 0;
+            let fitting = messages.iter().take(REQUEST_MESSAGES).take_while(|message| {
+                bytes += message.bytes;
+                bytes <= SHARED_BYTES
+            });
+            let (request, rest) = messages.split_at(fitting.count().max(1));
+            self.client.batch("SendMessageBatch", request, &[]).await?;
+            messages = rest;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SinkWriter for Writer {
+    async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        let count = records.len().div_ceil(REQUEST_MESSAGES).clamp(1, CONCURRENCY);
+        let mut lanes: Vec<Vec<Outgoing>> = (0..count).map(|_| Vec::new()).collect();
+        let hasher = RandomState::new();
+        // Nothing is sent before all records are converted, so a rejection causes no duplicates.
+        for (index, record) in records.iter().enumerate() {
+            let message = self.convert(record).map_err(|reason| {
+                let queue = self.client.queue_name();
+                ConnectError::rejected(format!("the SQS queue {queue} cannot take the record: {reason}"))
+            })?;
+            let lane = match &message.message_group_id {
+                Some(group) => hasher.hash_one(group) as usize,
+                None => index / REQUEST_MESSAGES,
+            };
+            lanes[lane % count].push(message);
+        }
+        let sends: Vec<_> = lanes.iter().map(|lane| self.send(lane)).collect();
+        try_join_all(sends).await.map(drop)
+    }
+}

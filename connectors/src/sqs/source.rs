@@ -1,0 +1,229 @@
+//! Receives with concurrent long polls, keeps the messages hidden, and deletes them after their commit.
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use millstream::connect::{Batch, ConnectError, Limit, Message, SourceReader};
+use millstream::prelude::async_trait;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::runtime::Handle;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, timeout_at};
+
+use super::client::Client;
+use super::message::Incoming;
+use super::{CONCURRENCY, REQUEST_MESSAGES};
+use crate::filling::Filling;
+
+/// After a full response, a read waits this long for the next one.
+const RESPONSE_GAP: Duration = Duration::from_millis(30);
+/// How long a read keeps collecting full responses.
+const COLLECT: Duration = Duration::from_millis(200);
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// The visibility timeout has passed, so there is nothing left to extend or release.
+const EXPIRED: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
+
+/// The right to delete a message.
+struct Lease {
+    receipt: String,
+    renewed_at: Instant,
+}
+
+type Received = Vec<(Message, Lease)>;
+
+pub(super) struct Reader {
+    client: Client,
+    visibility_timeout: Duration,
+    base64: bool,
+    /// The shortest long poll takes a second, so polls outlive a read.
+    polls: JoinSet<Result<Received, ConnectError>>,
+    /// The number of polls to keep in flight. It grows with full responses, because SQS charges for empty ones too.
+    width: usize,
+    /// Received, but not yet in a batch.
+    surplus: VecDeque<(Message, Lease)>,
+    unacknowledged: VecDeque<Vec<Lease>>,
+    count_at: Instant,
+}
+
+impl Reader {
+    pub(super) fn new(client: Client, visibility_timeout: Duration, base64: bool) -> Self {
+        Self {
+            client,
+            visibility_timeout,
+            base64,
+            polls: JoinSet::new(),
+            width: 1,
+            surplus: VecDeque::new(),
+            unacknowledged: VecDeque::new(),
+            count_at: Instant::now(),
+        }
+    }
+
+    fn start_polls(&mut self, limit: Limit) {
+        while self.polls.len() < self.width.min(limit.messages.div_ceil(REQUEST_MESSAGES)) {
+            let poll = receive(self.client.clone(), self.visibility_timeout, self.base64);
+            self.polls.spawn(poll);
+        }
+    }
+
+    /// Returns whether the response was full.
+    fn accept(&mut self, poll: Result<Result<Received, ConnectError>, JoinError>) -> Result<bool, ConnectError> {
+        let received = poll.map_err(|_| ConnectError::unavailable("a request to SQS was aborted"))??;
+        let is_full = received.len() == REQUEST_MESSAGES;
+        // A small limit keeps fewer polls in flight. A larger width would then only take longer to shrink.
+        let doubled = self.width.max(2 * (self.polls.len() + 1));
+        self.width = if is_full { doubled } else { self.width - 1 }.clamp(1, CONCURRENCY);
+        self.surplus.extend(received);
+        Ok(is_full)
+    }
+
+    /// Returns the next messages. Their leases go to the last unacknowledged batch, where `drop` finds them.
+    async fn fill(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        let mut filling = Filling::new(limit);
+        let mut collect_until = None;
+        let mut was_full = self.surplus.len() >= REQUEST_MESSAGES;
+        loop {
+            while filling.has_room()
+                && let Some((message, lease)) = self.surplus.pop_front()
+                && let Some(leases) = self.unacknowledged.back_mut()
+            {
+                filling.push(message);
+                leases.push(lease);
+            }
+            if !filling.has_room() {
+                break;
+            }
+            if was_full {
+                let now = Instant::now();
+                filling.deadline = (now + RESPONSE_GAP).min(*collect_until.get_or_insert(now + COLLECT));
+            }
+            self.start_polls(limit);
+            let Ok(Some(poll)) = timeout_at(filling.deadline, self.polls.join_next()).await else {
+                break;
+            };
+            was_full = self.accept(poll)?;
+        }
+        Ok(filling.finish())
+    }
+
+    /// An empty poll proves nothing: the messages of a crashed reader are hidden, and so are their FIFO groups.
+    async fn count_backlog(&mut self, batch: &mut Batch) -> Result<(), ConnectError> {
+        let attributes = self.client.attributes().await?;
+        self.count_at = Instant::now() + COUNT_INTERVAL;
+        let counts = ["", "NotVisible", "Delayed"].map(|kind| format!("ApproximateNumberOfMessages{kind}"));
+        let stored: u64 = counts.iter().filter_map(|name| attributes.number(name)).sum();
+        let read: usize = self.unacknowledged.iter().map(Vec::len).sum();
+        let backlog = stored.saturating_sub(read as u64).max(self.surplus.len() as u64);
+        batch.backlog = Some(backlog);
+        // The counts lag behind a burst, which full responses reveal.
+        batch.caught_up = backlog == 0 && self.width == 1;
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SourceReader for Reader {
+    async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        self.keep_alive().await?;
+        self.unacknowledged.push_back(Vec::new());
+        let mut batch = self.fill(limit).await?;
+        self.unacknowledged.retain(|leases| !leases.is_empty());
+        if Instant::now() >= self.count_at {
+            self.count_backlog(&mut batch).await?;
+        }
+        Ok(batch)
+    }
+
+    async fn acknowledge(&mut self) -> Result<(), ConnectError> {
+        let leases = self.unacknowledged.pop_front().unwrap_or_default();
+        let receipts: Vec<_> = leases.iter().map(|lease| lease.receipt.as_str()).collect();
+        update(&self.client, &receipts, None).await
+    }
+
+    async fn keep_alive(&mut self) -> Result<(), ConnectError> {
+        while let Some(poll) = self.polls.try_join_next() {
+            self.accept(poll)?;
+        }
+        let (now, timeout) = (Instant::now(), self.visibility_timeout);
+        let surplus = self.surplus.iter_mut().map(|(_, lease)| lease);
+        let mut receipts = Vec::new();
+        for lease in self.unacknowledged.iter_mut().flatten().chain(surplus) {
+            if now - lease.renewed_at >= timeout / 3 {
+                lease.renewed_at = now;
+                receipts.push(lease.receipt.as_str());
+            }
+        }
+        update(&self.client, &receipts, Some(timeout)).await
+    }
+}
+
+/// Makes the messages visible again, so that the next owner need not wait for their timeout.
+impl Drop for Reader {
+    fn drop(&mut self) {
+        let Ok(runtime) = Handle::try_current() else { return };
+        let (client, mut polls) = (self.client.clone(), take(&mut self.polls));
+        let mut leases: Vec<_> = self.unacknowledged.drain(..).flatten().collect();
+        leases.extend(self.surplus.drain(..).map(|(_, lease)| lease));
+        runtime.spawn(async move {
+            // A pending poll would receive the released messages again.
+            while let Some(poll) = polls.join_next().await {
+                leases.extend(poll.into_iter().flatten().flatten().map(|(_, lease)| lease));
+            }
+            let receipts: Vec<_> = leases.iter().map(|lease| lease.receipt.as_str()).collect();
+            // After a failure, the timeout releases them.
+            let _ = update(&client, &receipts, Some(Duration::ZERO)).await;
+        });
+    }
+}
+
+async fn receive(client: Client, visibility_timeout: Duration, base64: bool) -> Result<Received, ConnectError> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "PascalCase")]
+    struct Response {
+        #[serde(default)]
+        messages: Vec<Incoming>,
+    }
+    let parameters = json!({
+        "MaxNumberOfMessages": REQUEST_MESSAGES,
+        "WaitTimeSeconds": 1,
+        "VisibilityTimeout": visibility_timeout.as_secs(),
+        "MessageSystemAttributeNames": ["SentTimestamp", "MessageGroupId"],
+        "MessageAttributeNames": ["All"],
+    });
+    let response: Response = client.call("ReceiveMessage", parameters).await?;
+    let renewed_at = Instant::now();
+    let messages = response.messages.into_iter().map(|message| message.convert(base64));
+    let leased = messages.map(|(message, receipt)| (message, Lease { receipt, renewed_at }));
+    Ok(leased.collect())
+}
+
+/// Sets the visibility timeout of messages, or deletes them if there is none.
+async fn update(client: &Client, receipts: &[&str], visibility_timeout: Option<Duration>) -> Result<(), ConnectError> {
+    let (action, harmless) = match visibility_timeout {
+        Some(_) => ("ChangeMessageVisibilityBatch", &EXPIRED[..]),
+        // An undeleted message may return only after the whole backlog. A failure makes the runtime keep its ID.
+        None => ("DeleteMessageBatch", &[][..]),
+    };
+    let mut entries = Vec::with_capacity(receipts.len());
+    for (index, receipt) in receipts.iter().enumerate() {
+        let mut entry = json!({"Id": index.to_string(), "ReceiptHandle": receipt});
+        if let Some(timeout) = visibility_timeout {
+            entry["VisibilityTimeout"] = timeout.as_secs().into();
+        }
+        entries.push(entry);
+    }
+    let lane_size = entries.len().div_ceil(CONCURRENCY * REQUEST_MESSAGES).max(1) * REQUEST_MESSAGES;
+    let mut lanes = Vec::new();
+    for lane in entries.chunks(lane_size) {
+        lanes.push(async move {
+            for request in lane.chunks(REQUEST_MESSAGES) {
+                client.batch(action, request, harmless).await?;
+            }
+            Ok::<_, ConnectError>(())
+        });
+    }
+    try_join_all(lanes).await.map(drop)
+}

@@ -1,0 +1,62 @@
+//! What an application on the in-process cluster does with bad input, and what it and the client crates log.
+
+use millstream::connect::{Sink, Source, SourceOptions};
+
+use crate::support::application::{Application, DEAD, TOPIC};
+
+/// Passes the `log` records of the client crates to the search for secrets.
+struct Bridge;
+
+impl log::Log for Bridge {
+    fn enabled(&self, metadata: &log::Metadata) -> bool {
+        // It shows payloads, as the manual says.
+        metadata.target() != "pulsar::consumer::engine" || metadata.level() < log::Level::Debug
+    }
+
+    fn log(&self, record: &log::Record) {
+        if self.enabled(record.metadata()) {
+            tracing::trace!("{}", record.args());
+        }
+    }
+
+    fn flush(&self) {}
+}
+
+pub(crate) fn log_clients_at(level: log::LevelFilter) {
+    let _ = log::set_logger(&Bridge);
+    log::set_max_level(level);
+}
+
+fn application() -> Application {
+    log_clients_at(log::LevelFilter::Debug);
+    Application::new()
+}
+
+pub(crate) async fn fails_to_start(source: impl Source, text: &str) {
+    let app = application();
+    app.fails_to_start(app.builder().source(TOPIC, source), text).await;
+}
+
+/// The source has an invalid message for each reason, in that order, and then the valid message `good`.
+pub(crate) async fn invalid_messages_stop_it_or_become_dead_letters(source: impl Source + Clone, reasons: &[&str]) {
+    let app = application();
+    app.stops(app.builder().source(TOPIC, source.clone()), reasons[0]).await;
+    assert!(app.values().is_empty());
+    // The second run would find a message that the system keeps delivering.
+    for _ in 0..2 {
+        let lenient = SourceOptions::new(source.clone()).dead_letter_topic(DEAD);
+        app.run(app.builder().source(TOPIC, lenient)).await;
+    }
+    assert_eq!(app.values(), ["good"]);
+    app.assert_dead_letters(reasons);
+}
+
+/// Publishes the values, of which the sink rejects one for each reason.
+pub(crate) async fn publishes(sink: impl Sink + Clone, values: &[&str], reasons: &[&str]) {
+    let app = application();
+    app.write(&values.iter().map(|value| ("card", *value)).collect::<Vec<_>>());
+    for _ in 0..2 {
+        app.run(app.lenient().sink(TOPIC, sink.clone())).await;
+    }
+    app.assert_dead_letters(reasons);
+}
