@@ -13,8 +13,8 @@ const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redi
 
 /// Maven fetches the other servers.
 fn ensure_prerequisites() -> Result {
-    use Need::{Compiler, Java, Maven, Postgres, Protoc, RabbitMq, Redis};
-    servers::ensure(&[Compiler, Protoc, Java, Maven, Postgres, RabbitMq, Redis])
+    use Need::{Compiler, Java, JavaCompiler, Maven, Postgres, Protoc, RabbitMq, Redis};
+    servers::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])
 }
 
 /// Selects only this package, so that neither RocksDB nor librdkafka is compiled again for other features of their dependencies.

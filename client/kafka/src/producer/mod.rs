@@ -241,6 +241,10 @@ impl Producer for NativeProducer {
             Some(transaction) if !transaction.is_open() => return Err(wrong_state("no transaction has been begun")),
             _ => {}
         }
+        if self.accumulator.is_empty() {
+            // An idle producer may not have been served for longer than the delivery timeout.
+            self.accumulator.tick(Instant::now());
+        }
         let timestamp = record.timestamp.unwrap_or_else(wall_ms);
         match self.accumulator.push(record, timestamp) {
             Pushed::Taken => Ok(Sent::Queued),

@@ -119,6 +119,17 @@ fn throttled_time_does_not_count_towards_the_request_timeout() {
 }
 
 #[test]
+fn idle_time_does_not_count_towards_the_delivery_timeout() {
+    let mock = Mock::start(0);
+    let properties = [SHORT_TIMEOUT, ("delivery.timeout.ms", "2000")];
+    let mut producer = producer(&mock.connect(&[0], &properties), None);
+    write(&mut *producer, 8).unwrap();
+    std::thread::sleep(Duration::from_millis(2_100));
+    write(&mut *producer, 8).unwrap();
+    assert_eq!(mock.state().sequences, [2; 8]);
+}
+
+#[test]
 fn the_batch_limit_of_a_topic_is_learned_once() {
     let mock = Mock::start(0);
     mock.state().max_message_bytes = Some(64_000);
