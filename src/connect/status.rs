@@ -167,10 +167,19 @@ impl StatusEntry {
 
     /// Like `update`, after progress.
     pub(crate) fn advance(&self, now: Duration, change: impl FnOnce(&mut Status)) {
+        let mut has_recovered = false;
         self.update(|status| {
+            has_recovered = status.activity == Activity::Retrying;
             (status.activity, status.progress_at) = (Activity::Running, now);
             change(status);
         });
+        if has_recovered {
+            tracing::info!(
+                name = self.key.name,
+                part = self.key.part,
+                "a source or sink has recovered"
+            );
+        }
     }
 }
 

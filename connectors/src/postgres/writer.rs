@@ -80,7 +80,7 @@ impl Writer {
             .is_empty()
         {
             let message = format!(
-                "another writer has changed the offset of {name} in {}",
+                "another writer has changed the offset of {name} in {}, or it was deleted",
                 self.table.offsets
             );
             return Err(ConnectError::unavailable(message));
@@ -123,8 +123,13 @@ impl Writer {
                     .is_err_and(|e| e.kind() == error.kind())
                 {
                     let column = &self.table.columns[index];
+                    let origin = if index < self.table.key_length {
+                        ", which takes the record's key"
+                    } else {
+                        ""
+                    };
                     return ConnectError::rejected(format!(
-                        "{error}; column {} of type {}",
+                        "{error}; column {} of type {}{origin}",
                         column.name, column.sql_type
                     ));
                 }

@@ -46,9 +46,15 @@ impl Reader {
     /// Uses a transaction, so that the extent describes the stream that the entries came from.
     async fn fetch(&mut self, count: usize) -> Result<(Extent, Vec<(EntryId, Fields)>), ConnectError> {
         let mut commands = redis::pipe();
-        commands.atomic().cmd("XINFO").arg("STREAM").arg(&self.name);
+        // Not `atomic()`, which panics in a debug build if the server rejects MULTI.
+        commands.cmd("MULTI").ignore();
+        commands.cmd("XINFO").arg("STREAM").arg(&self.name).ignore();
         let after = format!("({}", self.position.id);
-        commands.cmd("XRANGE").arg((&self.name, after, "+", "COUNT", count));
+        commands
+            .cmd("XRANGE")
+            .arg((&self.name, after, "+", "COUNT", count))
+            .ignore();
+        commands.cmd("EXEC");
         let mut result = self.connection.query_all(&commands).await;
         if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Fatal) {
             if !self.connection.has_stream(&self.name).await? {
@@ -57,7 +63,7 @@ impl Reader {
             // The stream may have been created since the failure.
             result = self.connection.query_all(&commands).await;
         }
-        let (info, entries): (HashMap<String, Value>, Value) = result?;
+        let ((info, entries),): ((HashMap<String, Value>, Value),) = result?;
         let parsed = extent(&info).zip(array(entries).and_then(|all| all.into_iter().map(entry).collect()));
         parsed.ok_or_else(|| {
             self.connection

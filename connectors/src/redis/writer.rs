@@ -222,7 +222,7 @@ impl SinkWriter for Writer {
         if !self.connection.query::<bool>(&script).await? {
             let key = &self.offset_key;
             return Err(ConnectError::unavailable(format!(
-                "another writer has changed the offset in {key}"
+                "another writer has changed the offset in {key}, or it was deleted"
             )));
         }
         self.stored = next;

@@ -1,6 +1,6 @@
 //! URLs, credentials and TLS.
 
-use millstream::connect::{ConnectErrorKind::*, Sink};
+use millstream::connect::{ConnectErrorKind::*, Sink, Source};
 use millstream_connectors::Redis;
 use millstream_test_broker::{RedisServer, free_ports};
 
@@ -50,6 +50,7 @@ async fn credentials_and_the_database_come_from_the_url() {
     check(&url(":s3cret@", "")).await.unwrap();
     let plain = url("", "");
     assert_fails(check(&plain).await, Fatal, "REDIS_PASSWORD");
+    assert_fails(Redis::stream(&plain, "s").splits().await, Fatal, "REDIS_PASSWORD");
     server.kill();
     assert_fails(check(&plain).await, Unavailable, "refused");
 }

@@ -30,7 +30,7 @@ fn topology(payments: Consumed<String, Payment>, limit: i64) -> Result<Topology,
         cents_30d: recent[month],
     });
     decisions.reply();
-    decisions.to("decisions");
+    decisions.to(Produced::topic("decisions").with_history());
     builder.build()
 }
 
@@ -95,8 +95,9 @@ async fn the_service_is_back_tested_starts_warm_decides_and_keeps_its_state_in_a
 
     app.until_caught_up(minutes(1)).await?;
     let logged = cluster.read("decisions", StringSerde, json::<Decision>())?;
-    let totals: Vec<_> = logged.iter().map(|(_, decision)| decision.cents_30d).collect();
-    assert_eq!(totals, [98_000, 106_000, 114_000, 122_000]);
+    let of_ann = logged.iter().filter(|(card, _)| card == "ann");
+    let totals: Vec<_> = of_ann.map(|(_, decision)| decision.cents_30d).collect();
+    assert_eq!(totals, [60_000, 90_000, 98_000, 106_000, 114_000, 122_000]);
     Ok(app.close(CloseOptions::default()).await?)
 }
 

@@ -166,13 +166,22 @@ pub(super) enum FromWriter {
 pub(super) async fn write(
     mut port: Port<Vec<SinkRecord>, FromWriter>,
     sink: Arc<dyn Sink>,
-    partition: SinkPartition,
+    (partition, has_published): (SinkPartition, bool),
 ) -> Outcome {
     let executor = port.executor.clone();
     let mut writer = call(&*executor, sink.open(&partition)).await?;
     port.reply(FromWriter::Opened(writer.next_offset()));
+    let mut lacks_offset = has_published && writer.next_offset().is_none();
     while let Some(records) = port.commands.next().await {
         let written = call(&*executor, writer.write(&records)).await;
+        // Only a write shows that the target stores offsets at all.
+        if lacks_offset && writer.next_offset().is_some() {
+            lacks_offset = false;
+            tracing::warn!(
+                sink = partition.name,
+                "the target had no offset, so it may lack earlier records; to fill it again, give the sink a new name"
+            );
+        }
         port.reply(match written {
             Ok(()) => FromWriter::Written(records),
             Err(error) if error.kind() == ConnectErrorKind::Rejected => FromWriter::Rejected(records, error),

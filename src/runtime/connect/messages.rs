@@ -69,7 +69,7 @@ pub(super) fn convert(
     };
     let (key, timestamp, problem) = match checked {
         Ok((key, time)) => (key, time, None),
-        Err(problem) => (message.key, now_ms, Some(problem)),
+        Err(problem) => (message.key, now_ms, Some(with_id(problem, message.id.as_deref()))),
     };
     let record = SourceRecord {
         partition: 0,
@@ -79,6 +79,14 @@ pub(super) fn convert(
         headers: message.headers,
     };
     (record, problem)
+}
+
+/// The ID lets an operator find the message in its system. A publisher may have chosen it.
+fn with_id(problem: String, id: Option<&[u8]>) -> String {
+    match id {
+        Some(id) if !id.is_empty() => format!("{problem} (message ID {})", id[..id.len().min(80)].escape_ascii()),
+        _ => problem,
+    }
 }
 
 fn key_and_time(

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::{ErrorClass, Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
     error::{Error, ErrorKind, Result},
+    log_throttle,
     runtime::{
         deployment::{Attempt, Failure},
         sources::{SourceRecord, pending, resolve},
@@ -67,7 +68,14 @@ impl Item {
         let header = |name: String, value: &str| (name, Some(value.as_bytes().to_vec()));
         match (self.target, self.omissions) {
             (Target::Topic, _) if route.dead_letters.is_some() => {
-                tracing::warn!(topic = route.topic, problem, "a message goes to the dead-letter topic");
+                if let Some(repeated) = log_throttle::left_out(&format!("dead letters of {}", route.topic)) {
+                    tracing::warn!(
+                        topic = route.topic,
+                        problem,
+                        repeated,
+                        "a message goes to the dead-letter topic"
+                    );
+                }
                 let origin = route.origin.iter().map(|(name, value)| (*name, value));
                 let all = origin.chain([("message", problem), ("topic", &route.topic)]);
                 (record.headers).extend(all.map(|(name, value)| header(format!("{ERROR_PREFIX}{name}"), value)));
@@ -77,7 +85,7 @@ impl Item {
             (Target::Topic, _) => {
                 let message = format!("a message cannot be written to {}: {problem}", route.topic);
                 return Err(Error::new(ErrorKind::Processing, message)
-                    .advised("remove the message from its system, or set SourceOptions::dead_letter_topic"));
+                    .advised("set SourceOptions::dead_letter_topic, or remove the message if its system has it"));
             }
             (Target::DeadLetters, 0) => {
                 (record.value, self.omissions) = (None, 1);

@@ -154,7 +154,8 @@ impl SinkWorker {
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
-        let body = |port| adapter::write(port, self.plan.adapter.clone(), partition);
+        let has_published = self.offset.as_ref().is_some_and(|offset| offset.written > first);
+        let body = |port| adapter::write(port, self.plan.adapter.clone(), (partition, has_published));
         self.stage = Stage::Opening(AdapterTask::spawn(&endpoint.executor, &cx.waker, body), topic_id);
         Ok(())
     }

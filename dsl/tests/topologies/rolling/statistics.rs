@@ -143,7 +143,8 @@ fn compare_with_model(seed: u64, records: i64) {
         let delay = random.below(settings.grace + 4) * i64::from(random.below(disorder) == 0);
         let (key, value, time) = (random.key(), random.below(2 * spread) - spread, (now - delay).max(0));
         clock = time.max(clock);
-        let preview = (random.below(4) == 0).then(|| driver.preview(&query, &key, &value, time));
+        // Before the first record of its store, a preview calls no feature complete.
+        let preview = (random.below(4) == 0 && n > 0).then(|| driver.preview(&query, &key, &value, time));
         let result = pipe_one(&driver, &key, value, time);
         assert_eq!(result.is_some(), time >= clock - settings.grace, "{place}");
         if let Some(result) = result {
