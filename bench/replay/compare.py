@@ -52,7 +52,7 @@ def measure(command: list[str]) -> Usage:
 def sql(statements: str, **paths: Path) -> Usage:
     """Runs in a child process, because the peak memory of a later child would include that of this one."""
     code = "import duckdb, sys; duckdb.connect(config={'temp_directory': sys.argv[2]})"
-    code += ".execute(sys.argv[1], dict(zip(sys.argv[3::2], sys.argv[4::2])))"
+    code += ".execute('SET enable_progress_bar = false').execute(sys.argv[1], dict(zip(sys.argv[3::2], sys.argv[4::2])))"
     spill = paths["output"].with_name("spill")
     pairs = [str(part) for pair in paths.items() for part in pair]
     return measure([sys.executable, "-c", code, statements, str(spill), *pairs])
