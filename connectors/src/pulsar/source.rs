@@ -19,7 +19,7 @@ use crate::filling::Filling;
 
 /// The flow permits, and the size of the client's queue.
 const PREFETCH: u32 = 4000;
-/// The client answers no query while its queue is full, and only a read empties it.
+/// The client responds to no query while its queue is full, and only a read empties it.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 

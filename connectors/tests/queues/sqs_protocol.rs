@@ -33,7 +33,7 @@ struct Script {
 }
 
 impl Script {
-    /// Answers one connection with each response.
+    /// Sends each response on a connection of its own.
     fn serve(responses: Vec<(u16, &'static str)>) -> Self {
         let (certificates, listener) = (Certificates::create(), TcpListener::bind("127.0.0.1:0").unwrap());
         let key = PrivateKeyDer::from_pem_file(certificates.path("server.key")).unwrap();

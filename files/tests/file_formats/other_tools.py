@@ -135,7 +135,7 @@ def write_flat(directory):
 
 
 def tables(path):
-    """Reads a file with each tool. Only Polars is told to infer the types from all rows, instead of the first hundred."""
+    """Reads a file with each tool. Only Polars is configured to infer the types from all rows, instead of the first hundred."""
     yield "DuckDB", duckdb.sql(f"FROM '{path}'").to_arrow_table()
     if ".parquet" in path.suffixes:
         yield "pyarrow", pq.read_table(path)

@@ -1,4 +1,4 @@
-//! Writes to a sink as successive owners do, and compares the target with what they were told.
+//! Writes to a sink as successive owners do, and compares the target with the results of their writes.
 
 use std::{collections::BTreeMap, time::SystemTime};
 

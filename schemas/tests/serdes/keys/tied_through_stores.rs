@@ -1,4 +1,4 @@
-//! An application whose records pass a store or another repartition topic on their way to a join with another producer's topic.
+//! An application whose records pass a store or another repartition topic before a join with another producer's topic.
 //!
 //! `files/keys-cd8736c/tied-through-stores/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::{fs, path::Path};
