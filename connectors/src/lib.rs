@@ -20,7 +20,7 @@ mod pulsar;
 mod rabbitmq;
 #[cfg(feature = "redis")]
 mod redis;
-#[cfg(any(feature = "activemq", feature = "pulsar", feature = "redis"))]
+#[cfg(any(feature = "activemq", feature = "pulsar", feature = "rabbitmq", feature = "redis"))]
 mod socket;
 #[cfg(feature = "sqs")]
 mod sqs;

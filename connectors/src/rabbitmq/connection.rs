@@ -1,6 +1,7 @@
 //! A connection to RabbitMQ with one channel, and the classification of its errors.
 
-use std::{io, net::Shutdown};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::{io, net::Shutdown, sync::Arc};
 
 use async_rs::TokioRuntime;
 use lapin::options::QueueDeclareOptions;
@@ -11,6 +12,7 @@ use millstream::connect::ConnectError;
 use socket2::{SockRef, Socket};
 use tcp_stream::{AsyncTcpStream, RustlsConnector};
 
+use super::relay;
 use crate::endpoint::{Endpoint, Server, UrlFormat};
 use crate::tls::is_tls_failure;
 
@@ -37,12 +39,17 @@ pub(super) struct Connection {
     endpoint: Endpoint,
     /// A second handle of the client's socket.
     socket: Option<Socket>,
+    /// Tells the next consumer whether this direct connection has failed.
+    has_failed: Option<Arc<AtomicBool>>,
 }
 
 impl Drop for Connection {
     /// A blocked client cannot send its request to close. Each retry of a write would keep a thread and a batch until
     /// the server recovers.
     fn drop(&mut self) {
+        if let Some(has_failed) = &self.has_failed {
+            has_failed.fetch_or(!self.client.status().connected(), Relaxed);
+        }
         if let Some(socket) = self.socket.as_ref().filter(|_| self.client.status().blocked()) {
             let _ = socket.shutdown(Shutdown::Both);
         }
@@ -50,22 +57,39 @@ impl Drop for Connection {
 }
 
 impl Connection {
-    /// Opens the socket itself, because the client's own TLS accepts only the process-wide crypto provider.
     pub(super) async fn open(server: &Server) -> Result<Self, ConnectError> {
+        Self::connect(server, false).await
+    }
+
+    /// Goes through the [`relay`] after any failed connection, because the client does not tell every caller that the cause
+    /// was an unreadable message.
+    pub(super) async fn for_consumer(server: &Server, has_failed: &Arc<AtomicBool>) -> Result<Self, ConnectError> {
+        let is_relayed = has_failed.load(Relaxed);
+        let mut connection = Self::connect(server, is_relayed).await?;
+        connection.has_failed = (!is_relayed).then(|| has_failed.clone());
+        Ok(connection)
+    }
+
+    /// Opens the socket itself, because the client's own TLS accepts only the process-wide crypto provider.
+    async fn connect(server: &Server, is_relayed: bool) -> Result<Self, ConnectError> {
         let endpoint = server.endpoint()?;
         let uri = uri(endpoint).map_err(|reason| ConnectError::fatal(format!("{endpoint}: {reason}")))?;
         let tls = endpoint.tls.as_ref().map(|files| files.client_config()).transpose()?;
         let runtime = TokioRuntime::tokio_current();
         let attempt = async {
             let failed = |error: lapin::Error| classify(endpoint, &error);
-            let addresses = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await;
-            let addresses: Vec<_> = addresses.map_err(|error| failed(error.into()))?.collect();
-            let mut socket = AsyncTcpStream::connect(&runtime, addresses).await;
+            let mut socket = if is_relayed {
+                relay::start(&runtime, crate::socket::connect(endpoint).await?).await
+            } else {
+                let addresses = tokio::net::lookup_host((endpoint.host.as_str(), endpoint.port)).await;
+                let addresses: Vec<_> = addresses.map_err(|error| failed(error.into()))?.collect();
+                AsyncTcpStream::connect(&runtime, addresses).await
+            };
             let handle = match &socket {
                 Ok(AsyncTcpStream::Plain(plain)) => SockRef::from(plain.get_ref()).try_clone().ok(),
                 _ => None,
             };
-            if let Some(tls) = tls {
+            if let Some(tls) = tls.filter(|_| !is_relayed) {
                 let plain = socket.map_err(|error| failed(error.into()))?;
                 socket = plain.into_rustls(&RustlsConnector::from(tls), &endpoint.host).await;
             }
@@ -83,6 +107,7 @@ impl Connection {
                 client,
                 endpoint: endpoint.clone(),
                 socket: handle,
+                has_failed: None,
             })
         };
         server.connect(attempt).await
@@ -101,7 +126,12 @@ impl Connection {
     }
 
     pub(super) fn classify(&self, error: &lapin::Error) -> ConnectError {
-        classify(&self.endpoint, error)
+        match error.kind() {
+            ErrorKind::ParsingError(_) if self.has_failed.is_some() => {
+                ConnectError::unavailable(format!("{} sent a message that the client cannot parse", self.endpoint))
+            }
+            _ => classify(&self.endpoint, error),
+        }
     }
 }
 
@@ -134,8 +164,7 @@ fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
         }
         ErrorKind::ParsingError(_) => {
             return ConnectError::fatal(format!(
-                "{endpoint} sent an unreadable frame; check the port and the scheme, and remove any message whose routing \
-                 key, property or header name is not UTF-8"
+                "{endpoint} sent an unreadable frame; check the port and the scheme"
             ));
         }
         _ if is_tls_failure(error) => {

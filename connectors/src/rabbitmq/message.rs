@@ -6,6 +6,8 @@ use lapin::types::{AMQPValue, FieldTable, ShortString};
 use millstream::connect::{Message, SinkRecord};
 use serde_json::Value;
 
+use super::relay::UNREADABLE;
+
 /// The property `timestamp` has only seconds. RabbitMQ's own interceptor sets this header too.
 const TIMESTAMP: &str = "timestamp_in_ms";
 const TOMBSTONE: &str = "tombstone";
@@ -31,6 +33,7 @@ pub(super) fn from_delivery(delivery: Delivery) -> Message {
             (TIMESTAMP, AMQPValue::LongLongInt(time)) => message.timestamp = Some(*time),
             (TIMESTAMP, AMQPValue::Timestamp(time)) => message.timestamp = (*time).try_into().ok(),
             (TOMBSTONE, AMQPValue::Boolean(true)) => drop(message.value.take_if(|body| body.is_empty())),
+            (UNREADABLE, _) => message.error = Some("its routing key, a property or a header name is not UTF-8".into()),
             _ => {}
         }
         message.headers.push((name.to_string(), header(value)));

@@ -3,8 +3,10 @@
 mod connection;
 mod message;
 mod reader;
+mod relay;
 mod writer;
 
+use std::sync::{Arc, atomic::AtomicBool};
 use std::time::Duration;
 
 use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWriter, Source, SourceReader};
@@ -29,6 +31,7 @@ impl RabbitMq {
             server: Server::new(url.as_ref(), &URL_FORMAT),
             name: name.into(),
             prefetch: 4_000,
+            has_failed: Arc::default(),
         }
     }
 
@@ -52,6 +55,7 @@ pub struct RabbitMqQueue {
     server: Server,
     name: String,
     prefetch: u16,
+    has_failed: Arc<AtomicBool>,
 }
 
 impl RabbitMqQueue {

@@ -24,7 +24,7 @@ pub(super) struct Reader {
 
 impl Reader {
     pub(super) async fn open(source: &RabbitMqQueue) -> Result<Self, ConnectError> {
-        let connection = Connection::open(&source.server).await?;
+        let connection = Connection::for_consumer(&source.server, &source.has_failed).await?;
         let (queue, channel) = (connection.name(&source.name)?, &connection.channel);
         // A previous owner holds earlier messages until the server notices that it is gone. An exclusive consumer would
         // wait too, but quorum queues do not have those.

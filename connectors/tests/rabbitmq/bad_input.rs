@@ -3,9 +3,12 @@
 use std::time::UNIX_EPOCH;
 
 use amqprs::BasicProperties;
+use amqprs::channel::{BasicPublishArguments, QueueBindArguments};
 use millstream::connect::SourceOptions;
 use millstream_connectors::RabbitMq;
 use millstream_test_broker::RabbitServer;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::client::Client;
 use crate::support::SECRET;
@@ -19,6 +22,55 @@ async fn invalid_messages_stop_the_application_or_become_dead_letters() {
     client.declare("q", "quorum").await;
     source(&client, &url).await;
     sink(&client, &url).await;
+    unreadable(&client, server.port(), &url).await;
+}
+
+/// Returns the port of a proxy that replaces `~~~~` with bytes that are not UTF-8, which no Rust client would send.
+async fn corrupting_proxy(port: u16) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let own_port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        let (mut from_client, mut to_client) = listener.accept().await?.0.into_split();
+        let (mut from_server, mut to_server) = TcpStream::connect(("127.0.0.1", port)).await?.into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_server, &mut to_client).await });
+        let mut bytes = Vec::with_capacity(1 << 16);
+        while from_client.read_buf(&mut bytes).await? > 0 {
+            while let Some(at) = bytes.windows(4).position(|window| window == b"~~~~") {
+                bytes[at] = 0xff;
+            }
+            to_server.write_all(&bytes).await?;
+            bytes.clear();
+        }
+        std::io::Result::Ok(())
+    });
+    own_port
+}
+
+async fn unreadable(client: &Client, port: u16, url: &str) {
+    let publisher = Client::connect(corrupting_proxy(port).await, "app", SECRET).await;
+    let binding = QueueBindArguments::new("q", "amq.fanout", "");
+    publisher.channel.queue_bind(binding).await.unwrap();
+    publisher.channel.tx_select().await.unwrap();
+    for (id, key, body) in [
+        ("1", "a", "before"),
+        ("~~~~", "a", SECRET),
+        ("2", "~~~~", SECRET),
+        ("3", "a", "after"),
+    ] {
+        let properties = BasicProperties::default().with_message_id(id).finish();
+        let route = BasicPublishArguments::new("amq.fanout", key);
+        let published = publisher.channel.basic_publish(properties, body.into(), route);
+        published.await.unwrap();
+    }
+    publisher.channel.tx_commit().await.unwrap();
+    let app = Application::new();
+    let source = || SourceOptions::new(RabbitMq::queue(url, "q")).arrival_time();
+    app.stops(app.builder().source(TOPIC, source()), "not UTF-8").await;
+    app.run(app.builder().source(TOPIC, source().dead_letter_topic(DEAD)))
+        .await;
+    assert_eq!(app.values(), ["before", "after"]);
+    app.assert_dead_letters(&["not UTF-8"; 2]);
+    assert!(client.take("q").await.is_empty());
 }
 
 async fn source(client: &Client, url: &str) {
