@@ -4,11 +4,16 @@ use fe2o3_amqp::Sender;
 use fe2o3_amqp::link::{DetachError, LinkStateError, SendError, SenderAttachError};
 use fe2o3_amqp::types::definitions::{AmqpError, ErrorCondition, LinkError, SenderSettleMode};
 use fe2o3_amqp::types::messaging::{Outcome, Rejected, Target};
-use millstream::connect::{ConnectError, SinkPartition, SinkRecord, SinkWriter};
+use millstream::connect::{ConnectError, ConnectErrorKind, SinkPartition, SinkRecord, SinkWriter};
 use millstream::prelude::async_trait;
 
 use super::connection::{Channel, Queue};
 use super::message::{AmqpMessage, outgoing};
+
+/// No broker is assumed to have a lower size limit.
+const SMALL_BYTES: u64 = 4 << 10;
+/// One closed connection could be a coincidence.
+const PROBES: usize = 3;
 
 pub(super) struct Writer {
     sender: Sender,
@@ -20,11 +25,21 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn open(queue: &Queue, partition: SinkPartition, text: bool) -> Result<Self, ConnectError> {
-        let mut channel = queue.connect().await?;
         let target = Target::builder().address(queue.name.as_str());
+        Self::attach(
+            queue,
+            target.capabilities(Queue::capabilities()).build(),
+            partition,
+            text,
+        )
+        .await
+    }
+
+    async fn attach(queue: &Queue, target: Target, partition: SinkPartition, text: bool) -> Result<Self, ConnectError> {
+        let mut channel = queue.connect().await?;
         let link = Sender::builder()
             .name("millstream-sink")
-            .target(target.capabilities(Queue::capabilities()).build())
+            .target(target)
             .sender_settle_mode(SenderSettleMode::Unsettled);
         let attached = queue.in_time(link.attach(&mut channel.session)).await?;
         let sender = attached.map_err(|error| match error {
@@ -41,22 +56,53 @@ impl Writer {
     }
 
     fn convert(&self, record: &SinkRecord) -> Result<AmqpMessage, ConnectError> {
-        let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
-        let headers: usize = record
-            .headers
-            .iter()
-            .map(|(name, value)| name.len() + length(value))
-            .sum();
-        let bytes = (length(&record.key) + length(&record.value) + headers) as u64;
+        let bytes = size(record);
         let limits = [self.queue.max_message_bytes, self.sender.max_message_size()];
         if let Some(limit) = limits.into_iter().flatten().find(|limit| bytes > *limit) {
             return Err(rejected(
                 &self.queue,
-                &format!("its {bytes} bytes exceed the limit of {limit}"),
+                &format!("its {bytes} bytes exceed the limit, which is at most {limit}"),
             ));
         }
         outgoing(record, &self.partition, self.text).ok_or_else(|| rejected(&self.queue, "its value is not UTF-8"))
     }
+
+    async fn publish(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
+        // Nothing is sent before all records are converted, so a rejection causes no duplicates.
+        let messages: Result<Vec<_>, _> = records.iter().map(|record| self.convert(record)).collect();
+        let messages = messages?;
+        // The client never resolves the outcomes that are pending when the connection ends.
+        tokio::select! {
+            biased;
+            sent = send(&self.queue, &mut self.sender, messages) => sent,
+            _ = self.channel.connection.on_close() => Err(closed(&self.queue)),
+        }
+    }
+
+    /// ActiveMQ Classic closes the connection for an oversized message, without a reason. A temporary queue tells that from an
+    /// outage: it accepts an empty message, and then the record closes the connection again.
+    async fn is_oversized(&mut self, record: &SinkRecord) -> Result<bool, ConnectError> {
+        for _ in 0..PROBES {
+            let temporary = Target::builder().dynamic(true).build();
+            let mut probe = Self::attach(&self.queue, temporary, self.partition.clone(), self.text).await?;
+            probe.publish(&[SinkRecord::default()]).await?;
+            let sent = probe.publish(std::slice::from_ref(record)).await;
+            if !sent.is_err_and(|error| is_closed(&self.queue, &error)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn size(record: &SinkRecord) -> u64 {
+    let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or(0, Vec::len);
+    let headers = record.headers.iter().map(|(name, value)| name.len() + length(value));
+    (length(&record.key) + length(&record.value) + headers.sum::<usize>()) as u64
+}
+
+fn is_closed(queue: &Queue, error: &ConnectError) -> bool {
+    error.kind() == ConnectErrorKind::Unavailable && error.to_string() == closed(queue).to_string()
 }
 
 fn rejected(queue: &Queue, reason: &str) -> ConnectError {
@@ -110,14 +156,21 @@ async fn send(queue: &Queue, sender: &mut Sender, messages: Vec<AmqpMessage>) ->
 #[async_trait]
 impl SinkWriter for Writer {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
-        // Nothing is sent before all records are converted, so a rejection causes no duplicates.
-        let messages: Result<Vec<_>, _> = records.iter().map(|record| self.convert(record)).collect();
-        let messages = messages?;
-        // The client never resolves the outcomes that are pending when the connection ends.
-        tokio::select! {
-            biased;
-            sent = send(&self.queue, &mut self.sender, messages) => sent,
-            _ = self.channel.connection.on_close() => Err(closed(&self.queue)),
+        let Err(error) = self.publish(records).await else {
+            return Ok(());
+        };
+        if is_closed(&self.queue, &error)
+            && let Some(largest) = records.iter().max_by_key(|record| size(record))
+            && size(largest) > SMALL_BYTES
+            && self.is_oversized(largest).await.unwrap_or(false)
+        {
+            self.queue.max_message_bytes = Some(size(largest) - 1);
+            *self = Self::open(&self.queue, self.partition.clone(), self.text).await?;
+            return Err(rejected(
+                &self.queue,
+                "it exceeds the broker's `wireFormat.maxFrameSize`",
+            ));
         }
+        Err(error)
     }
 }

@@ -134,11 +134,17 @@ async fn converts_messages_and_reports_bad_input() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_fails_promptly_if_the_broker_closes_the_connection() {
-    let broker = Classic::start().await;
-    let (queue, records) = (broker.queue("large"), [record(0, None, Some(vec![0; 5 << 20]))]);
-    let written = tokio::time::timeout(Duration::from_secs(20), write(&queue, &records)).await;
-    assert_fails(written.unwrap(), Unavailable, "max_message_bytes");
+async fn a_record_that_closes_the_connection_is_rejected() {
+    let mut broker = Classic::start().await;
+    let mut writer = Sink::open(&broker.queue("large"), &Default::default()).await.unwrap();
+    let large = |mebibytes: usize| record(0, None, Some(vec![b'a'; mebibytes << 20]));
+    assert_fails(writer.write(&[large(6)]).await, Rejected, "maxFrameSize");
+    assert_fails(writer.write(&[large(6)]).await, Rejected, "exceed");
+    assert_fails(writer.write(&[large(5)]).await, Rejected, "maxFrameSize");
+    writer.write(&[large(1)]).await.unwrap();
+    assert_eq!(broker.0.bodies("large").len(), 1);
+    broker.0.server.kill();
+    assert_fails(writer.write(&[large(1)]).await, Unavailable, "large");
 }
 
 async fn wrong_settings_are_fatal_at_start_up(broker: &Classic) {
