@@ -50,15 +50,14 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
         runtime = meter.round(&app).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
-    drop((kafka, system));
+    drop(kafka);
 
-    // A reader without a position would start with the earlier rounds, so each loop gets a server of its own.
-    let mut system = S::start().await;
-    system.publish(values(0)).await;
+    // The loops use the same warm server, once it has noticed that the previous reader is gone.
+    tokio::time::sleep(seconds(2)).await;
+    system.publish(values(2)).await;
     let adapter = read_all(&S::source(system.url())).await;
-    drop(system);
-    let mut system = S::start().await;
-    system.publish(values(0)).await;
+    tokio::time::sleep(seconds(2)).await;
+    system.publish(values(3)).await;
     report(name, runtime, adapter, system.bare_read(messages()).await);
 }
 
