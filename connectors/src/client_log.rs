@@ -1,13 +1,16 @@
-//! Keeps credentials out of the logs of client crates, which write to the application's `log` logger.
+//! Keeps credentials and payloads out of the logs of client crates, which write to the application's `log` logger.
 
+use log::Level;
 use millstream::connect::ConnectError;
 
-/// Fails if the level `trace` is enabled for the `module` of a client, which then dumps its requests.
-pub(crate) fn require_no_trace(module: &str) -> Result<(), ConnectError> {
-    match log::log_enabled!(target: module, log::Level::Trace) {
+/// Fails if `level` is enabled for the `module` of a client, which then dumps what it sends or receives.
+pub(crate) fn require_disabled(module: &str, level: Level) -> Result<(), ConnectError> {
+    let highest = if level == Level::Trace { "debug" } else { "info" };
+    match log::log_enabled!(target: module, level) {
         false => Ok(()),
         true => Err(ConnectError::fatal(format!(
-            "the log target `{module}` writes credentials at the level `trace`; add `{module}=debug` to the log filter"
+            "the log target `{module}` writes credentials or payloads at the level {level}; add `{module}={highest}` to \
+             the log filter"
         ))),
     }
 }

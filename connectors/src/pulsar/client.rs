@@ -16,7 +16,7 @@ use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use tokio_util::codec::Framed;
 
-use crate::client_log::require_no_trace;
+use crate::client_log::require_disabled;
 use crate::endpoint::Endpoint;
 use crate::socket;
 use crate::tls::TlsFiles;
@@ -69,7 +69,7 @@ impl Topic {
     pub(super) async fn connect(&self) -> Result<Client, ConnectError> {
         let login = Login::of(&self.endpoint);
         if login.is_some() {
-            require_no_trace("pulsar::connection")?;
+            require_disabled("pulsar::connection", log::Level::Trace)?;
         }
         let handshake = tokio::time::timeout(TIMEOUT, self.handshake(login.as_ref())).await;
         let max_message_bytes = handshake.map_err(|_| self.lost(format_args!("no response within {TIMEOUT:?}")))??;

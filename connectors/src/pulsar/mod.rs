@@ -10,6 +10,7 @@ use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWrite
 use millstream::prelude::async_trait;
 
 use self::client::Topic;
+use crate::client_log::require_disabled;
 use crate::endpoint::{Endpoint, UrlFormat};
 
 const URL: UrlFormat = UrlFormat {
@@ -81,6 +82,7 @@ impl Source for PulsarSubscription {
         if self.name.is_empty() {
             return Err(ConnectError::fatal("a Pulsar subscription needs a name"));
         }
+        require_disabled("pulsar::consumer::engine", log::Level::Debug)?;
         let client = self.pulsar.valid()?.connect().await?;
         client.require_topic().await?;
         client.partitions().await

@@ -11,7 +11,7 @@ use millstream::connect::{ConnectError, Recovery, Sink, SinkPartition, SinkWrite
 use millstream::prelude::async_trait;
 
 use self::client::Client;
-use crate::client_log::require_no_trace;
+use crate::client_log::require_disabled;
 use crate::endpoint::{Endpoint, UrlFormat};
 
 const URL: UrlFormat = UrlFormat {
@@ -80,7 +80,7 @@ impl Sqs {
     }
 
     async fn checked_client(&self) -> Result<Client, ConnectError> {
-        require_no_trace("ureq_proto::util")?;
+        require_disabled("ureq_proto::util", log::Level::Trace)?;
         let client = self.client()?;
         client.require_credentials().await?;
         client.attributes().await?;

@@ -9,8 +9,10 @@ struct Bridge;
 
 impl log::Log for Bridge {
     fn enabled(&self, metadata: &log::Metadata) -> bool {
-        // It shows payloads, as the manual says.
-        metadata.target() != "pulsar::consumer::engine" || metadata.level() < log::Level::Debug
+        // The Pulsar source requires this filter. Without it, the level `trace` tests its refusal.
+        metadata.target() != "pulsar::consumer::engine"
+            || metadata.level() < log::Level::Debug
+            || log::max_level() == log::LevelFilter::Trace
     }
 
     fn log(&self, record: &log::Record) {

@@ -133,6 +133,8 @@ async fn converts_messages_and_reports_bad_input() {
     if let Ok(url) = std::env::var(CHILD_URL) {
         Pulsar::topic(&url, TOPIC).check().await.unwrap();
         application::log_clients_at(log::LevelFilter::Trace);
+        let source = Pulsar::topic(&url, TOPIC).subscription("logged");
+        assert_fails(source.splits().await, Fatal, "`pulsar::consumer::engine=info`");
         return assert_fails(
             Pulsar::topic(url, TOPIC).check().await,
             Fatal,
