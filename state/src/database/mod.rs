@@ -57,6 +57,11 @@ pub(crate) trait BatchWriter {
     }
 }
 
+/// Takes the key and the value of a row, or `None` for its deletion.
+pub(crate) type RowSink<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<()>;
+/// Lends distinct rows in key order.
+pub(crate) type SortedRows<'a> = &'a mut dyn FnMut(RowSink<'_>) -> Result<()>;
+
 /// Creates a read-only handle to the same rows.
 pub(crate) type MakeReader = Arc<dyn Fn() -> Box<dyn Database + Sync> + Send + Sync>;
 
@@ -104,15 +109,9 @@ pub(crate) trait Database: Send {
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()>;
     /// Bulk-loads sorted, distinct rows and deletions of about `bytes` in total, and then writes the checkpoint. This
     /// need not be atomic: after a crash, restoration overwrites the rows that are ahead of the checkpoint.
-    fn load<'r>(
-        &mut self,
-        family: usize,
-        rows: &mut dyn Iterator<Item = (&'r [u8], Option<&'r [u8]>)>,
-        _bytes: usize,
-        mark: Mark,
-    ) -> Result<()> {
+    fn load(&mut self, family: usize, rows: SortedRows<'_>, _bytes: usize, mark: Mark) -> Result<()> {
         self.apply(&mut |batch| {
-            write_rows(batch, family, rows);
+            write_rows(batch, family, rows)?;
             batch.mark(family, mark);
             Ok(())
         })
@@ -140,14 +139,11 @@ pub(crate) fn write_row(batch: &mut dyn BatchWriter, family: usize, key: &[u8], 
 }
 
 /// Writes rows, or deletes them.
-pub(crate) fn write_rows<'r>(
-    batch: &mut dyn BatchWriter,
-    family: usize,
-    rows: &mut dyn Iterator<Item = (&'r [u8], Option<&'r [u8]>)>,
-) {
-    for (key, value) in rows {
+pub(crate) fn write_rows(batch: &mut dyn BatchWriter, family: usize, rows: SortedRows<'_>) -> Result<()> {
+    rows(&mut |key, value| {
         write_row(batch, family, key, &[], value);
-    }
+        Ok(())
+    })
 }
 
 /// Returns whether the range is valid. `BTreeMap::range` panics on inverted bounds.

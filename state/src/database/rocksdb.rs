@@ -24,7 +24,7 @@ use rocksdb::{
 
 pub(crate) use self::budget::Budget;
 use self::write_memory::{Account, Added};
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_sound, write_rows};
+use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_sound, write_rows};
 use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
@@ -178,23 +178,18 @@ impl RocksDatabase {
     }
 
     /// Writes sorted rows to an SST file and ingests it into the family.
-    fn add_file<'r>(&self, family: usize, rows: &mut dyn Iterator<Item = (&'r [u8], Option<&'r [u8]>)>) -> Result<()> {
+    fn add_file(&self, family: usize, rows: SortedRows<'_>) -> Result<()> {
         let Some(options) = self.family_options.get(family) else {
             return Ok(());
         };
         let path = self.path.join(format!("restored-{family}.sst"));
-        let write = || {
-            let mut file = SstFileWriter::create(options);
-            file.open(&path)?;
-            for (key, value) in rows {
-                match value {
-                    Some(value) => file.put(key, value)?,
-                    None => file.delete(key)?,
-                }
-            }
-            file.finish()
-        };
-        write().map_err(|error| self.error(&error))?;
+        let (mut file, failed) = (SstFileWriter::create(options), |error| self.error(&error));
+        file.open(&path).map_err(failed)?;
+        rows(&mut |key, value| match value {
+            Some(value) => file.put(key, value).map_err(failed),
+            None => file.delete(key).map_err(failed),
+        })?;
+        file.finish().map_err(failed)?;
         let mut how = IngestExternalFileOptions::default();
         how.set_move_files(true);
         let added = self
@@ -462,20 +457,14 @@ impl Database for RocksDatabase {
 
     /// Ingests the rows as a file, bypassing the memtable and the log. Files of different times need no early
     /// compaction.
-    fn load<'r>(
-        &mut self,
-        family: usize,
-        rows: &mut dyn Iterator<Item = (&'r [u8], Option<&'r [u8]>)>,
-        bytes: usize,
-        mark: Mark,
-    ) -> Result<()> {
+    fn load(&mut self, family: usize, rows: SortedRows<'_>, bytes: usize, mark: Mark) -> Result<()> {
         let is_file = bytes >= FILE_BYTES;
         if is_file {
             self.add_file(family, rows)?;
         }
         self.apply(&mut |batch| {
             if !is_file {
-                write_rows(batch, family, rows);
+                write_rows(batch, family, rows)?;
             }
             batch.mark(family, mark);
             Ok(())

@@ -22,6 +22,7 @@ use crate::stores::versioned::{Retention, Rows, rekey};
 use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::Indexing;
 use crate::task::load::Load;
+use crate::task::runs::Runs;
 use crate::task::view::{Readers, Showing};
 use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind, StoreSpec};
 
@@ -60,6 +61,7 @@ impl StateEngine {
             None => Box::new(SharedMemory::of(specs)),
         };
         let directory = self.task_dir(task).filter(|_| self.keeps(specs));
+        directory.iter().for_each(|directory| Runs::remove_all(directory));
         let mut database = TaskDatabase::new(specs, persistent, lock).found(directory, last_written_ms);
         for pair in indexed(specs) {
             database.indexing(pair).repair()?;
@@ -306,25 +308,34 @@ impl TaskDatabase {
         stores.try_for_each(|store| self.write_load(store, true))
     }
 
-    /// With `all`, also writes a load that is small after deduplication.
+    /// Frees the memory of a load. Only with `all` are its rows certain to reach the database.
     fn write_load(&mut self, store: StoreIndex, all: bool) -> Result<()> {
         let family = store.0 as usize;
-        let Some(kept_back) = self.loads.get_mut(family) else {
+        let Some(mut load) = self.loads.get_mut(family).and_then(Option::take) else {
             return Ok(());
         };
-        let Some(load) = kept_back.take() else { return Ok(()) };
-        let newest = load.newest();
+        let (mut earlier, newest) = (load.earlier.take(), load.newest());
         if !all && newest.is_small() {
-            *kept_back = Some(newest.compact());
+            self.loads[family].insert(newest.compact()).earlier = earlier;
             return Ok(());
         }
-        if let Some(pair) = self.index_pair(family) {
-            self.indexing(pair).follow(&newest, load.mark.offset)?;
+        match self.index_pair(family) {
+            // The index is derived from the rows that these replace, so the database must have them.
+            Some(pair) => self.indexing(pair).follow(&newest, load.mark.offset)?,
+            None if !all && earlier.is_none() => earlier = self.directory().map(|path| Runs::new(path, family)),
+            None => {}
         }
-        let before = self.persistent.mark(family).observed;
-        self.persistent
-            .base
-            .load(family, &mut newest.iter(), load.bytes(), load.mark)?;
+        let (before, database) = (self.persistent.mark(family).observed, &mut self.persistent.base);
+        if let Some(mut runs) = earlier {
+            runs.add(&newest)?;
+            if !all && !runs.is_full() {
+                self.loads[family].insert(Load::new(load.mark)).earlier = Some(runs);
+                return Ok(());
+            }
+            database.load(family, &mut |take| runs.merge(take), runs.bytes() as usize, load.mark)?;
+        } else {
+            database.load(family, &mut |take| newest.lend(take), load.bytes(), load.mark)?;
+        }
         let spec = self.specs.get(family);
         let Some(end) = spec.and_then(|spec| newly_expired(spec, before, load.mark.observed)) else {
             return Ok(());

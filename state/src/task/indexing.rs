@@ -101,6 +101,6 @@ impl<'a> Indexing<'a> {
         let entries = std::mem::replace(&mut self.entries, Load::new(Mark::default()));
         let sorted = entries.newest();
         self.database
-            .load(self.index, &mut sorted.iter(), entries.bytes(), mark)
+            .load(self.index, &mut |take| sorted.lend(take), entries.bytes(), mark)
     }
 }

@@ -2,12 +2,13 @@
 //! individual writes.
 use std::mem::size_of;
 
-use crate::database::Mark;
+use crate::database::{Mark, RowSink};
+use crate::task::runs::Runs;
 
 /// Lengths of key and value.
 const HEAD_BYTES: usize = 2 * size_of::<u32>();
 /// The value length that marks a deletion.
-const DELETED: u32 = u32::MAX;
+pub(super) const DELETED: u32 = u32::MAX;
 /// The memory that a row needs for sorting.
 const PLACE_BYTES: usize = size_of::<Place>();
 
@@ -18,6 +19,8 @@ type Place = (u64, usize);
 pub(crate) struct Load {
     /// The checkpoint that includes these rows.
     pub(crate) mark: Mark,
+    /// The rows before these, which are not in the database yet.
+    pub(super) earlier: Option<Runs>,
     /// Concatenated rows: lengths, key and value.
     bytes: Vec<u8>,
     rows: usize,
@@ -30,6 +33,7 @@ impl Load {
     pub(crate) fn new(mark: Mark) -> Self {
         Self {
             mark,
+            earlier: None,
             bytes: Vec::new(),
             rows: 0,
             in_common: 0,
@@ -118,6 +122,18 @@ impl Newest<'_> {
     /// Each key once, in order, with its value; `None`: it is deleted.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.places.iter().map(|(_, at)| self.load.row(*at))
+    }
+
+    pub(super) fn lend(&self, take: RowSink<'_>) -> crate::Result<()> {
+        self.iter().try_for_each(|(key, value)| take(key, value))
+    }
+
+    /// The same rows, each with the lengths of its key and value in front.
+    pub(super) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
+        self.places.iter().filter_map(|(_, at)| {
+            let (key, value) = self.load.lengths(*at)?;
+            self.load.bytes.get(*at..at + HEAD_BYTES + key + value.unwrap_or(0))
+        })
     }
 
     /// Returns whether most rows were replaced, so that the rest can stay buffered.

@@ -12,4 +12,5 @@ mod indexing;
 pub(crate) mod live;
 pub(crate) mod load;
 pub(crate) mod notes;
+mod runs;
 pub(crate) mod view;

@@ -323,3 +323,54 @@ fn a_value_that_grows_in_the_cache_fills_it() {
     store.flush_cache(&mut |_| Ok(())).unwrap();
     assert!(!state.cache_is_full());
 }
+
+/// Each batch exceeds the memory for a load, and replaces and deletes rows of earlier ones.
+#[cfg(feature = "rocksdb")]
+#[test]
+fn a_restoration_beyond_its_memory_survives_crashes_and_a_lost_scratch_file() {
+    const BATCH: i64 = 200;
+    const END: i64 = 600 * BATCH;
+    let row = |offset: i64| {
+        let key = (offset * 7_919 % 20_011).to_string().into_bytes();
+        (key, (offset % 5 > 0).then(|| format!("{offset:0200}").into_bytes()))
+    };
+    let restore = |database: &mut millstream_state::TaskDatabase, until: i64| {
+        for start in (database.offset(STORE).unwrap_or(0)..until).step_by(BATCH as usize) {
+            let rows = Vec::from_iter((start..start + BATCH).map(row));
+            let records = rows.iter().zip(start..).map(|((key, value), offset)| ChangelogRecord {
+                key,
+                value: value.as_deref(),
+                timestamp: 0,
+                offset,
+                headers: None,
+            });
+            database
+                .restore_later(STORE, &Vec::from_iter(records), start + BATCH)
+                .unwrap();
+        }
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let engine = StateEngine::rocksdb(directory.path(), "app", 1 << 20).unwrap();
+    let specs = Vec::from_iter((0..16).map(|n| spec(&format!("kv{n}"), StoreKind::KeyValue { timestamped: false })));
+    let scratch = engine.task_dir("0_0").unwrap().join("restored-0.runs");
+
+    let mut database = engine.open_task("0_0", &specs).unwrap();
+    restore(&mut database, END / 2);
+    let left_by_a_crash = std::fs::read(&scratch).unwrap();
+    drop(database);
+    std::fs::write(&scratch, left_by_a_crash).unwrap();
+
+    let mut database = engine.open_task("0_0", &specs).unwrap();
+    let merged = database.offset(STORE).unwrap();
+    assert!(merged < END / 2 && !scratch.exists());
+    restore(&mut database, END / 2);
+    std::fs::remove_file(&scratch).unwrap();
+    assert!(database.settle().is_err());
+    assert_eq!(database.offset(STORE), Some(merged));
+
+    restore(&mut database, END);
+    database.settle().unwrap();
+    let newest = std::collections::BTreeMap::from_iter((0..END).map(row)).into_iter();
+    let expected = newest.filter_map(|(key, value)| Some((key.into(), value?.into())));
+    assert!(database.rows(STORE).unwrap() == Vec::from_iter(expected) && !scratch.exists());
+}

@@ -172,7 +172,14 @@ impl Both {
                 observed: -1,
             };
             let database = self.database.as_mut().unwrap();
-            database.load(family, rows, FILE_BYTES, mark).unwrap();
+            database
+                .load(
+                    family,
+                    &mut |take| rows.try_for_each(|(key, value)| take(key, value)),
+                    FILE_BYTES,
+                    mark,
+                )
+                .unwrap();
             assert_eq!(database.mark(family), mark);
             for (key, value) in changes {
                 match value {
