@@ -129,7 +129,8 @@ impl Task {
                     .position(|source| Some(source) == topic)
                     .unwrap_or(0);
                 // A partition that was not ordered before this deployment has no stamp, but the clock must reach its time.
-                let unstamped = Some(input.partition_time).filter(|time| *time <= wall_ms);
+                let unstamped =
+                    Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::IMPLAUSIBLE_MS);
                 let stamped = input.metadata().stamped.or(unstamped);
                 let time = stamped.unwrap_or(-1).min(input.partition_time.max(0));
                 InputOrder::Source(Box::new(Source::new(Stamp::origin(rank, id.partition), time, wall_ms)))

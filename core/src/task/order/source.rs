@@ -4,7 +4,7 @@ use super::{milestone::Milestone, stamp::Stamp};
 
 /// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because they can never
 /// decrease.
-const IMPLAUSIBLE_MS: i64 = 24 * 60 * 60 * 1000;
+pub(super) const IMPLAUSIBLE_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for the first timestamp of a partition, which tests often take from another clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
 
