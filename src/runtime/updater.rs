@@ -295,6 +295,19 @@ impl StateUpdater {
                 let stores = &self.parts.metrics.registry.stores;
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 match progress {
+                    // If the task committed first and the process died, the next version would be compared with the
+                    // previous one, and could drop the pending work of this one.
+                    Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
+                        let pause = if std::mem::replace(&mut self.opened, true) {
+                            BACKOFF
+                        } else {
+                            Duration::ZERO
+                        };
+                        (
+                            Ok(Some(Stage::Restoring(task, prepared))),
+                            Next::WaitUntil(now.elapsed + pause),
+                        )
+                    }
                     Ok(Progress::Done) => {
                         self.done(request, *task, prepared);
                         (Ok(None), Next::Again)

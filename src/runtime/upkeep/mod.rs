@@ -60,6 +60,10 @@ impl Upkeep {
         }
     }
 
+    pub(super) fn has_unrecorded_manifest(&self) -> bool {
+        self.manifest.is_some()
+    }
+
     /// `running` is true once tasks have been opened, which implies that all internal topics exist.
     pub(super) fn step(&mut self, admin: &mut dyn Admin, running: bool, now: Duration) -> Next {
         if running {
