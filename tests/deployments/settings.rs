@@ -240,27 +240,29 @@ async fn another_window_size_is_rejected_or_right() {
 }
 
 /// Final counts per minute go through a repartition topic into final sums per ten minutes.
+fn roll_up(t: i64, grace: std::time::Duration) -> Topology {
+    topology(|builder| {
+        builder.event_time(EventTime::ordered().max_delay(millis(100)));
+        let clicks = builder.stream::<String, i64>("in").group_by_key();
+        let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
+        let counts = windows.emit(EmitStrategy::OnWindowClose).count_with("minutes");
+        let counts = counts.to_stream().map(|_, n| ("all".to_owned(), n.unwrap_or(0)));
+        let windows = counts
+            .group_by_key_with("all")
+            .windowed_by(TimeWindows::of(minutes(10)));
+        publish(
+            &windows
+                .emit(EmitStrategy::OnWindowClose)
+                .reduce_with(|a, b| a + b, "sums"),
+            t,
+        );
+    })
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
     let t = ago(6 * HOUR);
-    let version = |grace| {
-        topology(|builder| {
-            builder.event_time(EventTime::ordered().max_delay(millis(100)));
-            let clicks = builder.stream::<String, i64>("in").group_by_key();
-            let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
-            let counts = windows.emit(EmitStrategy::OnWindowClose).count_with("minutes");
-            let counts = counts.to_stream().map(|_, n| ("all".to_owned(), n.unwrap_or(0)));
-            let windows = counts
-                .group_by_key_with("all")
-                .windowed_by(TimeWindows::of(minutes(10)));
-            publish(
-                &windows
-                    .emit(EmitStrategy::OnWindowClose)
-                    .reduce_with(|a, b| a + b, "sums"),
-                t,
-            );
-        })
-    };
+    let version = |grace| roll_up(t, grace);
     for protocol in PROTOCOLS {
         let site = Site::new(&["in", "out"], 2);
         site.write("in", (0..30).map(|n| (format!("user {n}"), 1, t + n * MINUTE)));
@@ -277,4 +279,28 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
             [10; 3]
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
+    let (t, site, classic) = (ago(6 * HOUR), Site::new(&["in", "out"], 2), GroupProtocol::Classic);
+    let click = |n: i64| (format!("user {n}"), 1, t + n * MINUTE);
+    site.write("in", (0..15).map(click));
+    let other_host = tempfile::tempdir().unwrap();
+    let app = site.app().group_protocol(classic).state_dir(other_host.path());
+    let app = app
+        .start_on(site.cluster.clone(), roll_up(t, minutes(1)))
+        .await
+        .unwrap();
+    app.until_caught_up(site.left()).await.unwrap();
+    let next = site.app().group_protocol(classic);
+    let error = next.start_on(site.cluster.clone(), roll_up(t, hours(1))).await.err().unwrap();
+    assert!(error.to_string().contains("stop all its instances"), "{error}");
+    site.close(app).await.unwrap();
+    site.write("in", (15..30).chain([200]).map(click));
+    site.run_in(classic, roll_up(t, hours(1))).await;
+    assert_eq!(
+        Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),
+        [10; 3]
+    );
 }

@@ -242,7 +242,20 @@ impl Review {
     fn find(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
         let counted = |count: usize, what: &str| (count > 0).then(|| format!("{count} {what}"));
         if risk == Risk::UnreadRecords {
-            return Ok(counted(self.unread_records(operator, name)?, "or more records"));
+            return Ok(counted(
+                self.unread_records(operator, &[name.to_owned()])?,
+                "or more records",
+            ));
+        }
+        if risk == Risk::RecordsInFlight {
+            if self.members(operator)? > 0 {
+                return Ok(Some("the other version is running".to_owned()));
+            }
+            let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
+            return Ok(counted(
+                self.unread_records(operator, &topics)?,
+                "or more records are unprocessed",
+            ));
         }
         if matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory) {
             return self.find_history(operator, name, risk);
@@ -287,7 +300,12 @@ impl Review {
                     &format!("sampled rows of {topic} belong to another of {partitions} partitions"),
                 )
             }
-            Risk::Rows | Risk::OpenWindows | Risk::UnreadRecords | Risk::ProcessedInput | Risk::LoadedHistory => None,
+            Risk::Rows
+            | Risk::OpenWindows
+            | Risk::UnreadRecords
+            | Risk::RecordsInFlight
+            | Risk::ProcessedInput
+            | Risk::LoadedHistory => None,
         })
     }
 
@@ -373,10 +391,11 @@ impl Review {
     }
 
     /// Markers, aborted records and the markers of transactions do not count.
-    fn unread_records(&mut self, operator: &mut Operator<'_>, topic: &str) -> Attempt<usize> {
+    fn unread_records(&mut self, operator: &mut Operator<'_>, topics: &[String]) -> Attempt<usize> {
         let offsets = self.offsets(operator)?.to_vec();
         let ranges = |operator: &mut Operator<'_>| {
-            let unread = operator.bounds(topic)?.into_iter().map(|(partition, (first, end))| {
+            let bounds: Result<Vec<_>, _> = topics.iter().map(|topic| operator.bounds(topic)).collect();
+            let unread = bounds?.into_iter().flatten().map(|(partition, (first, end))| {
                 let committed = offsets.iter().find(|offset| offset.partition == partition);
                 let start = committed.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
                 (partition, start..end)

@@ -46,6 +46,8 @@ pub enum Risk {
     MisplacedKeys,
     /// Records of a repartition topic above its committed offsets.
     UnreadRecords,
+    /// Like `UnreadRecords` in any repartition topic, including those that the other version may be about to write.
+    RecordsInFlight,
     /// Input that has been processed without the history of a source topic.
     ProcessedInput,
     /// Records in the history topic of a source topic, or any processed input.
@@ -90,10 +92,10 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     for (name, store) in &new.stores {
         let own = Named { name, store };
         match (old.stores.get(name), old.retired.get(name)) {
-            (Some(before), _) => add(name, own.altered(before)),
+            (Some(before), _) => add(name, own.altered(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
                 add(name, vec![own.returned()]);
-                add(name, own.altered(&retired.store));
+                add(name, own.altered(&retired.store, new.ordered));
             }
             (None, _) => add(name, vec![own.added(old)]),
         }
@@ -258,7 +260,7 @@ impl Named<'_> {
         rejected(Risk::Conflict, "the stored rows would give wrong results", remedy)
     }
 
-    fn altered(&self, before: &Store) -> Vec<(String, Verdict)> {
+    fn altered(&self, before: &Store, is_ordered: bool) -> Vec<(String, Verdict)> {
         let sentence = |setting: &str, old: &str, new: &str| format!("the {setting} of {self} was {old} and is {new}");
         let mut found = Vec::new();
         match (&before.settings, &self.store.settings) {
@@ -269,13 +271,19 @@ impl Named<'_> {
             (Some(old), Some(new)) => {
                 for (setting, was, is) in differences(old, new) {
                     let (name, effect) = setting.rule();
-                    let is_shorter =
-                        matches!(setting, Setting::Grace | Setting::Delay) && new.ms(setting) < old.ms(setting);
+                    let shifts_other_tasks = matches!(setting, Setting::Grace | Setting::Delay)
+                        && before.delays_other_tasks
+                        && self.store.delays_other_tasks;
                     let verdict = match effect {
-                        _ if is_shorter && before.delays_other_tasks && self.store.delays_other_tasks => rejected(
+                        _ if shifts_other_tasks && new.ms(setting) < old.ms(setting) => rejected(
                             Risk::OpenWindows,
                             "the results that it holds would be late for the operators after a repartition topic",
                             format!("keep the value, rebuild the state with `millstream reset`, or {FINISH}"),
+                        ),
+                        _ if shifts_other_tasks && is_ordered => rejected(
+                            Risk::RecordsInFlight,
+                            "the operators after a repartition topic would see results out of order or late",
+                            "stop the input, let the previous version catch up, and stop all its instances",
                         ),
                         Effect::None => Verdict::Compatible,
                         Effect::Migration(how) => Verdict::Migrated(how),

@@ -37,6 +37,7 @@ impl Topology {
                 }
             }
         }
+        manifest.ordered = self.event_time().ordering_slack().is_some();
         let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
         manifest.history = data.history.topics.iter().filter_map(with_cut_over).collect();
         manifest

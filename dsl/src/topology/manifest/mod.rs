@@ -30,6 +30,9 @@ pub struct Manifest {
     pub generation: u64,
     pub stores: BTreeMap<String, Store>,
     pub repartition_topics: BTreeSet<String>,
+    /// Whether the topology has `EventTime::ordered`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ordered: bool,
     /// The cut-over of each source topic that has history.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history: BTreeMap<String, i64>,
