@@ -26,6 +26,8 @@ pub(super) struct Feed {
     aborting: Box<dyn Producer>,
     /// The pending records with their send times, in reverse order.
     ahead: Vec<(u64, Input)>,
+    /// Is added to the send times.
+    pub(super) delay_us: u64,
     aborts_per_mille: u32,
     /// Takes the input instead of the topics.
     pub(super) external: Option<External>,
@@ -64,6 +66,7 @@ impl Feed {
             plain: cluster.producer(&config(None), Arc::new(NoopWaker))?,
             aborting,
             ahead,
+            delay_us: 0,
             aborts_per_mille,
             external: None,
         })
@@ -79,7 +82,9 @@ impl Feed {
     }
 
     pub(super) fn next_us(&self) -> u64 {
-        self.ahead.last().map_or(u64::MAX, |(at, _)| *at)
+        self.ahead
+            .last()
+            .map_or(u64::MAX, |(at, _)| at.saturating_add(self.delay_us))
     }
 
     /// Writes the records that are due. Returns them, and the number of additional aborted records.

@@ -7,7 +7,7 @@ use super::{
     external::External,
     network::InstanceNetwork,
     pace::SlowFunctions,
-    simulator::Plan,
+    simulator::{Plan, Version},
     world::{SharedWorld, lock},
 };
 use crate::{
@@ -50,6 +50,7 @@ pub(super) struct Instance {
     pub(super) index: usize,
     /// The version of the application that it runs.
     pub(super) topology: Topology,
+    pub(super) config: Arc<crate::StreamsConfig>,
     /// An operator has stopped it, so it is not restarted.
     pub(super) held: bool,
     pub(super) disk: MemoryDisk,
@@ -66,6 +67,8 @@ pub(super) struct Instance {
     pub(super) skew_ms: i64,
     /// The time of the next start, while the instance is down.
     pub(super) start_at_us: u64,
+    /// The guarantee of the previous process.
+    was_exactly_once: bool,
     /// Counters of previous incarnations.
     past: Counts,
 }
@@ -102,7 +105,7 @@ pub(super) enum Stepped {
 impl Instance {
     pub(super) fn new(
         index: usize,
-        topology: &Topology,
+        version: Version,
         cluster: &MemoryCluster,
         world: &SharedWorld,
         start_at_us: u64,
@@ -115,8 +118,10 @@ impl Instance {
             index,
             disk: MemoryDisk::new(format!("instance-{index}")),
             old_disk: None,
-            topology: topology.clone(),
+            topology: version.topology,
+            config: version.config,
             held: false,
+            was_exactly_once: true,
             external: None,
             cluster: cluster.through(Arc::new(network)),
             world: world.clone(),
@@ -213,10 +218,11 @@ impl Instance {
     }
 
     fn begin(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
-        let config = &plan.config;
+        let config = &self.config;
         self.start_at_us = u64::MAX;
         // Only a transaction fences the writes of the previous process. Without one they are a fault of their own.
-        if !plan.faults.losses && !config.exactly_once() {
+        let is_fenced = std::mem::replace(&mut self.was_exactly_once, config.exactly_once()) && config.exactly_once();
+        if !plan.faults.losses && !is_fenced {
             lock(&self.world).lose_writes(self.index);
         }
         let cluster: Arc<dyn Cluster> = Arc::new(self.cluster.clone());
@@ -282,18 +288,18 @@ impl Instance {
         description: Arc<TopologyDescription>,
         unrecorded: Option<Manifest>,
     ) -> Result<Machines> {
-        let threads = plan.config.stream_threads;
+        let threads = self.config.stream_threads;
         let (calls, mut executor) = super::calls::executor(self.index, &self.world, plan, now_us);
         let blueprint = Blueprint {
-            config: plan.config.clone(),
+            config: self.config.clone(),
             topology: self.topology.clone(),
             description,
             unrecorded,
-            patterns: Arc::new(Patterns::of(&self.topology, &plan.config.application_id)?),
+            patterns: Arc::new(Patterns::of(&self.topology, &self.config.application_id)?),
             cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),
             on_error: plan.on_error.clone(),
-            state: StateMachine::new(&plan.config.application_id, threads),
+            state: StateMachine::new(&self.config.application_id, threads),
             metrics: Arc::new(Metrics::default()),
             stop: Arc::new(StopFlags::default()),
             pace: Arc::new(SlowFunctions {
@@ -301,7 +307,7 @@ impl Instance {
                 world: self.world.clone(),
                 started_us: now_us,
             }),
-            connectors: self.connectors(plan, &calls, &mut executor)?,
+            connectors: self.connectors(&calls, &mut executor)?,
             calls: CallRuntime::new(calls),
             views: Arc::default(),
             places: Arc::default(),
@@ -312,13 +318,13 @@ impl Instance {
     }
 
     /// The adapters answer the checks of start-up at once.
-    fn connectors(&self, plan: &Plan, executor: &Arc<dyn Spawn>, actor: &mut Actor) -> Result<Arc<Connectors>> {
+    fn connectors(&self, executor: &Arc<dyn Spawn>, actor: &mut Actor) -> Result<Arc<Connectors>> {
         let Some(external) = &self.external else {
             return Ok(Arc::default());
         };
         let declared = external.adapters(executor, &self.world);
         let (mut setup, now) = (
-            Setup::new(declared, &self.topology, &plan.config, executor)?,
+            Setup::new(declared, &self.topology, &self.config, executor)?,
             self.now(0, 0),
         );
         while setup.check_adapters(now)?.is_some() {

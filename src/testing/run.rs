@@ -1,10 +1,11 @@
 //! The phases of one simulation: faults, recovery, a clean shutdown and the final checks.
 
+mod rollout;
 mod stage;
 
 pub use stage::Stage;
 
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use super::{
     changes::{Change, Changes, is_denial},
@@ -25,10 +26,9 @@ use super::{
 };
 use crate::{
     cluster::{
-        Cluster, TaskId,
+        TaskId,
         memory::{ManualClock, MemoryCluster, MemoryClusterConfig, RequestKind},
     },
-    dsl::engine::Topology,
     task::task_name,
 };
 
@@ -44,7 +44,7 @@ const MAX_STEPS_PER_MS: u64 = 20_000;
 type Step<T = ()> = Result<T, String>;
 
 pub(super) struct Simulation<'a> {
-    plan: &'a Plan,
+    plan: Cow<'a, Plan>,
     seed: u64,
     world: SharedWorld,
     clock: Arc<ManualClock>,
@@ -62,6 +62,8 @@ pub(super) struct Simulation<'a> {
     compacted: bool,
     /// In a scripted simulation, the errors that stopped instances, which the script checks.
     script_errors: Option<Vec<(usize, crate::Error)>>,
+    /// While a deployment may be rejected, the errors that say so.
+    rejections: Option<Vec<crate::Error>>,
 }
 
 impl<'a> Simulation<'a> {
@@ -82,7 +84,7 @@ impl<'a> Simulation<'a> {
                 .create_topic(name, *partitions, &[])
                 .map_err(|e| e.to_string())?;
         }
-        let aborts = if plan.config.exactly_once() { 50 } else { 0 };
+        let aborts = if plan.is_exactly_once() { 50 } else { 0 };
         let feed = Feed::new(&cluster, plan, micros(plan.lasting), aborts, &mut random);
         let mut feed = feed.map_err(|e| e.to_string())?;
         let external = plan.adapters.as_ref().map(|a| External::new(plan, a, &cluster, seed));
@@ -101,13 +103,13 @@ impl<'a> Simulation<'a> {
         let instances = instances
             .map(|(index, at)| {
                 let start_at_us = if index == 0 { 0 } else { *at };
-                let mut instance = Instance::new(index, plan.version(0), &cluster, &world, start_at_us);
+                let mut instance = Instance::new(index, plan.version(), &cluster, &world, start_at_us);
                 instance.external.clone_from(&feed.external);
                 instance
             })
             .collect();
         Ok(Self {
-            plan,
+            plan: Cow::Borrowed(plan),
             seed,
             world,
             clock,
@@ -122,6 +124,7 @@ impl<'a> Simulation<'a> {
             restarting: true,
             compacted: false,
             script_errors: None,
+            rejections: None,
         })
     }
 
@@ -162,13 +165,16 @@ impl<'a> Simulation<'a> {
 
     /// Returns the committed records and the recovery time.
     fn phases(&mut self) -> Step<(Records, u64)> {
-        let lasting = micros(self.plan.lasting);
-        let plan = self.plan;
-        for (done, (_, at)) in plan.earlier.iter().enumerate() {
-            self.advance(micros(*at), |_| Ok(false))?;
-            self.deploy(plan.version(done + 1))?;
+        if self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected) {
+            self.without_input(Self::until_started)?;
         }
-        self.advance(lasting, |_| Ok(false))?;
+        for rollout in self.plan.rollouts.clone() {
+            self.advance(micros(rollout.at) + self.feed.delay_us, |_| Ok(false))?;
+            if !self.roll_out(&rollout)? {
+                break;
+            }
+        }
+        self.advance(micros(self.plan.lasting) + self.feed.delay_us, |_| Ok(false))?;
         let faults_ended_at = self.end_faults();
         let within = faults_ended_at + self.plan.recovery_bound_us();
         let (mut left, mut idle_since) = (None, None);
@@ -200,13 +206,13 @@ impl<'a> Simulation<'a> {
         }
         self.drain()?;
         let disks = self.instances.iter().map(|i| (i.index, &i.disk));
-        let (records, rows) = self.checker.finish(self.plan, disks, self.compacted)?;
+        let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
         self.count(rows)?;
         if let Some(external) = &self.feed.external {
             external.finish(&self.checker)?;
         }
         if self.plan.sorted {
-            let compared = super::sorted::compare(self.plan, &records)?;
+            let compared = super::sorted::compare(&self.plan, &records)?;
             lock(&self.world)
                 .happened
                 .insert("result compared with the test driver", compared);
@@ -215,7 +221,7 @@ impl<'a> Simulation<'a> {
     }
 
     fn unfinished_work(&mut self) -> Step<Option<String>> {
-        let mut left = self.checker.unfinished_work(self.plan, true)?;
+        let mut left = self.checker.unfinished_work(&self.plan, true)?;
         if let Some(external) = &self.feed.external {
             left = external.unfinished_work(&self.checker)?.or(left);
         }
@@ -255,33 +261,6 @@ impl<'a> Simulation<'a> {
         Ok(None)
     }
 
-    /// Stops all instances, and starts them with another topology once the group is empty.
-    fn deploy(&mut self, topology: &Topology) -> Step {
-        for instance in &mut self.instances {
-            instance.held = true;
-            instance.request_stop(false);
-        }
-        let is_down = |sim: &mut Self| Ok(sim.instances.iter().all(Instance::is_down));
-        self.advance(self.now() + STOP_TIMEOUT_US, is_down)?;
-        self.instances.iter_mut().for_each(|instance| instance.kill(u64::MAX));
-        let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
-        self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
-            let id = &sim.plan.config.application_id;
-            let group = groups
-                .as_mut()
-                .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
-            let is_quiet = lock(&sim.world).next_parcel_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
-            Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
-        })?;
-        let now = self.now();
-        lock(&self.world).happens("deployment");
-        for instance in &mut self.instances {
-            (instance.held, instance.start_at_us) = (false, now);
-            instance.topology = topology.clone();
-        }
-        Ok(())
-    }
-
     /// Delivers the messages in flight, and waits for any transaction that they begin to time out.
     fn drain(&mut self) -> Step {
         let within = self.now() + 30 * SECOND + micros(self.plan.config.transaction_timeout);
@@ -308,6 +287,10 @@ impl<'a> Simulation<'a> {
         self.changes.end();
         for instance in &mut self.instances {
             instance.paused_until_us = 0;
+            // The watermark of a source waits for its clock, so a slow one is a lasting fault.
+            if self.plan.adapters.is_some() {
+                instance.skew_ms = instance.skew_ms.max(0);
+            }
             instance.disk.fail_writes(0);
             if instance.is_down() {
                 instance.start_at_us = now;
@@ -478,7 +461,7 @@ impl<'a> Simulation<'a> {
             lock(&self.world).record_fault(Some(index), "zombie woke up");
         }
         let was_up = instance.is_up();
-        let (what, part, stepped) = instance.step(nth, now, self.plan);
+        let (what, part, stepped) = instance.step(nth, now, &self.plan);
         let name = instance.actor_name(part);
         let mut world = lock(&self.world);
         world.note(&name, what, String::new);
@@ -509,7 +492,9 @@ impl<'a> Simulation<'a> {
                 if was_up || !is_outage {
                     errors.push((index, error.clone()));
                 }
-            } else if !restarts_after(self.plan, &error, world.has_just_been_denied(index)) {
+            } else if let (Some(errors), crate::ErrorKind::TopologyChanged) = (&mut self.rejections, error.kind()) {
+                errors.push(error.clone());
+            } else if !restarts_after(&self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }
             world.note(&name, "failed", || error.to_string());

@@ -36,10 +36,11 @@ type MakeWatch = Arc<dyn Fn() -> Watch + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct Plan {
     pub(super) config: Arc<StreamsConfig>,
-    /// The last version.
+    /// The deployed version.
     pub(super) topology: Topology,
-    /// The versions before it, each with the time at which it is stopped.
-    pub(super) earlier: Vec<(Topology, Duration)>,
+    /// The versions before it.
+    pub(super) earlier: Vec<Topology>,
+    pub(super) rollouts: Vec<Rollout>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
     pub(super) topics: Vec<(String, i32)>,
@@ -66,6 +67,20 @@ pub(super) struct Plan {
     refused: Option<String>,
     #[cfg(feature = "mutants")]
     mutant: Option<crate::mutants::Mutant>,
+}
+
+#[derive(Clone)]
+pub(super) struct Version {
+    pub(super) config: Arc<StreamsConfig>,
+    pub(super) topology: Topology,
+}
+
+#[derive(Clone)]
+pub(super) struct Rollout {
+    pub(super) at: Duration,
+    pub(super) version: Version,
+    pub(super) is_rolling: bool,
+    pub(super) may_be_rejected: bool,
 }
 
 /// An input record.
@@ -97,6 +112,7 @@ impl Simulator {
                 config: Arc::new(config),
                 topology,
                 earlier: Vec::new(),
+                rollouts: Vec::new(),
                 instances: 2,
                 standbys: 0,
                 topics: Vec::new(),
@@ -126,8 +142,28 @@ impl Simulator {
     /// this once for each version, in order of time and within [`lasting`](Self::lasting).
     #[must_use]
     pub fn deploy(mut self, at: Duration, topology: Topology) -> Self {
-        let previous = std::mem::replace(&mut self.plan.topology, topology);
-        self.plan.earlier.push((previous, at));
+        let config = self.plan.config.clone();
+        self.plan.rollouts.push(Rollout {
+            at,
+            version: Version { config, topology },
+            is_rolling: false,
+            may_be_rejected: false,
+        });
+        self
+    }
+
+    /// Like [`deploy`](Self::deploy), but after a rejection the previous version continues to the end. A rolling restart
+    /// that fails becomes a full one. For Millstream's own tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn try_deploy(mut self, at: Duration, (config, topology): (StreamsConfig, Topology), is_rolling: bool) -> Self {
+        let config = Arc::new(config);
+        self.plan.rollouts.push(Rollout {
+            at,
+            version: Version { config, topology },
+            is_rolling,
+            may_be_rejected: true,
+        });
         self
     }
 
@@ -415,11 +451,16 @@ fn encode<T>(serde: &dyn Serde<T>, value: &T) -> Result<Option<Vec<u8>>, String>
 }
 
 impl Plan {
-    /// Returns the topology after so many deployments.
-    pub(super) fn version(&self, deployments: usize) -> &Topology {
-        self.earlier
-            .get(deployments)
-            .map_or(&self.topology, |(topology, _)| topology)
+    pub(super) fn version(&self) -> Version {
+        Version {
+            config: self.config.clone(),
+            topology: self.topology.clone(),
+        }
+    }
+
+    /// Returns whether every version is, if none has been deployed yet.
+    pub(super) fn is_exactly_once(&self) -> bool {
+        self.config.exactly_once() && self.rollouts.iter().all(|next| next.version.config.exactly_once())
     }
 
     pub(super) fn recovery_bound_us(&self) -> u64 {
@@ -443,10 +484,16 @@ impl Plan {
         if self.sorted && (!self.config.exactly_once() || self.newest_record_ms().is_none()) {
             return Err("check_event_time_order requires exactly-once, and all input from timed_records".into());
         }
-        if !self.earlier.iter().map(|(_, at)| *at).chain([self.lasting]).is_sorted() {
+        if !self
+            .rollouts
+            .iter()
+            .map(|rollout| rollout.at)
+            .chain([self.lasting])
+            .is_sorted()
+        {
             return Err("deployments must be in order of time, and within `lasting`".into());
         }
-        if self.sorted && !self.earlier.is_empty() {
+        if self.sorted && !self.rollouts.is_empty() {
             return Err("check_event_time_order cannot be combined with deploy".into());
         }
         if self.sorted && self.input.iter().any(|input| !input.headers.is_empty()) {

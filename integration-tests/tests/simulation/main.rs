@@ -299,6 +299,32 @@ fn operators_that_are_added_to_tables_end_with_the_rows_of_the_model() {
 }
 
 #[test]
+fn random_changes_are_rejected_or_give_the_results_of_the_model() {
+    let first = Mode::Changes.first_seed();
+    let tally = run_without_failure(first..first + 40);
+    for event in ["deployment accepted", "deployment rejected", "rolling restart"] {
+        assert!(tally.happened.contains_key(event), "no {event}");
+    }
+}
+
+#[test]
+fn a_rollback_is_compared_with_a_version_that_has_only_just_started() {
+    run_without_failure(3_985_729_653_275..3_985_729_653_276);
+}
+
+#[test]
+fn enabled_ordering_reaches_a_timestamp_that_is_ahead_of_the_wall_clock() {
+    run_without_failure(3_985_729_652_290..3_985_729_652_291);
+}
+
+#[test]
+fn a_simulation_ends_despite_endless_markers_or_a_source_with_a_slow_clock() {
+    for seed in [7_696_581_395_076, 8_796_093_025_365, 8_796_093_023_559] {
+        run_without_failure(seed..seed + 1);
+    }
+}
+
+#[test]
 fn warm_starts_equal_one_uninterrupted_run() {
     combinations_pass(Mode::History, 8);
 }

@@ -51,7 +51,10 @@ impl Checker {
         let mut rows = 0;
         let changelogs = self.changelogs(plan)?;
         // Disks keep the tasks of earlier versions, whose IDs may have had another meaning.
-        let is_like_last = |(earlier, _): &(Topology, _)| stores_by_task(earlier) == stores_by_task(&plan.topology);
+        let is_like_last = |earlier: &Topology| {
+            earlier.subtopologies().len() <= plan.topology.subtopologies().len()
+                && stores_by_task(earlier) == stores_by_task(&plan.topology)
+        };
         for (instance, disk) in disks.filter(|_| plan.earlier.iter().all(is_like_last)) {
             rows += self.check_stores(plan, instance, disk, compacted, &changelogs)?;
         }
@@ -186,7 +189,7 @@ impl Checker {
 
     fn changelog(&self, place: &TopicPartition) -> Check<Vec<Logged>> {
         let writers = self.cluster.writers(place).map_err(text)?;
-        let log = read(&self.cluster, place, self.isolation, 0)?.into_iter();
+        let log = read(&self.cluster, place, Isolation::ReadCommitted, 0)?.into_iter();
         let written = log.map(|record| {
             let (writer, _) = writer_of(&writers, record.offset);
             Logged { record, writer }

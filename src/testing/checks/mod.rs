@@ -3,7 +3,11 @@
 mod changelog;
 mod end_state;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     feed::NoopWaker,
@@ -74,26 +78,50 @@ impl Checker {
                 topic,
             });
         }
-        Ok(Self {
+        let mut checker = Self {
             admin: cluster.admin("checker").map_err(text)?,
             cluster: cluster.clone(),
             reader,
             watched,
             committed: BTreeMap::new(),
-            isolation: match plan.config.exactly_once() {
+            isolation: match plan.is_exactly_once() {
                 true => Isolation::ReadCommitted,
                 false => Isolation::ReadUncommitted,
             },
             application_id: plan.config.application_id.clone(),
             world: world.clone(),
-            repartitions: repartition_topics(&plan.topology, &plan.config.application_id)
-                .chain(plan.topology.history_plan().history_topics(&plan.config.application_id))
-                .collect(),
+            repartitions: Vec::new(),
             purged: BTreeMap::new(),
             seen: -1,
             due: BTreeMap::new(),
-            drained: (plan.topology.has_async() || plan.topology.has_deadlines()).then(BTreeMap::new),
-        })
+            drained: None,
+        };
+        checker.expect(plan);
+        Ok(checker)
+    }
+
+    /// Adapts the checks to the deployed version.
+    pub(super) fn expect(&mut self, plan: &Plan) {
+        let (topology, id) = (&plan.topology, &self.application_id);
+        self.repartitions = repartition_topics(topology, id)
+            .chain(topology.history_plan().history_topics(id))
+            .collect();
+        self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
+    }
+
+    /// Lists the end offset of every partition, and the committed offsets.
+    pub(super) fn written(&mut self) -> Check<BTreeSet<String>> {
+        let offsets = self.cluster.committed_offsets(&self.application_id).into_iter();
+        let mut written = BTreeSet::from_iter(
+            offsets.map(|offset| format!("the offset {} of {:?}", offset.offset, offset.partition)),
+        );
+        for topic in self.cluster.topics() {
+            for partition in self.partitions(&topic)? {
+                let (_, end) = self.bounds(&partition, Isolation::ReadUncommitted)?;
+                written.insert(format!("{topic}-{}@{end}", partition.partition));
+            }
+        }
+        Ok(written)
     }
 
     /// Starts reading the new partitions of a topic.
@@ -217,20 +245,42 @@ impl Checker {
         self.admin.partitions(&[topic.to_owned()], NO_WAIT).map_err(text)
     }
 
+    fn only_markers_are_unstable(&mut self) -> Check<bool> {
+        for topic in self.cluster.topics() {
+            for partition in self.partitions(&topic)? {
+                let (_, stable) = self.bounds(&partition, Isolation::ReadCommitted)?;
+                let records = read(&self.cluster, &partition, Isolation::ReadUncommitted, stable)?;
+                if !records.iter().all(|record| is_marker(record.value.as_deref())) {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+
     /// Describes any unprocessed input or open transaction. With `to_the_end`, the committed offsets must also cover
     /// trailing control records.
     pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
         let open = self.cluster.open_transactions();
-        if let Some(id) = open.first() {
+        // Promises that follow the wall clock never cease, so some thread may always have a transaction.
+        let time = plan.topology.event_time();
+        let never_rests = time.idle_delay().is_some() || time.ordering_slack().is_some_and(|slack| !slack.is_zero());
+        if let Some(id) = open.first()
+            && !(to_the_end && never_rests && self.only_markers_are_unstable()?)
+        {
             return Ok(Some(format!("the transaction of {id} is open")));
         }
         self.check_committed_offsets()?;
-        if to_the_end && self.drained.as_ref().is_some_and(|drained| *drained != self.committed) {
-            return Ok(Some("async operators hold records, or timers are due".into()));
-        }
         // The offsets of a topic that only an earlier version has read never change again.
         let sources = || plan.topology.subtopologies().iter().flat_map(|s| &s.sources);
         let is_read = |topic: &str| sources().any(|s| s.is_pattern() || s.full_name(&self.application_id) == topic);
+        let inputs = || self.committed.iter().filter(|(place, _)| is_read(&place.topic));
+        if to_the_end
+            && let Some(drained) = &self.drained
+            && inputs().any(|(place, offset)| drained.get(place) != Some(offset))
+        {
+            return Ok(Some("async operators hold records, or timers are due".into()));
+        }
         let mut due = self.due.iter().filter(|(_, (_, due))| *due <= self.seen);
         if to_the_end && let Some((place, _)) = due.find(|(place, _)| is_read(&place.topic)) {
             return Ok(Some(format!(

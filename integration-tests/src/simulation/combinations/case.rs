@@ -64,14 +64,17 @@ impl Case<'_> {
                     failure.violation().to_owned(),
                 )
             })?;
-            match ingress::check(self.plan, &run).and_then(|()| compare(self.plan, self.results, &run, origin)) {
+            match self.compare(&run, origin) {
                 Ok(compared) => Ok((run, compared)),
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
         };
         // A simulation does not wait for the wall clock. A long wait is expensive, so it is used only to confirm a failure:
         // the second attempt repeats the first up to its end.
-        let outcome = attempt(millis(pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]))).or_else(|(trace, violation)| {
+        let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
+        // A task ranks its lists again by the wall clock.
+        let may_rank_again = self.plan.change.is_some() && self.plan.promise == Promise::Backfill;
+        let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
             let outcome = attempt(LONG_WAIT)?;
             match self.plan.closes_when_idle {
                 true => Ok(outcome),
@@ -81,13 +84,24 @@ impl Case<'_> {
         outcome.map_err(|(trace, violation)| format!("{trace}{:?}: {violation}", self.arrival))
     }
 
+    fn versions(&self) -> Vec<Plan> {
+        let versions = self.plan.change.as_ref().and_then(|change| change.versions(self.plan));
+        versions.unwrap_or_else(|| vec![self.plan.clone()])
+    }
+
+    fn compare(&self, run: &Run, origin: i64) -> Result<u64, String> {
+        ingress::check(self.plan, run)?;
+        if self.plan.change.is_none() {
+            return compare(self.plan, self.results, run, origin);
+        }
+        let accepted = run.happened().get("deployment accepted").copied().unwrap_or(0);
+        let last = self.versions().swap_remove(accepted as usize);
+        let results = model::run(&last).ok_or("the last version has no defined results")?;
+        compare(&last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
+    }
+
     fn config(&self, draw: &mut Draw) -> StreamsConfig {
-        let guarantee = match self.plan.promise {
-            Promise::Ordered | Promise::Unordered | Promise::Backfill => ProcessingGuarantee::ExactlyOnce,
-            Promise::NoLoss | Promise::Convergence => ProcessingGuarantee::AtLeastOnce,
-        };
         StreamsConfig::new("app")
-            .processing_guarantee(guarantee)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
             .commit_when_idle(commits_when_idle(self.seed))
             .rebalance_timeout(REBALANCE_TIMEOUT)
@@ -119,15 +133,25 @@ impl Case<'_> {
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         // The faults must outlast a load and its takeover.
         let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
-        let (config, topology) = (
-            in_group(self.config(draw), protocol, standbys),
-            build::topology(plan, origin)?,
-        );
-        let simulator = match plan.earlier_nodes {
-            Some(nodes) => Simulator::new(config, build::earlier_topology(plan, nodes, origin)?)
-                .deploy(millis(lasting_ms / 4 + draw.below(lasting_ms / 2)), topology),
-            None => Simulator::new(config, topology),
+        let (config, versions) = (in_group(self.config(draw), protocol, standbys), self.versions());
+        let config = |version: &Plan| {
+            config.clone().processing_guarantee(match version.exactly_once {
+                true => ProcessingGuarantee::ExactlyOnce,
+                false => ProcessingGuarantee::AtLeastOnce,
+            })
         };
+        let topology = build::topology(&versions[0], origin)?;
+        let mut simulator = match plan.earlier_nodes {
+            Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
+                .deploy(millis(lasting_ms / 4 + draw.below(lasting_ms / 2)), topology),
+            None => Simulator::new(config(&versions[0]), topology),
+        };
+        let (mut at_ms, is_rolling) = (0, plan.change.as_ref().is_some_and(|change| change.is_rolling));
+        for version in &versions[1..] {
+            at_ms += draw.below(lasting_ms - at_ms);
+            let next = (config(version), build::topology(version, origin)?);
+            simulator = simulator.try_deploy(millis(at_ms), next, is_rolling);
+        }
         let mut simulator = simulator
             .instances(instances)
             .standbys(standbys)
@@ -139,7 +163,8 @@ impl Case<'_> {
                 .record_cost(millis(pick(draw, &[10, 30, 60])))
                 .faults(crashes());
         }
-        for (_, topic, _) in plan.outputs() {
+        let outputs = versions.iter().map(|version| version.with_branch().outputs());
+        for (_, topic, _) in outputs.max_by_key(Vec::len).unwrap_or_default() {
             simulator = simulator.topic(topic, plan.output_partitions);
         }
         for source in plan.sources() {
@@ -159,7 +184,8 @@ impl Case<'_> {
                     lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64
                 }
             };
-            let is_slow = self.arrival == Arrival::Live && *partition == slow_partition;
+            // A deployment postpones the input, which would exceed the maximum delay.
+            let is_slow = self.arrival == Arrival::Live && plan.change.is_none() && *partition == slow_partition;
             let written = millis(written_ms + if is_slow { MAX_DELAY_MS.unsigned_abs() - 10 } else { 0 });
             let written = match &plan.warm_start {
                 Some(_) if plan.closes_when_idle => Duration::ZERO,

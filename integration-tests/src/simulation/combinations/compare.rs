@@ -15,7 +15,6 @@ type Sequences = BTreeMap<i64, Vec<(i64, i64)>>;
 pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) -> Result<u64, String> {
     let (mut compared, mut ids, mut is_closed) = (0, [0, 0], false);
     for (node, topic, defined) in plan.outputs() {
-        let is_windowed = topic == OUTPUT && plan.nodes[node].shape == Shape::Windowed;
         let seen = |r: &SeenRecord| {
             (
                 number(r.key.as_deref()),
@@ -23,28 +22,9 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
                 r.timestamp - origin,
             )
         };
-        let modelled = |r: &Record| {
-            (
-                if is_windowed { r.key.code() } else { r.key.id },
-                r.new.unwrap_or(DELETED),
-                r.time,
-            )
-        };
-        let late = results
-            .late
-            .iter()
-            .filter(|(n, _)| *n == node)
-            .map(|(_, record)| record);
-        let expected: Vec<_> = match topic == OUTPUT {
-            true => results.output.iter().map(modelled).collect(),
-            false => late.map(modelled).collect(),
-        };
+        let expected = expected(plan, results, node, &topic);
         let found: Vec<_> = run.records(&topic).iter().map(seen).collect();
-        let closing_key = if is_windowed {
-            Key::plain(CLOSING_KEY).code()
-        } else {
-            CLOSING_KEY
-        };
+        let closing_key = closing_key(plan, node, &topic);
         is_closed |= topic == OUTPUT && found.iter().any(|(key, ..)| *key >= closing_key);
         if plan.promise == Promise::NoLoss {
             for (ids, records) in ids.iter_mut().zip([found, expected]) {
@@ -74,6 +54,38 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
             1i64 << lost.trailing_zeros()
         )),
     }
+}
+
+/// Returns the model's results for each output topic, as far as they are defined.
+pub(super) fn modelled(plan: &Plan, results: &Results) -> Vec<Sequences> {
+    let of_topic = |(node, topic, defined): (usize, String, Defined)| {
+        sequences(
+            expected(plan, results, node, &topic),
+            defined,
+            closing_key(plan, node, &topic),
+        )
+    };
+    plan.outputs().into_iter().map(of_topic).collect()
+}
+
+fn expected(plan: &Plan, results: &Results, node: usize, topic: &str) -> Vec<(i64, i64, i64)> {
+    let numbers = |r: &Record| (written_key(plan, node, topic, r.key), r.new.unwrap_or(DELETED), r.time);
+    let late = results.late.iter().filter(|(n, _)| *n == node);
+    match topic == OUTPUT {
+        true => results.output.iter().map(numbers).collect(),
+        false => late.map(|(_, record)| numbers(record)).collect(),
+    }
+}
+
+fn written_key(plan: &Plan, node: usize, topic: &str, key: Key) -> i64 {
+    match topic == OUTPUT && plan.nodes[node].shape == Shape::Windowed {
+        true => key.code(),
+        false => key.id,
+    }
+}
+
+fn closing_key(plan: &Plan, node: usize, topic: &str) -> i64 {
+    written_key(plan, node, topic, Key::plain(CLOSING_KEY))
 }
 
 /// Without ordering, one side of a join can run so far ahead that all closing records of the other side are late. Nothing then

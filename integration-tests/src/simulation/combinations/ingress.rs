@@ -1,4 +1,4 @@
-//! Feeds the streams of a plan through requests, an error handler or a versioned global table.
+//! Feeds the streams of a plan through requests, an error handler, a versioned global table or sources.
 //!
 //! The input is distorted in a way that only these features undo, so the model's results stay the same.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream::testing::{Run, Simulator};
 
-use super::plan::{Input, Op, Plan, Promise, source_topic};
+use super::plan::{Input, OUTPUT, Op, Plan, Promise, source_topic};
 
 const RULES: &str = "rules";
 const REPLIES: &str = "replies";
@@ -23,17 +23,20 @@ pub(super) struct Ingress {
     unreadable: bool,
     /// Each value is masked with the version of a rule that is in force at its time.
     pub(super) rules: bool,
+    /// The input comes from sources, and the output goes to a sink.
+    pub(super) adapters: bool,
 }
 
 impl Ingress {
-    /// One seed in five has some of the features.
+    /// One seed in five has some of the first three features, and one in twenty has adapters.
     pub(super) fn of(seed: u64, plan: &Plan) -> Option<Self> {
-        let bits = seed / 5 % 7 + 1;
-        let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none();
-        (is_plain && seed % 5 == 1).then_some(Self {
+        let bits = if seed % 5 == 1 { seed / 5 % 7 + 1 } else { 0 };
+        let is_plain = plan.warm_start.is_none() && plan.earlier_nodes.is_none() && plan.change.is_none();
+        (is_plain && (bits > 0 || seed % 20 == 3)).then_some(Self {
             retries: bits & 1 != 0,
             unreadable: bits & 2 != 0,
             rules: bits & 4 != 0,
+            adapters: bits == 0,
         })
     }
 
@@ -100,6 +103,9 @@ fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
 pub(super) fn prepare(mut simulator: Simulator, plan: &Plan, origin: i64) -> Simulator {
     if plan.ingress == Ingress::default() {
         return simulator;
+    }
+    if plan.ingress.adapters {
+        return simulator.through_adapters(&[OUTPUT], true);
     }
     for (mask, time) in (1_i64..).zip(version_times(plan)) {
         for value in [mask.to_be_bytes().to_vec(), vec![0]] {

@@ -2,6 +2,7 @@
 
 mod build;
 mod case;
+mod change;
 mod compare;
 mod coverage;
 mod draw;
@@ -32,6 +33,9 @@ const REPLAY_SEEDS: Range<u64> = FIRST_SEED + SEEDS_PER_MODE / 2..FIRST_SEED + S
 /// The upper half of the back-fill seeds.
 const HISTORY_SEEDS: Range<u64> = FIRST_SEED + 7 * SEEDS_PER_MODE / 2..FIRST_SEED + 4 * SEEDS_PER_MODE;
 
+/// The upper half of the unordered seeds.
+const CHANGE_SEEDS: Range<u64> = FIRST_SEED + 5 * SEEDS_PER_MODE / 2..FIRST_SEED + 3 * SEEDS_PER_MODE;
+
 /// Only events that every mode has: without fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
@@ -50,23 +54,29 @@ pub enum Mode {
     History,
     /// Strict order without caches: a replay has the rows of the live run in each partition, with any threads and rounds.
     Replay,
+    /// A random change is deployed: it is rejected before any write, or the results are the model's.
+    Changes,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
         Self::Backfill,
         Self::History,
         Self::Replay,
+        Self::Changes,
     ];
 
     /// Returns the mode that a seed belongs to.
     pub fn of(seed: u64) -> Option<Self> {
         if REPLAY_SEEDS.contains(&seed) {
             return Some(Self::Replay);
+        }
+        if CHANGE_SEEDS.contains(&seed) {
+            return Some(Self::Changes);
         }
         if HISTORY_SEEDS.contains(&seed) {
             return Some(Self::History);
@@ -82,6 +92,7 @@ impl Mode {
         match self {
             Self::Replay => REPLAY_SEEDS.start,
             Self::History => HISTORY_SEEDS.start,
+            Self::Changes => CHANGE_SEEDS.start,
             _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
         }
     }
@@ -100,7 +111,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes => &[],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
@@ -121,6 +132,7 @@ impl Mode {
             Self::Unordered => "unordered combinations",
             Self::Backfill => "back-filled combinations",
             Self::History => "warm-started combinations",
+            Self::Changes => "changed combinations",
         }
     }
 }
@@ -136,7 +148,7 @@ impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
         let promise = match Mode::of(seed)? {
-            Mode::Ordered | Mode::History => Promise::Ordered,
+            Mode::Ordered | Mode::History | Mode::Changes => Promise::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
@@ -147,6 +159,7 @@ impl Combination {
         let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         let (mut plan, mut results) = match Mode::of(seed)? {
             Mode::History => warm_start::plan(&mut draw),
+            Mode::Changes => change::plan(&mut draw),
             _ => draw::plan(&mut draw, promise),
         };
         // A replay has no caches, and its input is never idle.
@@ -195,8 +208,12 @@ impl Combination {
                     ..plan.clone()
                 },
                 results,
-                // Live input is ahead of the wall clock, and a join with versions would wait for that.
-                arrival: if ingress.rules { Arrival::Backlog } else { Arrival::Live },
+                // Live input is ahead of the wall clock, and a source or a join with versions would wait for that.
+                arrival: if ingress.rules || ingress.adapters {
+                    Arrival::Backlog
+                } else {
+                    Arrival::Live
+                },
             };
             (case.run(adjust, keeps_trace)).map_err(|violation| format!("{violation}, with {ingress:?}"))?;
         }

@@ -216,6 +216,7 @@ pub(super) struct Input {
 pub(super) struct Plan {
     pub(super) promise: Promise,
     pub(super) ordered: bool,
+    pub(super) exactly_once: bool,
     pub(super) closes_when_idle: bool,
     pub(super) caches: bool,
     /// If the last node is a table, no operator follows its `to_stream`.
@@ -226,6 +227,11 @@ pub(super) struct Plan {
     pub(super) nodes: Vec<Node>,
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
     pub(super) earlier_nodes: Option<usize>,
+    pub(super) change: Option<super::change::Change>,
+    /// Further nodes, numbered after `nodes`. Their results are not compared.
+    pub(super) branch: Vec<Node>,
+    /// Whether each source stream is followed by a filter that keeps everything.
+    pub(super) shifts_names: bool,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
     pub(super) ingress: super::ingress::Ingress,
     /// In offset order.
@@ -238,6 +244,13 @@ impl Plan {
             Op::Source { partitions } => partitions,
             _ => self.partitions,
         }
+    }
+
+    /// Returns a plan in which the branch consists of ordinary nodes.
+    pub(super) fn with_branch(&self) -> Self {
+        let mut plan = self.clone();
+        plan.nodes.append(&mut plan.branch);
+        plan
     }
 
     pub(super) fn sources(&self) -> impl Iterator<Item = usize> {
@@ -286,6 +299,7 @@ impl fmt::Display for Plan {
         self.warm_start
             .iter()
             .try_for_each(|start| writeln!(f, "  {start:?}"))?;
+        self.change.iter().try_for_each(|change| writeln!(f, "  {change:?}"))?;
         for (n, node) in self.nodes.iter().enumerate() {
             if self.earlier_nodes == Some(n) {
                 writeln!(f, "  added by a deployment:")?;

@@ -61,8 +61,8 @@ impl TableKey for Windowed<i64> {
     }
 }
 
-/// Adds the first `nodes` of a plan to a new builder.
-fn define(plan: &Plan, nodes: usize, origin: i64) -> Result<(StreamsBuilder, Vec<Built>), String> {
+/// Builds the first `nodes` of a plan. The node `output` writes the output topic.
+fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<Topology, String> {
     let builder = StreamsBuilder::new();
     if plan.ordered {
         let ordered = EventTime::ordered().max_delay(ms(MAX_DELAY_MS));
@@ -82,22 +82,28 @@ fn define(plan: &Plan, nodes: usize, origin: i64) -> Result<(StreamsBuilder, Vec
             algebra: node.algebra,
             origin,
         };
-        built.push(
-            site.add()
-                .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?,
-        );
+        let added = site
+            .add()
+            .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?;
+        if output == Some(built.len()) {
+            write_output(plan, &added, origin);
+        }
+        built.push(added);
     }
-    Ok((builder, built))
-}
-
-pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result<Topology, String> {
-    let (builder, _) = define(plan, nodes, origin)?;
     builder.build().map_err(|error| error.to_string())
 }
 
+pub(super) fn earlier_topology(plan: &Plan, nodes: usize, origin: i64) -> Result<Topology, String> {
+    define(plan, nodes, None, origin)
+}
+
 pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
-    let (builder, built) = define(plan, plan.nodes.len(), origin)?;
-    match built.last().ok_or("the plan is empty")? {
+    let whole = plan.with_branch();
+    define(&whole, whole.nodes.len(), plan.nodes.len().checked_sub(1), origin)
+}
+
+fn write_output(plan: &Plan, last: &Built, origin: i64) {
+    match last {
         Built::Stream(stream) => stream.to(plan.produced()),
         Built::Table(table) if plan.table_to_topic => table.to_stream().to(plan.produced()),
         Built::Table(table) => table
@@ -109,7 +115,6 @@ pub(super) fn topology(plan: &Plan, origin: i64) -> Result<Topology, String> {
             .map(move |key, value| (key.relative(origin).code(), value.unwrap_or(DELETED)))
             .to(plan.produced().partitioner(by_id)),
     }
-    builder.build().map_err(|error| error.to_string())
 }
 
 /// Keeps the windows of a key in the partition of its task.
@@ -163,6 +168,7 @@ impl Site<'_> {
     fn add(&self) -> Option<Built> {
         let (algebra, topic) = (self.algebra, self.plan.consumed(self.built.len(), self.origin));
         let stream = match self.node.op {
+            Op::Source { .. } if self.plan.shifts_names => self.builder.stream(topic).filter(|_, _| true),
             Op::Source { .. } => self.plan.ingress.stream(self.builder, topic, self.rules),
             Op::SourceTable { .. } => return Some(Built::Table(self.builder.table_with(topic, self.store()))),
             Op::Filter { modulus } => self.stream(0)?.filter(move |k, v| algebra.keeps(*k, *v, modulus)),

@@ -63,20 +63,27 @@ pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {
         });
     }
     if matches!(plan.promise, Promise::Unordered | Promise::NoLoss) {
-        // An operator that holds results keeps the last closing record. The keys differ, so that no cache merges them.
-        let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
-        for n in 1..=2 + holders {
-            let (value, time) = (
-                if plan.promise == Promise::NoLoss { 0 } else { n },
-                now + n * CLOSING_INTERVAL,
-            );
-            input.extend(sources.iter().map(|&source| Input {
-                source,
-                key: CLOSING_KEY + n,
-                value,
-                time,
-            }));
-        }
+        input.extend(closing_records(plan, now));
+    }
+    input
+}
+
+/// Returns records that close every window of the input up to `now`.
+pub(in super::super) fn closing_records(plan: &Plan, now: i64) -> Vec<Input> {
+    let mut input = Vec::new();
+    // An operator that holds results keeps the last closing record. The keys differ, so that no cache merges them.
+    let holders = plan.nodes.iter().filter(|node| node.op.span() > 0).count() as i64;
+    for n in 1..=2 + holders {
+        let (value, time) = (
+            if plan.promise == Promise::NoLoss { 0 } else { n },
+            now + n * CLOSING_INTERVAL,
+        );
+        input.extend(plan.sources().map(|source| Input {
+            source,
+            key: CLOSING_KEY + n,
+            value,
+            time,
+        }));
     }
     input
 }

@@ -4,6 +4,7 @@ mod input;
 mod operators;
 mod rules;
 
+pub(super) use input::closing_records;
 pub(super) use operators::OPERATORS;
 pub(super) use rules::FOLLOW_FOREIGN_KEYS;
 
@@ -40,14 +41,14 @@ const EXCEPTIONS: [&str; 4] = [
     "both sides of",
 ];
 
-fn is_reported(plan: &Plan) -> bool {
+pub(super) fn is_reported(plan: &Plan) -> bool {
     let has_exceptions = |node: &Node| {
         matches!(
             node.op,
             Op::Async { .. } | Op::ForeignKey { .. } | Op::Deduplicate { .. } | Op::TableJoin(_)
         )
     };
-    if !plan.nodes.iter().any(has_exceptions) {
+    if !plan.nodes.iter().chain(&plan.branch).any(has_exceptions) {
         return false;
     }
     let text = build::topology(plan, 0).map_or_else(|error| error, |topology| topology.warnings().concat());
@@ -60,7 +61,34 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
         return None;
     }
     // Only strict order under exactly-once defines which records are late.
-    model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0)
+    let results = model::run(plan).filter(|results| plan.promise == Promise::Ordered || results.missed == 0);
+    results.filter(|results| plan.change.iter().all(|change| change.is_defined(plan, results)))
+}
+
+/// Returns the nodes of one more operator with a single input, after any node.
+pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
+    let at = draw.below(plan.nodes.len() as u64) as usize;
+    let is_usable = plan.nodes[at].can_end() && plan.partitions_of(at) == plan.partitions;
+    let mut generator = Generator {
+        draw,
+        plan: plan.clone(),
+        depth: 2,
+    };
+    generator.chain(is_usable.then_some(at)?, 1)?;
+    Some(generator.plan.nodes.split_off(plan.nodes.len()))
+}
+
+/// Replaces the operator of a node, unless less would be defined about the results.
+pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
+    let mut edited = Plan {
+        nodes: Vec::new(),
+        ..plan.clone()
+    };
+    for (n, node) in plan.nodes.iter().enumerate() {
+        let new = rules::node(&edited, if n == at { op } else { node.op }, &node.inputs);
+        edited.nodes.push(new.filter(|new| new.defined == node.defined)?);
+    }
+    (at < plan.nodes.len()).then_some(edited)
 }
 
 /// Its methods add nodes and return the last, or `None` if the results would not be defined.
@@ -77,6 +105,7 @@ impl<'a> Generator<'a> {
         let plan = Plan {
             promise,
             ordered,
+            exactly_once: !matches!(promise, Promise::NoLoss | Promise::Convergence),
             closes_when_idle: promise == Promise::Ordered && draw.below(6) == 0,
             caches: draw.below(2) == 0,
             table_to_topic: draw.below(4) == 0,
@@ -88,6 +117,9 @@ impl<'a> Generator<'a> {
             },
             nodes: Vec::new(),
             earlier_nodes: None,
+            change: None,
+            branch: Vec::new(),
+            shifts_names: false,
             warm_start: None,
             ingress: Default::default(),
             input: Vec::new(),

@@ -1,0 +1,184 @@
+//! Deploys a random change while a plan runs. Whether it is accepted or rejected, the results must be those that the model
+//! gives for the version that runs last.
+
+use super::super::scenarios::{Draw, pick};
+use super::compare::modelled;
+use super::model::{self, Results};
+use super::plan::{Emit, Join, Node, Op, Plan, Promise, Window, Windows};
+use super::{build, draw};
+
+/// Longer than any input.
+const LONG_TTL: i64 = 1_000_000;
+
+#[derive(Clone, Debug)]
+pub(super) enum Edit {
+    /// A setting of a node, with input for which both values give the same results.
+    Setting(usize, Op),
+    /// A setting that changes the results.
+    Meaning(usize, Op),
+    /// Operators beside the path to the output.
+    Branch(Vec<Node>),
+    /// A stateless operator after each source, which changes all generated names.
+    Stateless,
+    Ordering,
+    Guarantee,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Change {
+    edit: Edit,
+    /// Whether each version has the edit. A third version is a rollback.
+    versions: &'static [bool],
+    pub(super) is_rolling: bool,
+}
+
+pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
+    type DrawEdit = fn(&mut Draw, &mut Plan) -> Option<Edit>;
+    let kinds: [(Promise, DrawEdit); 12] = [
+        (Promise::Ordered, setting),
+        (Promise::Ordered, setting),
+        (Promise::Unordered, setting),
+        (Promise::Ordered, window),
+        (Promise::Backfill, ranking),
+        (Promise::Ordered, |draw, plan| {
+            draw::branch(draw, plan).map(Edit::Branch)
+        }),
+        (Promise::Unordered, |draw, plan| {
+            draw::branch(draw, plan).map(Edit::Branch)
+        }),
+        (Promise::Ordered, |_, _| Some(Edit::Stateless)),
+        (Promise::Unordered, |_, _| Some(Edit::Ordering)),
+        (Promise::Backfill, |_, plan| (!plan.ordered).then_some(Edit::Ordering)),
+        (Promise::NoLoss, |_, _| Some(Edit::Guarantee)),
+        (Promise::Convergence, |_, _| Some(Edit::Guarantee)),
+    ];
+    let (promise, edit) = pick(draw, &kinds);
+    let versions: [&[bool]; 4] = [
+        &[false, true],
+        &[true, false],
+        &[false, true, false],
+        &[true, false, true],
+    ];
+    loop {
+        let (mut plan, _) = draw::plan(draw, promise);
+        (plan.earlier_nodes, plan.closes_when_idle) = (None, false);
+        let Some(edit) = edit(draw, &mut plan) else { continue };
+        plan.change = Some(Change {
+            edit,
+            versions: pick(draw, &versions),
+            is_rolling: draw.below(3) == 0,
+        });
+        if let Some(results) = draw::results(&plan) {
+            return (plan, results);
+        }
+    }
+}
+
+fn any_node(draw: &mut Draw, plan: &Plan, edit: impl Fn(Op) -> Option<Op>) -> Option<(usize, Op)> {
+    let edits = plan
+        .nodes
+        .iter()
+        .enumerate()
+        .filter_map(|(n, node)| Some((n, edit(node.op)?)));
+    let edits: Vec<_> = edits.collect();
+    (!edits.is_empty()).then(|| pick(draw, &edits))
+}
+
+fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+    if plan.promise == Promise::Ordered {
+        plan.input.extend(draw::closing_records(plan, plan.input.last()?.time));
+    }
+    let more = pick(draw, &[10, 50, 300]);
+    let (n, op) = any_node(draw, plan, |mut op| {
+        match &mut op {
+            Op::Window(Window { grace, .. })
+            | Op::Join(Join { grace, .. })
+            | Op::Rolling { grace, .. }
+            | Op::Lookup { grace: Some(grace), .. } => *grace += more,
+            Op::SourceTable { ttl: ttl @ None } | Op::Aggregate { ttl: ttl @ None } => *ttl = Some(LONG_TTL),
+            Op::Async { capacity, .. } => *capacity = 1,
+            _ => return None,
+        }
+        Some(op)
+    })?;
+    let shifts_clocks = plan.ordered && op.span() != plan.nodes[n].op.span();
+    (!shifts_clocks || tolerates_transition(plan, n)).then_some(Edit::Setting(n, op))
+}
+
+/// Tasks adopt another hold at different event times, so a repartition topic can interleave their results differently.
+/// Start-up prevents that only if an operator with a clock follows.
+fn tolerates_transition(plan: &Plan, n: usize) -> bool {
+    let (mut downstream, mut repartitioned) = (vec![n], Vec::new());
+    for (index, node) in plan.nodes.iter().enumerate() {
+        let follows = |nodes: &[usize]| node.inputs.iter().any(|input| nodes.contains(input));
+        if follows(&downstream) {
+            downstream.push(index);
+            repartitioned.extend((node.op.repartitions() || follows(&repartitioned)).then_some(index));
+        }
+    }
+    let has_clock = |op: Op| {
+        op.ttl().is_some() || matches!(op, Op::Timers(_) | Op::Collections { .. } | Op::Window(_) | Op::Join(_))
+    };
+    plan.partitions == 1 || repartitioned.is_empty() || repartitioned.iter().any(|n| has_clock(plan.nodes[*n].op))
+}
+
+/// Such a change is accepted only while the store is empty.
+fn window(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+    let changes_emit = draw.below(3) == 0;
+    let (n, op) = any_node(draw, plan, |mut op| {
+        match &mut op {
+            Op::Window(window) if changes_emit && window.emit == Emit::OnClose => window.emit = Emit::Updates,
+            Op::Window(window) => match &mut window.windows {
+                Windows::Hopping { size, .. } | Windows::Sliding(size) | Windows::Session(size) => *size *= 2,
+            },
+            Op::Join(join) => join.after += 10,
+            _ => return None,
+        }
+        Some(op)
+    })?;
+    Some(Edit::Meaning(n, op))
+}
+
+fn ranking(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
+    let (n, op) = any_node(draw, plan, |op| match op {
+        Op::TopN { n, groups } => Some(Op::TopN { n: n + 2, groups }),
+        _ => None,
+    })?;
+    Some(Edit::Meaning(n, op))
+}
+
+impl Change {
+    /// Returns the versions in the order of their deployment.
+    pub(super) fn versions(&self, plan: &Plan) -> Option<Vec<Plan>> {
+        let version = |is_edited: &bool| {
+            if *is_edited {
+                self.apply(plan)
+            } else {
+                Some(plan.clone())
+            }
+        };
+        self.versions.iter().map(version).collect()
+    }
+
+    fn apply(&self, plan: &Plan) -> Option<Plan> {
+        let mut plan = plan.clone();
+        match &self.edit {
+            Edit::Setting(n, op) | Edit::Meaning(n, op) => return draw::with_op(&plan, *n, *op),
+            Edit::Branch(nodes) => plan.branch.clone_from(nodes),
+            Edit::Stateless => plan.shifts_names = true,
+            Edit::Ordering => plan.ordered = true,
+            Edit::Guarantee => plan.exactly_once = true,
+        }
+        Some(plan)
+    }
+
+    /// Returns whether the manual defines the results wherever the deployments fall.
+    pub(super) fn is_defined(&self, plan: &Plan, results: &Results) -> bool {
+        let Some(edited) = self.apply(plan) else { return false };
+        let agrees = |other: Results| match self.edit {
+            Edit::Setting(..) => other.missed == results.missed && modelled(&edited, &other) == modelled(plan, results),
+            _ => true,
+        };
+        model::run(&edited).is_some_and(agrees) && build::topology(&edited, 0).is_ok() && !draw::is_reported(&edited)
+    }
+}

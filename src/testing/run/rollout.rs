@@ -1,0 +1,151 @@
+//! Replaces the running version of a simulated application, as an operator would.
+
+use std::time::Duration;
+
+use super::{MS, SECOND, STOP_TIMEOUT_US, Simulation, Step};
+use crate::{
+    cluster::Cluster,
+    testing::{
+        instance::Instance,
+        simulator::{Rollout, Version},
+        world::lock,
+    },
+};
+
+/// How long a rolling restart waits for each instance.
+const ROLLING_TIMEOUT_US: u64 = 5 * SECOND;
+/// How long the input flows between two restarts.
+const MIXED_US: u64 = 100 * MS;
+/// After this time, the faults must stop for the instances to start.
+const START_TIMEOUT_US: u64 = 15 * SECOND;
+
+impl Simulation<'_> {
+    /// Returns whether the new version runs.
+    pub(super) fn roll_out(&mut self, rollout: &Rollout) -> Step<bool> {
+        if !rollout.may_be_rejected {
+            self.stop_all()?;
+            return self.start_all(&rollout.version).map(|()| true);
+        }
+        self.rejections = Some(Vec::new());
+        let has_rolled = rollout.is_rolling && self.roll(&rollout.version)?;
+        let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
+        self.rejections = None;
+        lock(&self.world).happens(match is_accepted {
+            true => "deployment accepted",
+            false => "deployment rejected",
+        });
+        Ok(is_accepted)
+    }
+
+    /// Postpones the remaining input, so that each version gets its share however long it takes to start.
+    pub(super) fn without_input<T>(&mut self, work: impl FnOnce(&mut Self) -> Step<T>) -> Step<T> {
+        let (began, delay_us) = (self.now(), std::mem::replace(&mut self.feed.delay_us, u64::MAX));
+        let outcome = work(self);
+        self.feed.delay_us = delay_us + self.now() - began;
+        outcome
+    }
+
+    pub(super) fn until_started(&mut self) -> Step {
+        let is_decided = |sim: &mut Self| Ok(sim.is_rejected() || sim.instances.iter().any(Instance::is_running));
+        if !self.advance(self.now() + START_TIMEOUT_US, is_decided)? {
+            let ended = self.end_faults();
+            if !self.advance(ended + self.plan.recovery_bound_us(), is_decided)? {
+                return Err("the deployed version neither runs nor is rejected".into());
+            }
+        }
+        Ok(())
+    }
+
+    fn is_rejected(&self) -> bool {
+        self.rejections.as_ref().is_some_and(|errors| !errors.is_empty())
+    }
+
+    /// Returns false if the versions cannot run together.
+    fn roll(&mut self, version: &Version) -> Step<bool> {
+        for index in 0..self.instances.len() {
+            let is_running = self.without_input(|sim| {
+                sim.stop(index..index + 1)?;
+                sim.start(index, version);
+                let is_decided = |sim: &mut Self| Ok(sim.is_rejected() || sim.instances[index].is_running());
+                sim.advance(sim.now() + ROLLING_TIMEOUT_US, is_decided)
+            })?;
+            self.advance(self.now() + MIXED_US, |_| Ok(false))?;
+            if !is_running || self.is_rejected() {
+                return Ok(false);
+            }
+        }
+        lock(&self.world).happens("rolling restart");
+        self.adopt(version).map(|()| true)
+    }
+
+    /// A rejection at start-up must leave the cluster as it was, and the previous version must start again.
+    fn replace(&mut self, version: &Version) -> Step<bool> {
+        self.stop_all()?;
+        let (previous, before) = (self.plan.version(), self.checker.written()?);
+        self.rejections = Some(Vec::new());
+        self.start_all(version)?;
+        self.until_started()?;
+        let Some(error) = self.rejections.iter().flatten().next().cloned() else {
+            return Ok(true);
+        };
+        self.stop_all()?;
+        if error.context().task.is_some() {
+            // Only a task can tell that a back-fill is impossible, and the manifest has been recorded by then.
+            lock(&self.world).happens("deployment rejected by a task");
+        } else if let Some(write) = self.checker.written()?.symmetric_difference(&before).next() {
+            return Err(format!("a deployment changed {write} before it was rejected: {error}"));
+        }
+        self.start_all(&previous).map(|()| false)
+    }
+
+    fn stop(&mut self, instances: std::ops::Range<usize>) -> Step {
+        for instance in &mut self.instances[instances.clone()] {
+            instance.held = true;
+            instance.request_stop(false);
+        }
+        let is_down = |sim: &mut Self| Ok(sim.instances[instances.clone()].iter().all(Instance::is_down));
+        self.advance(self.now() + STOP_TIMEOUT_US, is_down)?;
+        self.instances[instances]
+            .iter_mut()
+            .for_each(|instance| instance.kill(u64::MAX));
+        Ok(())
+    }
+
+    /// Also waits until the group is empty.
+    fn stop_all(&mut self) -> Step {
+        self.stop(0..self.instances.len())?;
+        let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
+        self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
+            let id = &sim.plan.config.application_id;
+            let group = groups
+                .as_mut()
+                .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
+            let is_quiet = lock(&sim.world).next_parcel_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
+            Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
+        })
+        .map(drop)
+    }
+
+    fn start(&mut self, index: usize, version: &Version) {
+        let (now, instance) = (self.now(), &mut self.instances[index]);
+        (instance.held, instance.start_at_us) = (false, now);
+        (instance.topology, instance.config) = (version.topology.clone(), version.config.clone());
+        lock(&self.world).note("operator", "deploys", || format!("instance {index}"));
+    }
+
+    fn start_all(&mut self, version: &Version) -> Step {
+        lock(&self.world).happens("deployment");
+        (0..self.instances.len()).for_each(|index| self.start(index, version));
+        self.adopt(version)
+    }
+
+    /// Makes the checks expect this version.
+    fn adopt(&mut self, version: &Version) -> Step {
+        let plan = self.plan.to_mut();
+        plan.config = version.config.clone();
+        let previous = std::mem::replace(&mut plan.topology, version.topology.clone());
+        plan.earlier.push(previous);
+        self.checker.expect(plan);
+        self.checker.check_committed_offsets()
+    }
+}
