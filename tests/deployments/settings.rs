@@ -294,7 +294,11 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
         .unwrap();
     app.until_caught_up(site.left()).await.unwrap();
     let next = site.app().group_protocol(classic);
-    let error = next.start_on(site.cluster.clone(), roll_up(t, hours(1))).await.err().unwrap();
+    let error = next
+        .start_on(site.cluster.clone(), roll_up(t, hours(1)))
+        .await
+        .err()
+        .unwrap();
     assert!(error.to_string().contains("stop all its instances"), "{error}");
     site.close(app).await.unwrap();
     site.write("in", (15..30).chain([200]).map(click));

@@ -19,7 +19,7 @@ use crate::{
         store::Placed,
         view::SourceView,
     },
-    topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter},
+    topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter, node::Role},
 };
 
 /// Unwraps a nullable key or value.
@@ -487,6 +487,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
             writer.add_processor(name, parents, table_source(input.clone(), plan, state.send_old.get()));
+            writer.set_role(name, Role::ToTable);
             if stored {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));
             }

@@ -123,6 +123,8 @@ pub(crate) enum Role {
     Other,
     /// Passes the updates of a table on unchanged.
     ToStream,
+    /// Makes a table of a stream, which no topic can fill again.
+    ToTable,
     /// Computes rolling features.
     Rolling,
     /// Keeps the IDs or the replies of requests, which expire whatever the order of its records.

@@ -260,6 +260,9 @@ impl Review {
         if matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory) {
             return self.find_history(operator, name, risk);
         }
+        if risk == Risk::UnstoredRows {
+            return self.find_unstored_rows(operator, name);
+        }
         let retired = self.old.retired.get(name).cloned();
         let Some(store) = self
             .old
@@ -304,9 +307,22 @@ impl Review {
             | Risk::OpenWindows
             | Risk::UnreadRecords
             | Risk::RecordsInFlight
+            | Risk::UnstoredRows
             | Risk::ProcessedInput
             | Risk::LoadedHistory => None,
         })
+    }
+
+    /// Tasks find this too, but only those that have had input. The others would fill the new repartition topic meanwhile,
+    /// which prevents a rollback.
+    fn find_unstored_rows(&mut self, operator: &mut Operator<'_>, name: &str) -> Attempt<Option<String>> {
+        let store = self.new.stores.get(name).cloned();
+        // Without a current manifest, the store may only seem new.
+        let Some(store) = store.filter(|_| matches!(self.stored, Stored::Manifest(_))) else {
+            return Ok(None);
+        };
+        let own = Vec::from_iter(of_topics(self.offsets(operator)?, &store.converted_inputs).cloned());
+        Ok((has_processed(&own) && !has_rows(operator, &store)?).then(|| "its input has been processed".to_owned()))
     }
 
     fn members(&mut self, operator: &mut Operator<'_>) -> Attempt<usize> {

@@ -50,6 +50,8 @@ pub enum Risk {
     RecordsInFlight,
     /// Input that has been processed without the history of a source topic.
     ProcessedInput,
+    /// Processed records in the [converted inputs](Store::converted_inputs) of a new store.
+    UnstoredRows,
     /// Records in the history topic of a source topic, or any processed input.
     LoadedHistory,
 }
@@ -225,11 +227,26 @@ impl Named<'_> {
     }
 
     fn added(&self, old: &Manifest) -> (String, Verdict) {
+        let was_read = |topic: &String| {
+            old.repartition_topics.contains(topic)
+                || old
+                    .stores
+                    .values()
+                    .any(|store| store.sources.contains(topic) || store.task_inputs.contains(topic))
+        };
         match self.store.tables.iter().find(|table| old.stores.contains_key(*table)) {
             Some(table) => (
                 format!("{self} is added to the table {table}"),
                 Verdict::Migrated(
                     "it is back-filled from the rows of the table, which needs exactly-once for an aggregation",
+                ),
+            ),
+            None if self.store.converted_inputs.iter().any(was_read) => (
+                format!("{self} is added to a table for which the earlier version kept no store"),
+                rejected(
+                    Risk::UnstoredRows,
+                    "it would lack the existing rows",
+                    "rebuild the state with `millstream reset` or a new application ID",
                 ),
             ),
             None => (format!("{self} is new, and starts empty"), Verdict::Compatible),

@@ -75,6 +75,14 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
         other.settings.kind == Kind::Table
             && owner(nodes, other).is_some_and(|n| n != index && through_tables.contains(&n))
     };
+    let converted = through_tables
+        .difference(&in_task)
+        .filter(|n| nodes[**n].role == Role::ToTable);
+    let converted = topics(
+        &converted
+            .flat_map(|n| reachable(*n, |n| nodes[n].parents.clone()))
+            .collect(),
+    );
     let changelog = store.define().changelog.map(|topic| {
         let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
         Changelog {
@@ -99,6 +107,7 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
         tables: (data.stores.iter().filter(is_parent))
             .map(|table| table.spec.name.to_string())
             .collect(),
+        converted_inputs: names(&converted, id),
         delays_other_tasks: delays_other_tasks(data, part, index),
     }
 }

@@ -59,6 +59,9 @@ pub struct Store {
     pub sources: BTreeSet<String>,
     /// The stores of the tables from which it is computed.
     tables: BTreeSet<String>,
+    /// The input topics of each `to_table` whose rows reach it through a repartition topic.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub converted_inputs: BTreeSet<String>,
     /// Whether its grace period or delay decides how far an operator of another task stays behind.
     delays_other_tasks: bool,
 }
@@ -153,6 +156,7 @@ impl Manifest {
             task_inputs: BTreeSet::new(),
             sources: BTreeSet::new(),
             tables: BTreeSet::new(),
+            converted_inputs: BTreeSet::new(),
             delays_other_tasks: false,
         };
         let entry = self.stores.entry(name.to_owned());
