@@ -79,7 +79,8 @@ impl ErrorKind {
             Self::MissingSourceTopic => "create the source topics or correct their names",
             Self::IncorrectlyPartitioned => "give joined topics the same number of partitions",
             Self::PartitionsAdded => {
-                "repartition the input to as many partitions as the state has, or reset the application"
+                "move the state with move_state_from, repartition the input to as many partitions as the state has, or \
+                 reset the application"
             }
             Self::BrokerUnavailable => "check bootstrap_servers, the network and the security settings",
             Self::UnsupportedBroker => {

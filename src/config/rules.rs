@@ -44,6 +44,20 @@ const RULES: &[Rule] = &[
         holds: |c| is_name(&c.application_id),
     },
     Rule {
+        setting: "move_state_from",
+        must: "must be the ID of another application",
+        holds: |c| {
+            c.move_state_from
+                .as_ref()
+                .is_none_or(|id| is_name(id) && *id != c.application_id)
+        },
+    },
+    Rule {
+        setting: "move_state_from",
+        must: "must be set for move_dry_run",
+        holds: |c| !c.move_dry_run || c.move_state_from.is_some(),
+    },
+    Rule {
         setting: "commit_interval",
         must: "must be at least 1 ms",
         holds: |c| c.effective_commit_interval() >= Duration::from_millis(1),
@@ -190,7 +204,7 @@ const RULES: &[Rule] = &[
 pub(super) fn broken_by(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
     let mut rules = RULES
         .iter()
-        .filter(|rule| rule.setting == setting && setting != "spread_standbys_over");
+        .filter(|rule| rule.setting == setting && !["spread_standbys_over", "move_state_from"].contains(&setting));
     rules.find(|rule| !(rule.holds)(config)).map(|rule| rule.must)
 }
 

@@ -61,6 +61,8 @@ pub struct StreamsConfig {
     pub(crate) missing_topic_timeout: Duration,
     pub(crate) restore_batch_records: usize,
     pub(crate) rewind_stream_time: Option<i64>,
+    pub(crate) move_state_from: Option<String>,
+    pub(crate) move_dry_run: bool,
     pub(crate) poll_interval: Duration,
     pub(crate) repartition_purge_interval: Duration,
     pub(crate) metadata_max_age: Duration,
@@ -106,6 +108,8 @@ impl StreamsConfig {
             missing_topic_timeout: Duration::from_secs(10),
             restore_batch_records: 1000,
             rewind_stream_time: None,
+            move_state_from: None,
+            move_dry_run: false,
             poll_interval: Duration::from_millis(100),
             repartition_purge_interval: Duration::from_secs(30),
             metadata_max_age: Duration::from_secs(30),
@@ -287,6 +291,21 @@ impl StreamsConfig {
     /// value takes effect once per task. Default: none.
     pub fn rewind_stream_time(mut self, timestamp_ms: i64) -> Self {
         self.rewind_stream_time = Some(timestamp_ms);
+        self
+    }
+
+    /// Continues a stopped application with more partitions. The first start copies its state and offsets, which takes time
+    /// proportional to its changelogs, and leaves them unchanged. Later starts ignore the setting. If the state cannot move,
+    /// start-up fails with `TopologyChanged`. Default: none.
+    pub fn move_state_from(mut self, application_id: impl Into<String>) -> Self {
+        self.move_state_from = Some(application_id.into());
+        self
+    }
+
+    /// Only checks [`move_state_from`](Self::move_state_from), and logs the size of each store. If the state can move, `run`
+    /// returns `Ok`, and `start` fails with `ShutdownRequested` and that report. Default: false.
+    pub fn move_dry_run(mut self, yes: bool) -> Self {
+        self.move_dry_run = yes;
         self
     }
 

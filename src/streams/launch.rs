@@ -91,6 +91,7 @@ impl KafkaStreamsBuilder {
     ) -> Result<KafkaStreams> {
         let config = self.config;
         let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
+        let has_connectors = !(self.connectors.sources.is_empty() && self.connectors.sinks.is_empty());
         let mut setup = Setup::new(self.connectors, &topology, &config, &executor)?;
         let engine = state_of(&config, &topology)?;
         let clock = Clock::new();
@@ -101,6 +102,13 @@ impl KafkaStreamsBuilder {
         steps.repeat(|now| check.step(admin.as_mut(), now))?;
         steps.repeat(|now| setup.check_adapters(now))?;
         state_dir::belong_to_cluster(&engine, admin.as_mut())?;
+        state_move::growth::run(
+            &steps,
+            (cluster.as_ref(), admin.as_mut()),
+            &topology,
+            &config,
+            has_connectors,
+        )?;
         output_topics::request(&topology, admin.as_mut());
         let (config, deployment) = deploy(&steps, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
         steps.repeat(|now| setup.create_topics(admin.as_mut(), now))?;

@@ -352,6 +352,10 @@ impl KafkaStreamsBuilder {
         read_committed(yes: bool);
         /// See [`StreamsConfig::rewind_stream_time`].
         rewind_stream_time(timestamp_ms: i64);
+        /// See [`StreamsConfig::move_state_from`].
+        move_state_from(application_id: impl Into<String>);
+        /// See [`StreamsConfig::move_dry_run`].
+        move_dry_run(yes: bool);
         /// See [`StreamsConfig::repartition_purge_interval`].
         repartition_purge_interval(interval: Duration);
         /// See [`StreamsConfig::metadata_max_age`].

@@ -61,7 +61,11 @@ impl KafkaStreamsBuilder {
                     }
                 };
             }
-            app = &mut creating => app?,
+            app = &mut creating => match app {
+                // A dry run has succeeded.
+                Err(error) if error.kind() == ErrorKind::ShutdownRequested => return Ok(()),
+                app => app?,
+            },
         };
         let app = tokio::select! {
             () = &mut signal => return app.close(options).await,

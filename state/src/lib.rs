@@ -35,6 +35,7 @@ pub use self::{
     },
     spec::{Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreIndex, row_cache_bytes},
     stores::{
+        changelog_format::ChangelogFormat,
         core::{CachedUpdate, Refresh},
         key_value::{KeyValueStore, Row, Rows},
         live_rows::LiveRows,

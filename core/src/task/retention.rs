@@ -46,6 +46,6 @@ impl RetentionGuard {
 
 /// Returns the key of a tombstone that deletes nothing: a window or session at time zero. Each key is new, because
 /// compaction would remove an earlier tombstone with the same key.
-pub(super) fn tombstone_key(now_ms: i64) -> Vec<u8> {
+pub fn tombstone_key(now_ms: i64) -> Vec<u8> {
     [format!("millstream-retention-{now_ms}").as_bytes(), &[0; 16]].concat()
 }

@@ -21,10 +21,19 @@ pub(crate) enum Mark {
     Filled,
     /// By `top_n` operator: the N that its results were merged for, or 0 while they are merged again.
     MergedFor,
+    /// By store: its partition count before a move. By store and old partition: the [emit position](super::inherited).
+    Inherited,
 }
 
 impl Mark {
-    const ALL: &[Self] = &[Self::AddedAt, Self::Closed, Self::Log, Self::Filled, Self::MergedFor];
+    const ALL: &[Self] = &[
+        Self::AddedAt,
+        Self::Closed,
+        Self::Log,
+        Self::Filled,
+        Self::MergedFor,
+        Self::Inherited,
+    ];
 
     fn prefix(self) -> &'static str {
         match self {
@@ -33,6 +42,7 @@ impl Mark {
             Self::Log => "#L",
             Self::Filled => "#F",
             Self::MergedFor => "#M",
+            Self::Inherited => "#E",
         }
     }
 
@@ -84,6 +94,22 @@ impl TaskGraph {
     /// committed again.
     pub fn is_mark(name: &str) -> bool {
         Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
+    }
+
+    /// Whether the tasks that have committed these entries have completed the same migrations.
+    pub fn are_migrated<'a>(tasks: impl Iterator<Item = &'a [(String, i64)]>) -> bool {
+        let mut filled = BTreeSet::new();
+        for entries in tasks {
+            let of = |mark: Mark| entries.iter().filter(move |(name, _)| name.starts_with(mark.prefix()));
+            if of(Mark::Filled).any(|(_, progress)| *progress != super::backfill::DONE)
+                || of(Mark::MergedFor).any(|(_, n)| *n == 0)
+                || of(Mark::Inherited).next().is_some()
+            {
+                return false;
+            }
+            filled.insert(BTreeSet::from_iter(of(Mark::Filled)));
+        }
+        filled.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }
 
     /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input carries all of them. The others have

@@ -20,6 +20,7 @@ pub(crate) mod graph;
 mod handlers;
 pub(crate) mod heap;
 pub(crate) mod history;
+mod inherited;
 mod key_reuse;
 pub(crate) mod marks;
 #[doc(hidden)]

@@ -56,6 +56,9 @@ pub(crate) struct ClosedWindows {
     on_close: bool,
     /// How long after its time a row closes.
     span_ms: i64,
+    store: Rc<str>,
+    /// How far a committed position is after its row time.
+    offset_ms: i64,
     /// The wall-clock time before which a record emits only what would expire.
     throttled_until: Cell<i64>,
     /// The remaining rows of the last fetch, and the time up to which it read.
@@ -95,12 +98,26 @@ impl ClosedWindows {
         }
         // In Kafka Streams each stream of a cogroup has its own clock, so one can update a window that another has closed.
         let shares_clock = emission.shares_clock || scope.context().time.exact.get();
+        let clock: Rc<Clock> = if shares_clock {
+            scope.context().shared(store)
+        } else {
+            Rc::default()
+        };
+        let store: Rc<str> = store.into();
+        if on_close {
+            let (store, clock, emitted) = (store.clone(), clock.clone(), emitted.clone());
+            scope.on_flush(move |cx| {
+                // The position of an ordered task stops after its newest record.
+                let next = Some(emitted.next.get()).filter(|next| *next <= clock.newest() || !clock.is_scheduled());
+                cx.marks
+                    .pass_inherited(&store, next.map_or(i64::MAX, |next| next.saturating_add(offset_ms)));
+                Ok(())
+            });
+        }
         Self {
-            clock: if shares_clock {
-                scope.context().shared(store)
-            } else {
-                Rc::default()
-            },
+            clock,
+            store,
+            offset_ms,
             emitted,
             grace,
             on_close,
@@ -187,6 +204,9 @@ impl ClosedWindows {
         let Emitted { next, rows: count, .. } = &*self.emitted;
         let mut fetched: VecDeque<_> = rows.fetch(cx, next.get(), to)?.into();
         self.fetched_to.set(to);
+        if let Some(was_emitted) = cx.marks.emitted_before_move(&self.store) {
+            fetched.retain(|row| !was_emitted(&row.key, row.time.saturating_add(self.offset_ms)));
+        }
         let emitted = fetched.iter().zip(0..count.get());
         let emitted = emitted.take_while(|(row, _)| row.time == next.get()).count();
         fetched.drain(..emitted);

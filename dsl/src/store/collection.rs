@@ -4,7 +4,11 @@ use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::{KeyValueStore, Row};
 
-use super::{StoreAccess, StoreFailure, StoreSerdes, access::Typed, composite::prefix_of};
+use super::{
+    StoreAccess, StoreFailure, StoreSerdes,
+    access::Typed,
+    composite::{key_of, prefix_of},
+};
 use crate::{
     engine::{TaskContext, deadlines::Expiry},
     serde::{
@@ -12,7 +16,10 @@ use crate::{
         framing::{Reader, put_field, put_value},
         read,
     },
-    topology::{Assemble, AssembleError, Builder, StoreBuilder},
+    topology::{
+        Assemble, AssembleError, Builder, StoreBuilder,
+        growth::{Destination, by_key},
+    },
 };
 
 const MAX_QUERY_BYTES: usize = 16 << 20;
@@ -39,10 +46,16 @@ impl Collection {
         field: Option<AnySerdes>,
         value: SharedSerde<C>,
     ) -> Option<StoreBuilder> {
-        let key = element.key.clone();
+        let (key, codec) = (element.key.clone(), element.key.clone());
         let mut store = store.with_serdes(StoreSerdes { key, value });
         let (whole, element) = (store.serdes.take()?, Arc::new(element));
         let collection = Arc::new(Self { whole, element, field });
+        store.mover = Some(Arc::new(move |router, _| {
+            let codec = codec.clone();
+            Ok(by_key(move |from, row| {
+                key_of(row).map_or(Ok(Destination::Misplaced), |key| router.route(&codec, from, &key))
+            }))
+        }));
         store.assembler = Some(collection.clone());
         store.serdes = Some(collection);
         Some(store)

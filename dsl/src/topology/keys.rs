@@ -18,6 +18,9 @@ use crate::serde::{SerdeError, SharedSerde, write, write_key};
 pub(crate) type AnySerde = Arc<dyn Any + Send + Sync>;
 pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> + Send + Sync>;
 
+/// In place of a [`Route`]: the topic has the keys in their stored encoding.
+pub(super) struct AsStored;
+
 /// Re-encodes the keys of a store.
 pub(crate) trait KeyCodec: Send + Sync {
     fn is_unique(&self) -> bool;
@@ -39,7 +42,8 @@ impl<K: 'static> KeyCodec for SharedSerde<K> {
 
     fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError> {
         let Some(route) = route.downcast_ref::<Route>() else {
-            return Ok(None);
+            let bytes = || self.partition_bytes(stored).unwrap_or(stored).to_vec();
+            return Ok(route.is::<AsStored>().then(bytes));
         };
         (route.write)(&self.deserialize(stored)?, topic)
     }

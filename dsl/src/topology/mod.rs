@@ -17,6 +17,8 @@ mod fingerprint;
 pub(crate) mod global_joins;
 mod graph_node;
 mod group;
+#[doc(hidden)]
+pub mod growth;
 mod history;
 mod holding;
 mod input_partitioning;

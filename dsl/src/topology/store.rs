@@ -44,6 +44,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) text: Option<Arc<dyn RowText>>,
     /// `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
+    /// `None` if `keys` is enough to move its rows to more partitions.
+    pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
     /// The lead time of a versioned global table.
     pub(crate) lead_ms: Option<i64>,
@@ -70,6 +72,7 @@ impl StoreBuilder {
             serdes: None,
             text: None,
             keys: None,
+            mover: None,
             ttl: None,
             lead_ms: None,
             retracts: false,

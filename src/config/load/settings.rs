@@ -104,6 +104,10 @@ settings! { |c, v|
         /// Epoch milliseconds to which tasks return [after a timestamp from the
         /// future](cluster-events.md#recover-from-a-bad-timestamp).
         rewind_stream_time [] = "none", NUMBER => c.rewind_stream_time = Some(v.number()?);
+        /// The ID of a stopped application whose state this one continues with [more partitions](more-partitions.md).
+        move_state_from [] = "none", "a name" => c.move_state_from = v.unless_empty();
+        /// Only checks whether that state can move, and stops.
+        move_dry_run [] = "`false`", YES_OR_NO => c.move_dry_run = v.yes_or_no()?;
         /// Longest sleep of an idle thread.
         poll_interval ["poll.ms"] = "`100ms`", DURATION => c.poll_interval = v.duration()?;
         /// How long the state of a task that has moved stays on disk.

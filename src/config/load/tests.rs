@@ -36,7 +36,12 @@ pub(super) fn shown(c: &StreamsConfig) -> String {
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
         c.startup_timeout,
         c.missing_topic_timeout,
-        (c.restore_batch_records, c.rewind_stream_time),
+        (
+            c.restore_batch_records,
+            c.rewind_stream_time,
+            &c.move_state_from,
+            c.move_dry_run
+        ),
         c.poll_interval,
         c.repartition_purge_interval,
         c.metadata_max_age,

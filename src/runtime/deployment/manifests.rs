@@ -21,7 +21,7 @@ use crate::{
 
 const WRITE_LIMIT: Duration = Duration::from_secs(10);
 
-pub(super) enum Stored {
+pub(in crate::runtime) enum Stored {
     Manifest(Manifest),
     Nothing,
     /// The principal may not read the topic.
@@ -29,13 +29,18 @@ pub(super) enum Stored {
 }
 
 #[derive(Default)]
-pub(super) struct ManifestReader {
+pub(in crate::runtime) struct ManifestReader {
     scan: Option<Scan>,
     current: Option<Manifest>,
 }
 
 impl ManifestReader {
-    pub(super) fn read(&mut self, cluster: &dyn Cluster, operator: &mut Operator<'_>, id: &str) -> Attempt<Stored> {
+    pub(in crate::runtime) fn read(
+        &mut self,
+        cluster: &dyn Cluster,
+        operator: &mut Operator<'_>,
+        id: &str,
+    ) -> Attempt<Stored> {
         match self.poll(cluster, operator, id) {
             Ok(()) => Ok(self.current.take().map_or(Stored::Nothing, Stored::Manifest)),
             Err(Failure::Fatal(error)) if is_forbidden(&error) => Ok(Stored::Forbidden),

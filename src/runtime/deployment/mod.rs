@@ -12,8 +12,7 @@ mod scan;
 use std::{sync::Arc, time::Duration};
 
 pub(crate) use manifests::ManifestWriter;
-pub(super) use manifests::create_topic;
-use manifests::{ManifestReader, Stored};
+pub(super) use manifests::{ManifestReader, Stored, create_topic};
 pub(crate) use operator::Operator;
 pub(super) use operator::REQUEST_LIMIT;
 use review::Review;

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, sync::Arc};
 use super::PositionReader;
 use crate::{
     cluster::{
-        self, Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, Producer, ProducerConfig,
-        ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
+        self, Admin, Cluster, ClusterError, ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer,
+        ProducerConfig, ProducerRecord, RefusedRecord, Sent, Step, TopicHandle, Waker,
     },
     config::StreamsConfig,
     dsl::{engine::mutants::is_injected, prelude::Headers, topology::HistoryPlan},
@@ -18,6 +18,7 @@ use crate::{
 };
 
 /// A serialized record for the topic of a source.
+#[derive(Clone)]
 pub(crate) struct SourceRecord {
     pub(crate) partition: i32,
     pub(crate) key: Option<Vec<u8>>,
@@ -139,6 +140,16 @@ impl SourceWriter {
 
     /// Commits records together with the position after them. Each poll must have the same arguments.
     pub(in crate::runtime) fn commit(&mut self, batch: &VecDeque<SourceRecord>, position: &[u8]) -> Attempt {
+        self.commit_with(batch, position, &[])
+    }
+
+    /// Like `commit`, with offsets for the application's group, which must have no members.
+    pub(in crate::runtime) fn commit_with(
+        &mut self,
+        batch: &VecDeque<SourceRecord>,
+        position: &[u8],
+        offsets: &[OffsetToCommit],
+    ) -> Attempt {
         let Some([topic, positions]) = self.handles else {
             let error = Error::new(ErrorKind::IllegalState, "the source has not been claimed");
             return Err(Failure::Fatal(error));
@@ -164,7 +175,7 @@ impl SourceWriter {
             *sent += 1;
         }
         let group = GroupIdentity::non_member(&self.application_id);
-        match self.producer.poll_commit(&[], &group)? {
+        match self.producer.poll_commit(offsets, &group)? {
             Step::Pending => Err(pending("a transaction is not acknowledged")),
             Step::Done(()) => {
                 self.sent = None;

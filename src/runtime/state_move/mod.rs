@@ -4,6 +4,7 @@
 //! can tell the records before the move from those after it. Brokers accept it only while the group has no members. Everything
 //! that can prevent a move is checked before. The tasks then [move the rows](crate::restore::Mover).
 
+pub(crate) mod growth;
 mod input_partitioning;
 mod reader;
 mod survey;

@@ -4,11 +4,7 @@ use std::collections::BTreeMap;
 use rustc_hash::FxHashMap;
 
 use super::rekey::Rekeying;
-use crate::{
-    ChangelogRecord, StoreKind,
-    format::{keys::hash_of, suffix_bytes},
-    rows::segments::Segments,
-};
+use crate::{ChangelogFormat, ChangelogRecord, StoreKind, format::keys::hash_of, rows::segments::Segments};
 
 /// Bounds the memory. Beyond it, the oldest rows are forgotten.
 const MAX_ROWS: usize = 250_000;
@@ -25,6 +21,7 @@ pub struct LiveRows<T> {
     rows: FxHashMap<u64, Row<T>>,
     by_offset: BTreeMap<i64, u64>,
     observed: i64,
+    max_rows: usize,
 }
 
 impl<T> LiveRows<T> {
@@ -35,12 +32,26 @@ impl<T> LiveRows<T> {
             rows: FxHashMap::default(),
             by_offset: BTreeMap::new(),
             observed: -1,
+            max_rows: MAX_ROWS,
         }
+    }
+
+    /// Like `new`, but never forgets a row.
+    pub fn unbounded(kind: StoreKind) -> Self {
+        Self {
+            max_rows: usize::MAX,
+            ..Self::new(kind)
+        }
+    }
+
+    /// Returns the number of rows in memory.
+    pub fn held(&self) -> usize {
+        self.rows.len()
     }
 
     /// Returns the part of a changelog key that the owner of the store supplied.
     pub fn key_in<'a>(&self, logged: &'a [u8]) -> &'a [u8] {
-        &logged[..logged.len().saturating_sub(suffix_bytes(&self.kind))]
+        ChangelogFormat(&self.kind).key_in(logged)
     }
 
     /// Applies a record. `current` is its [key](Self::key_in) in the current encoding.
@@ -64,7 +75,7 @@ impl<T> LiveRows<T> {
         self.observed = self.observed.max(time);
         let capacity = match self.kind {
             StoreKind::Lru { max_entries, .. } => max_entries,
-            _ if note.is_some() => MAX_ROWS,
+            _ if note.is_some() => self.max_rows,
             _ => return,
         };
         let offset = record.offset;

@@ -1,4 +1,5 @@
 //! The store types. [`core`] holds what they share: rows, record cache and changelog.
+pub(crate) mod changelog_format;
 pub(crate) mod core;
 pub(crate) mod key_value;
 pub(crate) mod live_rows;

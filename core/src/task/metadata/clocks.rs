@@ -1,6 +1,6 @@
 //! The clocks of a task's operators in offset metadata, where each is known by a hash of its ID.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::ClockPart;
 use crate::dsl::{engine::SavedClock, fnv::hash32};
@@ -58,6 +58,51 @@ impl Clocks {
             next: fallback.next,
             rows: self.parts.get(&rows_key(id, fallback.next)).copied().unwrap_or(0),
         }
+    }
+
+    /// Returns the newest timestamp and the time of a clock.
+    fn times(&self, hash: u32) -> Option<(i64, i64)> {
+        let value = |part| self.parts.get(&(part, hash)).copied();
+        let newest = value(ClockPart::Newest)?;
+        let now = value(ClockPart::Behind).unwrap_or(newest);
+        Some((newest, value(ClockPart::Ahead).map_or(now, |ahead| ahead.max(now))))
+    }
+
+    /// Returns the time of a clock, unless it has never advanced.
+    pub(in crate::task) fn time_of(&self, id: &str) -> Option<i64> {
+        self.times(hash32(id.as_bytes()))
+            .map(|(_, now)| now)
+            .filter(|now| *now >= 0)
+    }
+
+    /// Whether an operator has stopped between results that are due.
+    pub(in crate::task) fn is_interrupted(&self) -> bool {
+        self.parts
+            .keys()
+            .any(|(part, _)| matches!(part, ClockPart::Rows | ClockPart::StampTime))
+    }
+
+    /// Gives each clock its highest times among different tasks.
+    pub(in crate::task) fn latest<'a>(tasks: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        let mut latest = Self::at(tasks.clone().filter_map(|task| task.stream_time).max());
+        let hashes: BTreeSet<u32> = tasks
+            .clone()
+            .flat_map(|task| task.parts.keys())
+            .map(|(_, hash)| *hash)
+            .collect();
+        for hash in hashes {
+            let times = tasks.clone().filter_map(|task| task.times(hash));
+            if let Some((newest, now)) = times.reduce(|a, b| (a.0.max(b.0), a.1.max(b.1))) {
+                let part = if now > newest {
+                    ClockPart::Ahead
+                } else {
+                    ClockPart::Behind
+                };
+                latest.parts.insert((ClockPart::Newest, hash), newest);
+                latest.parts.extend((now != newest).then_some(((part, hash), now)));
+            }
+        }
+        latest
     }
 
     pub(super) fn merge(&mut self, other: &Self) {

@@ -245,14 +245,23 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             std::slice::from_ref(&self.foreign_name),
             respond_all,
         );
-        let foreign = Arc::new(self.foreign_key.clone());
-        writer.add_store(
-            subscription_store(&names.store, SubscriptionKeys { foreign, primary }),
-            &[names.keep.clone(), names.respond_all.clone()],
-        );
+        writer.add_store(self.store(primary), &[names.keep.clone(), names.respond_all.clone()]);
         for store in &self.foreign.stores {
             writer.connect(&names.respond_now, store);
         }
+    }
+
+    fn store(&self, primary: Arc<dyn keys::KeyCodec>) -> StoreBuilder {
+        let foreign = Arc::new(self.foreign_key.clone());
+        let keys = Arc::new(SubscriptionKeys { foreign, primary });
+        let has_partitioner = self.joined.partitioner.is_some() || self.joined.other_partitioner.is_some();
+        let mut store = subscription_store(&self.names.store, keys.clone());
+        store.mover = Some(super::growth::mover(
+            keys,
+            self.names.subscribe.clone(),
+            has_partitioner,
+        ));
+        store
     }
 
     fn write_response(&self, writer: &mut TopologyWriter) {
@@ -339,7 +348,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
     }
 }
 
-fn subscription_store(name: &Arc<str>, keys: SubscriptionKeys) -> StoreBuilder {
+fn subscription_store(name: &Arc<str>, keys: Arc<SubscriptionKeys>) -> StoreBuilder {
     let mut store = StoreBuilder::new(
         Settings::of(manifest::Kind::Subscriptions),
         StoreSpec {
@@ -354,7 +363,7 @@ fn subscription_store(name: &Arc<str>, keys: SubscriptionKeys) -> StoreBuilder {
     );
     store.default_backend = true;
     store.with_keys(KeyFormat {
-        codec: Arc::new(keys),
+        codec: keys,
         content: Content::Table,
         value: None,
     })

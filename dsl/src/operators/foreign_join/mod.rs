@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod decoders;
 mod graph;
+mod growth;
 mod hash;
 mod keys;
 mod latest;

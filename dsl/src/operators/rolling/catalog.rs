@@ -8,9 +8,9 @@ use super::{
     rows::{Fault, Result},
 };
 
-const KEY: &[u8] = &[0];
+pub(super) const KEY: &[u8] = &[0];
 /// Stored among the features, where earlier versions accept it.
-const RETENTION: &str = "retention";
+pub(super) const RETENTION: &str = "retention";
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Catalog {

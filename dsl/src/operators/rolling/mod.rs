@@ -11,6 +11,7 @@ mod distinct;
 mod evaluate;
 mod expiry;
 mod features;
+mod growth;
 mod histogram;
 mod history;
 mod layout;

@@ -67,6 +67,7 @@ impl<V: 'static> Rolling<V> {
             value: serde.clone(),
         });
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));
+        store.mover = Some(super::growth::mover(Arc::new(key.clone())));
         let timing = Timing {
             store: plan.name.clone(),
             span_ms: Some(0),

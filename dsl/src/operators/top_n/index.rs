@@ -14,7 +14,7 @@ use crate::{
 pub(super) const SETTINGS: u8 = 0;
 // 1: `prefix_of(group) ++ rank`, for every row.
 /// `key -> score ++ group`. An index row that disagrees with it is left over from a crash.
-const PLACE: u8 = 2;
+pub(super) const PLACE: u8 = 2;
 /// `group -> list`, which saves a scan for updates outside the top N.
 pub(super) const TOP: u8 = 3;
 /// `group`: its list may be outdated, or may not have reached the repartition topic.
@@ -36,7 +36,7 @@ impl Place {
     }
 }
 
-fn row_key(kind: u8, key: &[u8]) -> Vec<u8> {
+pub(super) fn row_key(kind: u8, key: &[u8]) -> Vec<u8> {
     [&[kind][..], key].concat()
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Each task indexes its own rows (`index`), and sends its top N of a group whenever they change (`local`). The group's
 //! partition merges these lists (`merge`). A list replaces the task's previous one, so a repeated record does no harm.
+mod growth;
 mod index;
 mod local;
 mod merge;
@@ -22,6 +23,11 @@ use crate::{
         manifest::{Kind, Setting, Settings},
     },
 };
+
+/// Names the operator that ranks the rows of a task, and its store.
+fn ranks_name(ranking: &str) -> Arc<str> {
+    format!("{ranking}-ranks").into()
+}
 
 impl<K: 'static, V: 'static> KTable<K, V> {
     /// Keeps the keys and scores of the `n` rows with the highest scores in each group, highest first.
@@ -74,6 +80,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             group: group_serde,
             select: Box::new(move |key: &K, value: &V| (group(key, value), score(value).number())),
         });
+        let mover = ranking.as_ref().map(|ranking| growth::mover(ranking, true));
         let lists = self.local_lists(&name, ranking);
         let send_old = Rc::new(Cell::new(false));
         let view = StoredView {
@@ -92,7 +99,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let settings = Settings::of(Kind::Ranking)
                 .with(Setting::N, n)
                 .with(Setting::ScoreType, scores);
-            writer.add_store(operator_store(lists, settings), std::slice::from_ref(name));
+            let mut store = operator_store(lists, settings);
+            store.mover = mover.clone();
+            writer.add_store(store, std::slice::from_ref(name));
         };
         let node = self
             .builder
@@ -114,16 +123,16 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[track_caller]
     fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Option<Ranking<K, V, G>>) -> KStream<G, Vec<u8>> {
         let (topic, key) = (name, ranking.as_ref().map(|ranking| ranking.group.clone()));
+        let mover = ranking.as_ref().map(|ranking| growth::mover(ranking, false));
         let factory = ranking.map(local::operator);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(factory) = &factory else { return };
             writer.add_processor(name, parents, factory.clone());
-            writer.add_store(
-                operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output(),
-                std::slice::from_ref(name),
-            );
+            let mut store = operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output();
+            store.mover = mover.clone();
+            writer.add_store(store, std::slice::from_ref(name));
         };
-        let name: Arc<str> = format!("{name}-ranks").into();
+        let name = ranks_name(name);
         let node = self
             .builder
             .borrow_mut()

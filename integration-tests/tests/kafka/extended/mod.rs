@@ -6,6 +6,7 @@ mod cluster_events;
 mod kerberos;
 mod kubernetes;
 mod large_state;
+mod more_partitions;
 mod ordered_topologies;
 mod page;
 mod providers;

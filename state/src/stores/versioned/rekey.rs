@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The header of a moved version. Restoration keeps such a version even if it is older than the history retention.
-const MOVED: &str = "millstream-moved";
+pub(crate) const MOVED: &str = "millstream-moved";
 /// The value of that header in the tombstone that removes the old key with its history.
 const AWAY: &[u8] = b"away";
 

@@ -1,0 +1,52 @@
+//! The emit positions of the tasks from which a task has inherited windows, after a move to more partitions.
+//!
+//! The task continues from the lowest. Until it has passed the highest, it skips the rows that a predecessor has emitted.
+use super::{
+    TaskGraph,
+    marks::{Mark, Marks},
+    murmur2, partition_of_hash,
+};
+
+fn id(store: &str, partition: i32) -> String {
+    format!("{store}/{partition}")
+}
+
+impl TaskGraph {
+    /// Returns the marks for the committed emit positions of some of the `partitions` old tasks.
+    #[doc(hidden)]
+    pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
+        let marks = positions
+            .iter()
+            .map(|(n, position)| (Mark::Inherited.name(&id(store, *n)), *position));
+        marks
+            .chain([(Mark::Inherited.name(store), partitions.into())])
+            .collect()
+    }
+}
+
+impl Marks {
+    /// Returns the position of each old partition, or nothing.
+    fn inherited(&self, store: &str) -> Vec<Option<i64>> {
+        let partitions = self.get(Mark::Inherited, store).unwrap_or(0) as i32;
+        (0..partitions)
+            .map(|n| self.get(Mark::Inherited, &id(store, n)))
+            .collect()
+    }
+
+    /// Returns a function that tells whether a predecessor has emitted the row with a key and a position.
+    pub(crate) fn emitted_before_move(&self, store: &str) -> Option<impl Fn(&[u8], i64) -> bool + use<>> {
+        let positions = Some(self.inherited(store)).filter(|positions| !positions.is_empty())?;
+        Some(move |key: &[u8], position: i64| {
+            Some(position) < positions[partition_of_hash(murmur2(key), positions.len() as i32) as usize]
+        })
+    }
+
+    /// Removes the marks of a store once the task has reached all positions.
+    pub(crate) fn pass_inherited(&self, store: &str, reached: i64) {
+        let positions = self.inherited(store);
+        if !positions.is_empty() && positions.iter().all(|position| *position <= Some(reached)) {
+            (0..positions.len() as i32).for_each(|n| self.remove(Mark::Inherited, &id(store, n)));
+            self.remove(Mark::Inherited, store);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Moves subscriptions to more partitions. Each follows its foreign key, and names the new partition of its primary row.
+use std::sync::Arc;
+
+use super::{keys::SubscriptionKeys, wire::SubscriptionSerde};
+use crate::{
+    serde::{Serde, SerdeError},
+    topology::growth::{Destination, Obstacle, OpenMover, Router, RowMover},
+};
+
+struct Mover {
+    keys: Arc<SubscriptionKeys>,
+    foreign: Router,
+    primary: Router,
+}
+
+/// `subscriber` is a node in the task of the primary table.
+pub(super) fn mover(keys: Arc<SubscriptionKeys>, subscriber: Arc<str>, has_partitioner: bool) -> OpenMover {
+    Arc::new(move |foreign, of_node| {
+        let (keys, primary) = (keys.clone(), of_node(&subscriber));
+        if has_partitioner && (foreign.growth.rehashes || primary.growth.rehashes) {
+            return Err(Obstacle::CUSTOM_PARTITIONER);
+        }
+        Ok(Box::new(Mover { keys, foreign, primary }))
+    })
+}
+
+impl RowMover for Mover {
+    fn route(&self, from: i32, key: &[u8], value: Option<&[u8]>) -> Result<Destination, SerdeError> {
+        match (self.foreign.route(&*self.keys, from, key)?, value) {
+            (Destination::Partition(to), Some(value)) if self.primary.growth.rehashes => {
+                let (mut subscription, mut bytes) = (SubscriptionSerde.deserialize(value)?, Vec::new());
+                let partition = self
+                    .primary
+                    .new_partition(&*self.keys.primary, &subscription.primary_key)?;
+                subscription.partition = Some(partition);
+                SubscriptionSerde.serialize(&subscription, &mut bytes)?;
+                Ok(Destination::Rewritten(to, bytes))
+            }
+            (destination, _) => Ok(destination),
+        }
+    }
+}

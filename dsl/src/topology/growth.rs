@@ -1,0 +1,314 @@
+//! Where the rows of each store belong after its sub-topology has got more partitions.
+use std::{collections::BTreeMap, sync::Arc};
+
+use millstream_state::{StoreKind, StoreSpec};
+
+use super::{
+    KeyRoute, StoreBuilder, Subtopology, TopicRef, Topology,
+    deadlines::sites,
+    keys::{AnySerde, AsStored, Content, KeyCodec},
+    manifest::Kind,
+    node::{Role, users},
+    ordering::reachable,
+    time_flow::{parts, timing},
+};
+use crate::{
+    engine::{murmur2, partition_of_hash},
+    serde::SerdeError,
+};
+
+/// The partition counts of a sub-topology before and after a move.
+#[derive(Clone, Copy, Debug)]
+pub struct Growth {
+    pub old: i32,
+    pub new: i32,
+    /// If false, every row keeps its partition.
+    pub rehashes: bool,
+}
+
+impl Growth {
+    /// Returns the old partitions from which a new one can get keys.
+    pub fn predecessors(self, partition: i32) -> impl Iterator<Item = i32> {
+        let step = self.step();
+        (partition % step..self.old).step_by(step as usize)
+    }
+
+    /// Returns the new partitions to which the keys of an old one can go.
+    pub fn successors(self, partition: i32) -> impl Iterator<Item = i32> {
+        let step = self.step();
+        (partition % step..self.new).step_by(step as usize)
+    }
+
+    /// Whether a new partition has several predecessors.
+    pub fn merges(self) -> bool {
+        self.step() < self.old
+    }
+
+    /// The old and the new partition of a hash differ by a multiple of the greatest common divisor.
+    fn step(self) -> i32 {
+        let (mut a, mut b) = (self.old, self.new);
+        while self.rehashes && a > 0 {
+            (a, b) = (b % a, a);
+        }
+        b.max(1)
+    }
+}
+
+/// Why a move is rejected, and the remedy.
+#[derive(Clone, Copy, Debug)]
+pub struct Obstacle(pub &'static str, pub &'static str);
+
+impl Obstacle {
+    pub const UNFINISHED: Self = Self(
+        "results or a migration are pending",
+        "run the old application until it has caught up, and close it cleanly",
+    );
+    pub const NEEDS_MULTIPLE: &str = "choose a multiple of the old partition count";
+    pub(crate) const CUSTOM_PARTITIONER: Self = Self(
+        "its input has a custom partitioner, so a key does not determine the new partition of its rows",
+        "keep the partition count of that topic, or rebuild the state from the input",
+    );
+}
+
+/// What a move does with a changelog record.
+pub enum Destination {
+    Partition(i32),
+    /// With another value.
+    Rewritten(i32, Vec<u8>),
+    Successors,
+    /// It is not needed, or a [derived](RowMover::derived) row replaces it.
+    Omitted,
+    /// Its key does not lead to the partition that it is in.
+    Misplaced,
+}
+
+/// Values by new partition and key.
+pub type DerivedRows = BTreeMap<(i32, Vec<u8>), Vec<u8>>;
+
+/// Knows the row format of a store. Keys are those of the changelog, without the window of a window or session store.
+pub trait RowMover {
+    fn route(&self, from: i32, key: &[u8], value: Option<&[u8]>) -> Result<Destination, SerdeError>;
+    /// The store whose changelog it reads instead of its own.
+    fn source(&self) -> Option<Arc<str>> {
+        None
+    }
+    /// Gets each record once, one partition after another, before [`derived`](Self::derived).
+    fn observe(&mut self, _from: i32, _key: &[u8], _value: Option<&[u8]>) {}
+    /// Returns the rows that describe a whole task, and so cannot be copied.
+    fn derived(&mut self) -> Result<DerivedRows, Obstacle> {
+        Ok(DerivedRows::new())
+    }
+}
+
+/// Takes the router of the store, and a function that returns that of a node by name.
+pub(crate) type OpenMover =
+    Arc<dyn Fn(Router, &dyn Fn(&str) -> Router) -> Result<Box<dyn RowMover>, Obstacle> + Send + Sync>;
+
+/// Hashes keys as the input topic of a node does.
+#[derive(Clone)]
+pub(crate) struct Router {
+    pub(crate) growth: Growth,
+    route: Option<KeyRoute>,
+    as_stored: AnySerde,
+}
+
+impl Router {
+    fn hash(&self, codec: &dyn KeyCodec, key: &[u8]) -> Result<u32, SerdeError> {
+        let routed = self.route.as_ref().map(|route| route.partition_key_of(codec, key));
+        let bytes = match routed.transpose()?.flatten() {
+            None => codec.partition_key(key, &self.as_stored, "")?,
+            routed => routed,
+        };
+        Ok(murmur2(bytes.as_deref().unwrap_or(key)))
+    }
+
+    pub(crate) fn new_partition(&self, codec: &dyn KeyCodec, key: &[u8]) -> Result<i32, SerdeError> {
+        Ok(partition_of_hash(self.hash(codec, key)?, self.growth.new))
+    }
+
+    pub(crate) fn route(&self, codec: &dyn KeyCodec, from: i32, key: &[u8]) -> Result<Destination, SerdeError> {
+        if !self.growth.rehashes {
+            return Ok(Destination::Partition(from));
+        }
+        let hash = self.hash(codec, key)?;
+        Ok(match partition_of_hash(hash, self.growth.old) == from {
+            true => Destination::Partition(partition_of_hash(hash, self.growth.new)),
+            false => Destination::Misplaced,
+        })
+    }
+}
+
+/// A mover that needs only the partition and the key of a record.
+pub(crate) fn by_key(route: impl Fn(i32, &[u8]) -> Result<Destination, SerdeError> + 'static) -> Box<dyn RowMover> {
+    struct ByKey<F>(F);
+    impl<F: Fn(i32, &[u8]) -> Result<Destination, SerdeError>> RowMover for ByKey<F> {
+        fn route(&self, from: i32, key: &[u8], _: Option<&[u8]>) -> Result<Destination, SerdeError> {
+            self.0(from, key)
+        }
+    }
+    Box::new(ByKey(route))
+}
+
+/// The move of one store.
+pub struct StoreMove {
+    pub spec: StoreSpec,
+    pub growth: Growth,
+    pub rows: Box<dyn RowMover>,
+    /// Whether its rows lack the record key, and so cannot show how the input is partitioned.
+    pub is_shared: bool,
+    /// Whether its operator emits final results and keeps their rows.
+    pub has_emit_position: bool,
+}
+
+/// The clock of an operator whose held results are lost if other clocks of its task jump by more than `tolerance_ms`.
+pub struct CoupledClock {
+    pub store: Arc<str>,
+    pub id: String,
+    pub tolerance_ms: i64,
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Plans the move of a store. Returns `None` if nothing has to be copied. `growths` has an entry for each sub-topology.
+    pub fn store_move(
+        &self,
+        name: &str,
+        application_id: &str,
+        growths: &[Growth],
+        accepts_loss: bool,
+    ) -> Result<Option<StoreMove>, Obstacle> {
+        let nodes = &self.inner.nodes;
+        let store = self.inner.stores.iter().find(|store| *store.spec.name == *name);
+        // Tasks rebuild indexes, and a move requires that no record is held.
+        let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
+        let Some((store, owner)) = store.zip(users(nodes, name).next()) else {
+            return Ok(None);
+        };
+        let router = self.router(owner, application_id, growths);
+        self.check_movable(store, &router, accepts_loss)?;
+        if store.define().changelog.is_none() {
+            return Ok(None);
+        }
+        let of_node = |name: &str| {
+            let node = nodes.iter().position(|node| *node.name == *name);
+            self.router(node.unwrap_or(owner), application_id, growths)
+        };
+        let is_shared = matches!(&store.keys, Some(keys) if matches!(keys.content, Content::SeenIds));
+        let mut timings = users(nodes, name).filter_map(|n| timing(&nodes[n]));
+        Ok(Some(StoreMove {
+            spec: store.spec.clone(),
+            growth: router.growth,
+            is_shared,
+            has_emit_position: timings.any(|timing| timing.is_window && timing.holds),
+            rows: match (&store.mover, store.keys.clone()) {
+                (Some(open), _) => open(router, &of_node)?,
+                _ if is_shared => by_key(|_, _| Ok(Destination::Successors)),
+                (None, Some(keys)) => by_key(move |from, key| router.route(&*keys.codec, from, key)),
+                (None, None) => return Err(Obstacle("its keys are unknown", "rebuild the state from the input")),
+            },
+        }))
+    }
+
+    fn router(&self, node: usize, application_id: &str, growths: &[Growth]) -> Router {
+        let part = self.subtopologies().iter().position(|part| part.nodes.contains(&node));
+        let upstream = self.ancestors(node).into_iter();
+        let sources = upstream.filter_map(|n| self.source_route(&self.inner.nodes[n], application_id));
+        Router {
+            growth: growths[part.unwrap_or(0)],
+            route: sources.filter_map(|(_, route)| route).next(),
+            as_stored: Arc::new(AsStored),
+        }
+    }
+
+    fn check_movable(&self, store: &StoreBuilder, router: &Router, accepts_loss: bool) -> Result<(), Obstacle> {
+        let (nodes, growth, spec) = (&self.inner.nodes, router.growth, &store.spec);
+        let mut upstream = users(nodes, &spec.name).flat_map(|n| self.ancestors(n));
+        let may_hash_other_bytes = match &store.keys {
+            Some(keys) => {
+                matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique())
+            }
+            None => store.settings.kind() == Kind::Processor,
+        };
+        Err(if users(nodes, &spec.name).any(|n| nodes[n].role == Role::Requests) {
+            Obstacle(
+                "the IDs and replies of requests cannot move",
+                "keep the partition count, or rebuild the state from the input",
+            )
+        } else if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
+            Obstacle(
+                "it has no changelog, so its rows would be lost",
+                "accept the loss with topology_changes(TopologyChanges::Always) for the move",
+            )
+        } else if !growth.rehashes {
+            return Ok(());
+        } else if store.source_changelog.is_some() {
+            Obstacle(
+                "it is restored from its source topic, whose records stay in the old partitions",
+                "first run the old application without reuse_table_source_topics, which fills a changelog",
+            )
+        } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
+            Obstacle::CUSTOM_PARTITIONER
+        } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
+            Obstacle(
+                "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
+                "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
+            )
+        } else {
+            return Ok(());
+        })
+    }
+
+    /// Returns the topics whose records reach an operator with a store in a sub-topology.
+    pub fn stateful_inputs(&self, part: &Subtopology) -> Vec<TopicRef> {
+        let nodes = &self.inner.nodes;
+        let stores = self.inner.stores.iter();
+        let stores = stores.filter(|store| store.settings.kind() != Kind::HeldRecords);
+        let operators = stores.flat_map(|store| users(nodes, &store.spec.name));
+        let upstream = operators
+            .filter(|n| part.nodes.contains(n))
+            .flat_map(|n| self.ancestors(n));
+        upstream.flat_map(|n| nodes[n].source_topics()).collect()
+    }
+
+    pub fn coupled_clocks(&self, part: &Subtopology) -> Vec<CoupledClock> {
+        let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
+        let (sites, mut clocks) = (sites(nodes, stores), Vec::new());
+        let stores_of = |n: usize| stores.iter().filter(move |s| nodes[n].stores.contains(&s.spec.name));
+        let history_ms = |store: &StoreBuilder| match store.spec.kind {
+            StoreKind::Versioned {
+                history_retention_ms, ..
+            } => Some(history_retention_ms),
+            _ => None,
+        };
+        let expires = |store: &StoreBuilder| {
+            let is_windowed = matches!(store.spec.kind, StoreKind::Window { .. } | StoreKind::Session { .. });
+            is_windowed || store.has_deadlines() || history_ms(store).is_some()
+        };
+        for n in part.nodes.iter().copied() {
+            let mut downstream = reachable(n, |n| nodes[n].children.clone()).into_iter();
+            let feeds_clock = downstream.any(|n| timing(&nodes[n]).is_some() || stores_of(n).any(expires));
+            let mut add = |store: &Arc<str>, suffix: String, tolerance_ms: Option<i64>| {
+                let tolerance_ms = feeds_clock.then_some(0).or(tolerance_ms);
+                let (store, id) = (store.clone(), format!("{store}/{suffix}"));
+                clocks.extend(tolerance_ms.map(|tolerance_ms| CoupledClock {
+                    store,
+                    id,
+                    tolerance_ms,
+                }));
+            };
+            if let Some(own) = timing(&nodes[n]).filter(|timing| timing.holds) {
+                // A buffered record must still find its version of the table.
+                let history_ms = stores_of(n).filter_map(history_ms).min();
+                let earlier_parts = parts(nodes, n).filter(|other| *other < n).count();
+                let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
+                add(&own.store, earlier_parts.to_string(), tolerance_ms);
+            }
+            for site in sites.iter().filter(|site| site.owner == n) {
+                if site.store.timer_keys.is_some() || site.store.retracts {
+                    add(&site.store.spec.name, "deadlines".to_owned(), None);
+                }
+            }
+        }
+        clocks
+    }
+}

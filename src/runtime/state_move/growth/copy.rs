@@ -1,0 +1,212 @@
+//! Writes the new changelogs and offsets. Each transaction includes the progress, so any instance can resume.
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Move, START_OVER, complete,
+    plan::Plan,
+    rejection,
+    rows::{Store, plain, read},
+};
+use crate::{
+    cluster::{Isolation, OffsetToCommit},
+    runtime::{
+        deployment::Attempt,
+        sources::{PositionReader, SourceRecord, SourceWriter, pending},
+        state_move::reader::Reader,
+    },
+    state::{ChangelogFormat, StoreKind},
+    task::retention_tombstone_key,
+};
+
+/// The key in the positions topic. No topic or source has such a name.
+const SOURCE: &str = "@state-move";
+const VERSION: u32 = 1;
+const BATCH_RECORDS: usize = 10_000;
+const BATCH_BYTES: usize = 4 << 20;
+/// The offsets of a commit form one record batch, which brokers limit to 1 MiB.
+const BATCH_OFFSETS: usize = 200;
+
+/// Stored as JSON.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    version: u32,
+    pub(super) from: String,
+    fingerprint: u64,
+    /// The index of the store, the old partition and the offset to copy next. Derived rows count as one more partition.
+    next: (usize, usize, i64),
+    /// The number of records that each new partition of that store has.
+    written: Vec<u64>,
+    /// From then on, the group may have offsets.
+    pub(super) is_verified: bool,
+    pub(super) is_done: bool,
+}
+
+impl Progress {
+    /// Never waits, but can miss the last commit.
+    pub(super) fn read(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
+        Self::read_to(reader, Isolation::ReadCommitted)
+    }
+
+    /// Waits for open transactions.
+    pub(super) fn read_latest(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
+        let topic = crate::dsl::topology::HistoryPlan::positions_topic(&reader.config.application_id);
+        match reader
+            .bounds(&[topic], Isolation::ReadUncommitted)
+            .map_err(super::failure)?
+            .is_empty()
+        {
+            true => Ok(None),
+            false => Self::read_to(reader, Isolation::ReadUncommitted),
+        }
+    }
+
+    fn read_to(reader: &mut Reader<'_>, end: Isolation) -> Attempt<Option<Self>> {
+        let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
+        complete(reader.steps, reader.config, || {
+            positions.poll(reader.cluster, reader.admin, end)
+        })?;
+        Self::last_of(&positions)
+    }
+
+    fn last_of(positions: &PositionReader) -> Attempt<Option<Self>> {
+        let Some((_, bytes)) = &positions.last else {
+            return Ok(None);
+        };
+        match serde_json::from_slice::<Self>(bytes) {
+            Ok(progress) if progress.version == VERSION => Ok(Some(progress)),
+            _ => Err(rejection(
+                "the record of its progress is corrupt, or from a newer release",
+                START_OVER,
+            )),
+        }
+    }
+
+    pub(super) fn check(&self, plan: &Plan) -> Attempt {
+        if self.fingerprint == plan.fingerprint {
+            return Ok(());
+        }
+        let cause = format!(
+            "{} has run, or a partition count has changed, since the move began",
+            self.from
+        );
+        Err(rejection(cause, START_OVER))
+    }
+}
+
+pub(super) struct Writer {
+    writer: SourceWriter,
+    pub(super) progress: Progress,
+    batch: VecDeque<SourceRecord>,
+    bytes: usize,
+}
+
+impl Writer {
+    /// Fences other instances, and continues from their last commit.
+    pub(super) fn claim(mover: &mut Move<'_>, plan: &Plan, topic: &str) -> Attempt<Self> {
+        let reader = &mut mover.reader;
+        let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
+        let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic)?;
+        complete(reader.steps, reader.config, || {
+            writer.claim(reader.cluster, reader.admin, &mut positions)
+        })?;
+        let progress = Progress::last_of(&positions)?.unwrap_or_else(|| Progress {
+            version: VERSION,
+            from: mover.from.to_owned(),
+            fingerprint: plan.fingerprint,
+            ..Progress::default()
+        });
+        if progress.is_done {
+            return Err(pending("another instance has moved the state"));
+        }
+        progress.check(plan)?;
+        let mut writer = Self {
+            writer,
+            progress,
+            batch: VecDeque::new(),
+            bytes: 0,
+        };
+        // Without it, the records of an aborted first batch would look like those of an application that has run.
+        if positions.last.is_none() {
+            writer.commit(reader, &[])?;
+        }
+        Ok(writer)
+    }
+
+    fn commit(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
+        if !self.writer.is_reusable() {
+            return Err(pending("a request of the last transaction may still be in flight"));
+        }
+        let position = serde_json::to_vec(&self.progress).unwrap_or_default();
+        complete(reader.steps, reader.config, || {
+            self.writer.commit_with(&self.batch, &position, offsets)
+        })?;
+        self.batch.clear();
+        self.bytes = 0;
+        Ok(())
+    }
+
+    fn push(&mut self, store: &Store, mut record: SourceRecord) {
+        let written = &mut self.progress.written[record.partition as usize];
+        *written += 1;
+        if let (Some(key), Some(_)) = (&mut record.key, &record.value) {
+            ChangelogFormat(&store.plan.spec.kind).renumber(key, *written);
+        }
+        self.bytes += record.key.iter().chain(&record.value).map(Vec::len).sum::<usize>();
+        self.batch.push_back(record);
+    }
+
+    fn advance(&mut self, reader: &Reader<'_>, next: (usize, usize, i64)) -> Attempt {
+        self.progress.next = next;
+        match self.batch.len() >= BATCH_RECORDS || self.bytes >= BATCH_BYTES {
+            true => self.commit(reader, &[]),
+            false => Ok(()),
+        }
+    }
+
+    /// Copies what is left of the store with this index.
+    pub(super) fn copy(mut self, reader: &mut Reader<'_>, index: usize, store: &Store) -> Attempt {
+        let (current, first, offset) = self.progress.next;
+        if current > index {
+            return Ok(());
+        }
+        self.progress.written.resize(store.plan.growth.new as usize, 0);
+        if matches!(
+            store.plan.spec.kind,
+            StoreKind::Window { .. } | StoreKind::Session { .. }
+        ) {
+            // The copies keep their event time, by which the broker could delete them immediately.
+            let now = reader.steps.clock.now().wall_ms;
+            let guards = (0..store.plan.growth.new).map(|n| plain(n, retention_tombstone_key(now), None, now));
+            self.batch.extend(guards);
+        }
+        let start = |n: usize| if n == first { offset } else { 0 };
+        for (n, (partition, _)) in store.partitions.iter().enumerate().skip(first) {
+            read(reader, (partition, start(n)), "copying", |reader, record| {
+                store.convert(partition.partition, record, |copy| self.push(store, copy))?;
+                self.advance(reader, (index, n, record.offset + 1))
+            })?;
+        }
+        let n = store.partitions.len();
+        for (next, row) in (1..).zip(&store.derived).skip(start(n) as usize) {
+            self.push(store, row.clone());
+            self.advance(reader, (index, n, next))?;
+        }
+        (self.progress.next, self.progress.written) = ((index + 1, 0, 0), Vec::new());
+        self.commit(reader, &[])
+    }
+
+    pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
+        // Separately, so that after a crash nobody reads offsets that an open transaction blocks.
+        self.progress.is_verified = true;
+        self.commit(reader, &[])?;
+        let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();
+        while let Some(offsets) = batches.next() {
+            self.progress.is_done = batches.peek().is_none();
+            self.commit(reader, offsets)?;
+        }
+        Ok(())
+    }
+}

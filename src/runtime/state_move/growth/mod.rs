@@ -1,0 +1,223 @@
+//! Moves the state of a stopped application to this one, which has more partitions.
+//!
+//! Records go from changelog to changelog, so the move needs no disk, and the old application is only read. Everything that can
+//! prevent it is checked before the first write. The offsets come last, after the copy has been verified.
+
+mod copy;
+mod digest;
+mod offsets;
+mod plan;
+mod rows;
+
+use std::time::Duration;
+
+use copy::{Progress, Writer};
+use plan::Plan;
+
+use super::reader::Reader;
+use crate::{
+    cluster::{Admin, Cluster, GroupAdmin},
+    config::StreamsConfig,
+    dsl::{engine::Topology, topology::growth::Obstacle},
+    error::{Error, ErrorKind, Result},
+    runtime::{
+        deployment::{Attempt, Failure, Operator},
+        startup::Startup,
+    },
+};
+
+const POLL: Duration = Duration::from_millis(2);
+const BACKOFF: Duration = Duration::from_millis(100);
+const START_OVER: &str = "the old state is unchanged; start the move again under an unused application ID";
+
+struct Move<'a> {
+    reader: Reader<'a>,
+    groups: Box<dyn GroupAdmin>,
+    topology: &'a Topology,
+    /// The ID of the old application.
+    from: &'a str,
+    has_connectors: bool,
+    /// In a dry run, the first obstacle that draining and stopping the old application would remove.
+    not_ready: Option<Error>,
+    /// Whether the current attempt has fenced other instances.
+    has_claimed: bool,
+}
+
+/// Returns once the state has moved, if `move_state_from` is set. A dry run ends with `ShutdownRequested`.
+pub(crate) fn run(
+    steps: &Startup<'_>,
+    (cluster, admin): (&dyn Cluster, &mut dyn Admin),
+    topology: &Topology,
+    config: &StreamsConfig,
+    has_connectors: bool,
+) -> Result<()> {
+    let Some(from) = &config.move_state_from else {
+        return Ok(());
+    };
+    // The old application may have used transactions, and the copy always does.
+    let config = &config.clone().read_committed(true);
+    let reader = Reader {
+        steps,
+        cluster,
+        admin,
+        config,
+    };
+    let Some(groups) = cluster.group_admin(&reader.client_id())? else {
+        let message = "move_state_from needs a cluster that implements Cluster::group_admin";
+        return Err(Error::new(ErrorKind::Configuration, message));
+    };
+    let mut mover = Move {
+        reader,
+        groups,
+        topology,
+        from,
+        has_connectors,
+        not_ready: None,
+        has_claimed: false,
+    };
+    let mut stalled: Option<(Duration, Option<Progress>)> = None;
+    steps.repeat(|_| {
+        let Err(failure) = mover.attempt() else { return Ok(None) };
+        let is_temporary = !matches!(failure, Failure::Fatal(_));
+        let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
+        // Another instance may have fenced this one, or completed the move and changed what this one was checking.
+        let patience = is_contested.then_some(config.transaction_timeout);
+        let progress = mover.follow(patience.unwrap_or_default()).ok().flatten();
+        if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
+            return Ok(None);
+        }
+        let now = steps.clock.now().elapsed;
+        stalled.take_if(|(_, known)| progress.is_some() && *known != progress);
+        let in_time = now < stalled.get_or_insert((now, progress)).0 + config.startup_timeout;
+        match failure {
+            Failure::Retriable(error) | Failure::Pending(error) if in_time => {
+                tracing::warn!("the move of the state will be retried: {}", error.message());
+                Ok(Some(super::BACKOFF))
+            }
+            Failure::Retriable(error) | Failure::Pending(error) | Failure::Fatal(error) => Err(error),
+            Failure::Unfinished(pause) => Ok(Some(pause)),
+        }
+    })
+}
+
+impl Move<'_> {
+    fn attempt(&mut self) -> Attempt {
+        let (config, from) = (self.reader.config, self.from);
+        let dry_run = |report: &str| {
+            tracing::info!("dry run: {report}");
+            let error = Error::new(ErrorKind::ShutdownRequested, format!("dry run: {report}"));
+            Failure::Fatal(error.advised("start without move_dry_run"))
+        };
+        let progress = match Progress::read(&mut self.reader)? {
+            Some(progress) if progress.from != from => {
+                let cause = format!("this application has state from {}", progress.from);
+                return Err(rejection(cause, START_OVER));
+            }
+            Some(progress) if progress.is_done && config.move_dry_run => return Err(dry_run("the state has moved")),
+            Some(progress) if progress.is_done => return Ok(()),
+            progress => progress,
+        };
+        self.not_ready = None;
+        let mut plan = self.plan()?;
+        self.check_target(&plan, progress.as_ref())?;
+        let mut report = Vec::new();
+        for store in &mut plan.stores {
+            report.push(store.survey(&mut self.reader)?);
+        }
+        if config.move_dry_run {
+            let report = || dry_run(&format!("the state of {from} can move: {}", report.join("; ")));
+            return Err(self.not_ready.take().map_or_else(report, Failure::Fatal));
+        }
+        self.carry_out(&plan)
+    }
+
+    fn carry_out(&mut self, plan: &Plan) -> Attempt {
+        self.create_topics(plan)?;
+        for (index, store) in plan.stores.iter().enumerate() {
+            self.has_claimed = true;
+            Writer::claim(self, plan, &store.target)?.copy(&mut self.reader, index, store)?;
+        }
+        for store in &plan.stores {
+            store.verify(&mut self.reader)?;
+        }
+        // This plan also has the IDs of the new topics, and shows whether the old application has run meanwhile.
+        let current = self.plan()?;
+        let Some(first) = current.offsets.first() else {
+            return Ok(());
+        };
+        let mut writer = Writer::claim(self, &current, &first.partition.topic)?;
+        self.check_target(&current, Some(&writer.progress))?;
+        writer.finish(&self.reader, &current.offsets)?;
+        tracing::info!(
+            from = self.from,
+            "the state has moved; the old application must stay stopped"
+        );
+        Ok(())
+    }
+
+    /// Returns the progress once it is complete, or has not changed for some time.
+    fn follow(&mut self, patience: Duration) -> Attempt<Option<Progress>> {
+        let (steps, mut known) = (self.reader.steps, Progress::read(&mut self.reader)?);
+        let mut since = steps.clock.now().elapsed;
+        while !known.as_ref().is_some_and(|known| known.is_done) && steps.clock.now().elapsed < since + patience {
+            std::thread::sleep(BACKOFF);
+            let current = Progress::read(&mut self.reader)?;
+            if current != known {
+                (known, since) = (current, steps.clock.now().elapsed);
+            }
+        }
+        Ok(known)
+    }
+
+    fn operator(&mut self) -> Operator<'_> {
+        Operator {
+            groups: self.groups.as_mut(),
+            admin: self.reader.admin,
+        }
+    }
+
+    /// A dry run continues, so that it can check the rows of a running application.
+    fn require_rest(&mut self, failure: Failure) -> Attempt {
+        match failure {
+            Failure::Fatal(error) | Failure::Retriable(error) if self.reader.config.move_dry_run => {
+                self.not_ready.get_or_insert(error);
+                Ok(())
+            }
+            failure => Err(failure),
+        }
+    }
+}
+
+/// Polls an operation until it ends, or makes no progress within the start-up timeout.
+fn complete<T>(steps: &Startup<'_>, config: &StreamsConfig, mut poll: impl FnMut() -> Attempt<T>) -> Attempt<T> {
+    let (mut result, mut since) = (Err(Failure::Unfinished(POLL)), steps.clock.now().elapsed);
+    let polled = steps.repeat(|now| {
+        result = poll();
+        Ok(match result {
+            Err(Failure::Unfinished(pause)) => {
+                since = now.elapsed;
+                Some(pause)
+            }
+            Err(Failure::Pending(_)) => (now.elapsed < since + config.startup_timeout).then_some(POLL),
+            _ => None,
+        })
+    });
+    polled.map_err(Failure::Fatal).and(result)
+}
+
+/// Classifies an error of the [`Reader`].
+fn failure(error: Error) -> Failure {
+    match error.kind() {
+        ErrorKind::Retry => Failure::Retriable(error),
+        _ => Failure::Fatal(error),
+    }
+}
+
+fn rejection(cause: impl std::fmt::Display, remedy: &'static str) -> Failure {
+    let message = format!("the state cannot move: {cause}");
+    Failure::Fatal(Error::new(ErrorKind::TopologyChanged, message).advised(remedy))
+}
+
+fn in_store(store: &str, Obstacle(cause, remedy): Obstacle) -> Failure {
+    rejection(format_args!("store {store}: {cause}"), remedy)
+}

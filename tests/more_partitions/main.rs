@@ -1,0 +1,83 @@
+//! Moves the state of the application `shop` to `grown`, which has more partitions.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod crash;
+mod operators;
+mod rejections;
+mod results;
+mod resumption;
+#[path = "../support/site.rs"]
+mod site;
+
+use std::{collections::BTreeMap, sync::LazyLock, time::Instant};
+
+use millstream::{
+    cluster::{Cluster, Isolation},
+    prelude::*,
+};
+use site::{HOUR, Site, ago, topology};
+
+const INPUTS: [&str; 3] = ["in", "other", "table"];
+
+static ORIGIN: LazyLock<i64> = LazyLock::new(|| ago(HOUR));
+
+fn site(partitions: i32) -> Site {
+    let mut site = Site::new(&INPUTS, partitions);
+    site.cluster.create_topics(&["out"], 1).unwrap();
+    site.deadline = Instant::now() + minutes(2);
+    site
+}
+
+fn counts() -> Topology {
+    topology(|builder| {
+        let groups = builder.stream::<String, i64>("in").group_by_key();
+        groups.count_with("counts").to_stream().to("out");
+    })
+}
+
+impl Site {
+    fn grow(&self, partitions: i32) {
+        for topic in INPUTS {
+            self.cluster.add_partitions(topic, partitions).unwrap();
+        }
+    }
+
+    fn successor(&self, id: &str, from: &str) -> KafkaStreamsBuilder {
+        let app = KafkaStreams::builder(id).state_dir(self.dir.path());
+        app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+            .move_state_from(from)
+    }
+
+    fn moved(&self) -> KafkaStreamsBuilder {
+        self.successor("grown", "shop")
+    }
+
+    /// Writes one record for each of so many keys.
+    fn write_keys(&self, keys: i64) {
+        self.write("in", (0..keys).map(|n| (format!("k{n}"), n, *ORIGIN + n)));
+    }
+
+    fn assert_counts(&self, keys: i64, count: i64) {
+        let expected = BTreeMap::from_iter((0..keys).map(|n| (format!("k{n}"), count)));
+        assert_eq!(BTreeMap::from_iter(self.read("out")), expected);
+        assert_eq!(self.read("out").len() as i64, keys * count);
+    }
+
+    /// Describes the topics and the offsets of an application.
+    fn traces_of(&self, id: &str) -> Vec<String> {
+        let (mut admin, mut topics) = (self.cluster.admin("test").unwrap(), self.cluster.topics());
+        topics.retain(|topic| topic.starts_with(id));
+        let partitions = admin.partitions(&topics, seconds(5)).unwrap();
+        let bounds = admin
+            .offsets(&partitions, Isolation::ReadUncommitted, seconds(5))
+            .unwrap();
+        let logs = partitions.iter().zip(bounds).map(|log| format!("{log:?}"));
+        logs.chain(
+            self.cluster
+                .committed_offsets(id)
+                .iter()
+                .map(|offset| format!("{offset:?}")),
+        )
+        .collect()
+    }
+}

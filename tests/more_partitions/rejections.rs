@@ -1,0 +1,257 @@
+//! Dry runs, and state that cannot move. Neither writes anything.
+use millstream::{
+    ErrorKind, TopologyChanges,
+    cluster::TopicPartition,
+    connect::{ConnectError, Sink, SinkPartition, SinkWriter},
+    prelude::*,
+};
+
+use crate::{counts, site, site::*};
+
+async fn rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
+    let error = site
+        .run_as(app, topology)
+        .await
+        .err()
+        .unwrap_or_else(|| panic!("not rejected: {cause}"));
+    assert!(error.message().contains(cause), "{cause}: {error}");
+    assert_eq!(error.kind(), ErrorKind::TopologyChanged);
+    assert_ne!(error.advice(), error.kind().advice());
+    assert_eq!(site.traces_of("grown"), [""; 0]);
+}
+
+/// Runs a topology, calls `meanwhile`, and tries to move to 6 partitions.
+async fn rejected_after(old: i32, topology: Topology, meanwhile: impl FnOnce(&Site), cause: &str) -> Site {
+    let site = site(old);
+    site.write_keys(30);
+    site.run(topology.clone()).await.unwrap();
+    meanwhile(&site);
+    if old < 6 {
+        site.grow(6);
+    }
+    let before = site.traces_of("shop");
+    rejected(&site, site.moved(), topology, cause).await;
+    assert_eq!(site.traces_of("shop"), before);
+    site
+}
+
+fn of_input<T>(define: impl FnOnce(KStream<String, i64>) -> T) -> Topology {
+    topology(|builder| drop(define(builder.stream("in"))))
+}
+
+struct Last;
+
+impl Processor<String, i64, String, i64> for Last {
+    fn process(
+        &mut self,
+        ctx: &ProcessorContext<'_, String, i64>,
+        record: Record<'_, String, i64>,
+    ) -> Result<(), BoxError> {
+        let store: KeyValueStore<String, i64> = ctx.store("own")?;
+        Ok(store.put(&"last".to_owned(), record.value)?)
+    }
+}
+
+fn own_keys() -> Topology {
+    of_input(|input| {
+        input.process_with(
+            || Last,
+            Processing::new().with_store(Store::<String, i64>::key_value("own")),
+        )
+    })
+}
+
+#[tokio::test]
+async fn a_dry_run_reports_the_stores() {
+    let site = rejected_after(6, counts(), |_| {}, "no store gets more partitions").await;
+    site.grow(8);
+    let settings = site.dir.path().join("move.properties");
+    std::fs::write(
+        &settings,
+        "application.id=grown\nmove_dry_run=true\nmove_state_from=shop",
+    )
+    .unwrap();
+    StreamsConfig::from_file(&settings).unwrap();
+    let dry_run = || site.moved().move_dry_run(true);
+    let report = site.run_as(dry_run(), counts()).await.unwrap_err();
+    assert!(
+        report
+            .message()
+            .contains("store counts, 6 to 8 partitions: 30 rows in 30 records of 320 bytes"),
+        "{report}"
+    );
+    dry_run()
+        .run_on(site.cluster.clone(), counts(), CloseOptions::default())
+        .await
+        .unwrap();
+    assert_eq!(site.traces_of("grown"), [""; 0]);
+    for invalid in [site.app().move_dry_run(true), site.app().move_state_from("shop")] {
+        assert_eq!(
+            site.run_as(invalid, counts()).await.unwrap_err().kind(),
+            ErrorKind::Configuration
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
+    let site = site(2);
+    site.write_keys(30);
+    let old = site.app().start_on(site.cluster.clone(), own_keys()).await.unwrap();
+    old.until_caught_up(site.left()).await.unwrap();
+    rejected(&site, site.moved(), own_keys(), "still running").await;
+    rejected(&site, site.moved().move_dry_run(true), own_keys(), "keys of its own").await;
+    site.close(old).await.unwrap();
+}
+
+#[tokio::test]
+async fn rows_whose_partition_is_unknown_cannot_move() {
+    let by_value = |_: &str, _: &String, n: &i64, count: i32| Some(vec![*n as i32 % count]);
+    let custom = Repartitioned::named("custom").partitioner(by_value);
+    let custom = of_input(|input| input.repartition_with(custom).group_by_key().count());
+    tokio::join!(
+        rejected_after(2, custom, |_| {}, "its input has a custom partitioner"),
+        rejected_after(2, own_keys(), |_| {}, "store own: rows are not where"),
+        rejected_after(1, own_keys(), |_| {}, "a single partition cannot show"),
+    );
+}
+
+#[tokio::test]
+async fn a_store_without_a_changelog_cannot_move() {
+    let unlogged = of_input(|input| {
+        input
+            .group_by_key()
+            .count_with(Materialized::named("local").logging(false))
+    });
+    let site = rejected_after(2, unlogged.clone(), |_| {}, "store local: it has no changelog").await;
+    site.run_as(site.moved().topology_changes(TopologyChanges::Always), unlogged)
+        .await
+        .unwrap();
+    let optimizations = Optimizations::ALL;
+    let builder = StreamsBuilder::with_config(TopologyConfig {
+        optimizations,
+        ..TopologyConfig::default()
+    });
+    builder.table_with::<String, i64>("in", "rows").to_stream().to("out");
+    rejected_after(2, builder.build().unwrap(), |_| {}, "restored from its source topic").await;
+}
+
+#[tokio::test]
+async fn unprocessed_records_and_corrupt_logs_cannot_move() {
+    let regrouped = of_input(|input| {
+        input
+            .repartition_with(Repartitioned::named("keys"))
+            .group_by_key()
+            .count()
+    });
+    let unread = |site: &Site| site.write("shop-keys-repartition", [("k", 1, ago(HOUR))]);
+    let expire = |site: &Site| site.cluster.expire_offsets("shop", &[TopicPartition::new("in", 1)]);
+    tokio::join!(
+        rejected_after(2, regrouped, unread, "has up to 1 unprocessed records"),
+        rejected_after(
+            2,
+            counts(),
+            |site| site.write_keys(30),
+            "unprocessed records in their old partitions"
+        ),
+        rejected_after(2, counts(), expire, "in-1 has no committed offset"),
+    );
+    // Offsets have the changelog positions of the commit before theirs.
+    let site = site(2);
+    for _ in 0..2 {
+        site.write_keys(30);
+        site.run(counts()).await.unwrap();
+    }
+    site.cluster.truncate("shop-counts-changelog", 0, 0).unwrap();
+    site.grow(6);
+    rejected(&site, site.moved(), counts(), "recreated or truncated").await;
+}
+
+#[tokio::test]
+async fn held_async_records_cannot_move() {
+    let (called, mut calls) = tokio::sync::mpsc::unbounded_channel();
+    let hangs = move |_: Call<String, i64>| {
+        called.send(()).ok();
+        std::future::pending::<Result<i64, BoxError>>()
+    };
+    let (site, topology) = (
+        site(2),
+        of_input(|input| {
+            input
+                .map_values_async(hangs, Async::named("call"))
+                .group_by_key()
+                .count()
+        }),
+    );
+    site.write_keys(1);
+    let old = site
+        .app()
+        .start_on(site.cluster.clone(), topology.clone())
+        .await
+        .unwrap();
+    calls.recv().await;
+    site.close(old).await.unwrap();
+    site.grow(6);
+    rejected(&site, site.moved(), topology, "are pending").await;
+}
+
+#[tokio::test]
+async fn held_results_that_would_become_late_need_a_multiple() {
+    let chained = topology(|builder| {
+        let (input, other) = (
+            builder.stream::<String, i64>("in"),
+            builder.stream::<String, i64>("other"),
+        );
+        let joined = input.outer_join_stream(&other, |_, _| 1_i64, JoinWindows::of(seconds(1)));
+        let _ = joined.group_by_key().windowed_by(TimeWindows::of(seconds(1))).count();
+    });
+    let site = rejected_after(4, chained.clone(), |_| {}, "the clocks of its partitions differ").await;
+    site.grow(8);
+    site.run_as(site.moved(), chained).await.unwrap();
+}
+
+struct Nowhere;
+
+#[async_trait]
+impl Sink for Nowhere {
+    fn describe(&self) -> String {
+        "nowhere".into()
+    }
+    async fn check(&self) -> Result<(), ConnectError> {
+        Ok(())
+    }
+    async fn open(&self, _: &SinkPartition) -> Result<Box<dyn SinkWriter>, ConnectError> {
+        std::future::pending().await
+    }
+}
+
+#[tokio::test]
+async fn requests_sinks_history_and_other_topologies_cannot_move() {
+    let requests = topology(|builder| builder.requests::<String, i64>("other", "out").reply());
+    let site = rejected_after(2, requests, |_| {}, "replies of requests").await;
+    rejected(&site, site.moved(), counts(), "the topology differs").await;
+    rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
+    rejected(&site, site.moved().sink("out", Nowhere), counts(), "sources and sinks").await;
+    let warm = topology(|builder| {
+        builder.event_time(EventTime::ordered());
+        let _ = builder
+            .stream(Consumed::<String, i64>::topic("in").history_before(1))
+            .group_by_key()
+            .count();
+    });
+    let history = millstream::replay::MemoryInput::new([("k".to_owned(), 1_i64, 0_i64)]);
+    rejected(&site, site.moved().history("in", history), warm, "warm start").await;
+}
+
+#[tokio::test]
+async fn an_application_that_has_run_takes_no_state() {
+    let site = site(2);
+    site.write_keys(30);
+    site.run(counts()).await.unwrap();
+    site.grow(6);
+    site.run_as(KafkaStreams::builder("grown").state_dir(site.dir.path()), counts())
+        .await
+        .unwrap();
+    let error = site.run_as(site.moved(), counts()).await.unwrap_err();
+    assert!(error.message().contains("grown has already run"), "{error}");
+}
