@@ -223,6 +223,8 @@ impl SinkWorker {
             }
             if pipeline.is_writing {
                 pipeline.writer.send(records);
+                // Nothing may wake the worker before the write ends.
+                pipeline.fetch(cx, &self.partition)?;
             } else if end.is_some_and(|end| end <= offset.next) {
                 self.retry.failures = 0;
                 self.status.advance(now, |_| {});
