@@ -34,7 +34,7 @@ fn records(round: usize) -> Vec<(String, String)> {
 
 pub(crate) async fn source<S: SourceSystem>(name: &str) {
     let values = |round| records(round).into_iter().map(|(_, value)| value).collect();
-    let kafka = Kafka::start(ServerConfig::new(1).for_measuring(), 1);
+    let kafka = Kafka::start(ServerConfig::new(1), 1);
     let mut system = S::start().await;
     let meter = Arc::new(Meter::default());
     let app = start(&kafka, |b| {
@@ -81,7 +81,7 @@ async fn read_all(source: &dyn Source) -> Duration {
 }
 
 pub(crate) async fn sink<S: SinkSystem>(name: &str) {
-    let kafka = Kafka::start(ServerConfig::new(1).for_measuring(), 1);
+    let kafka = Kafka::start(ServerConfig::new(1), 1);
     let mut system = S::start().await;
     let meter = Arc::new(Meter::default());
     let app = start(&kafka, |b| {
