@@ -25,7 +25,7 @@ const TOMBSTONE: &str = "tombstone";
 /// The URL is `redis://user:password@host:6379/database`, or `rediss://` for TLS. Without credentials in it, they are
 /// read from `REDIS_USERNAME` and `REDIS_PASSWORD`. Redis Cluster and Sentinel are not supported.
 ///
-/// Each record is applied once: a script writes a batch together with its offset, in a key `millstream:offsets:*`.
+/// Each record is applied once: one transaction writes a batch and its offset, in a key `millstream:offsets:*`.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Redis {

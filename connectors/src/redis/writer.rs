@@ -1,10 +1,13 @@
-//! Writes a batch and its offset with one script.
+//! Writes a batch and its offset in one transaction.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, HashSet},
+};
 
 use millstream::connect::{ConnectError, SinkPartition, SinkRecord, SinkWriter};
 use millstream::prelude::async_trait;
-use redis::{Arg, Cmd};
+use redis::{Arg, Cmd, Pipeline, Value};
 
 use super::connection::Connection;
 use super::{KEY, Layout, TOMBSTONE};
@@ -17,22 +20,12 @@ const MAX_FIELDS: usize = 3_000;
 /// The settings that limit a request, and the lowest value that they can have.
 const SIZE_LIMITS: ([&str; 2], usize) = (["proto-max-bulk-len", "client-query-buffer-limit"], 1 << 20);
 
-/// The arguments are the expected offset, the new one, and commands, each after its length.
-///
-/// Redis does not roll a script back. The first line makes it refuse the whole script if it is full or a replica, and
-/// `APPEND` fails before any data if the user may not write the offset.
-const SCRIPT: &str = "#!lua flags=no-cluster
-local args, call, unpack = ARGV, redis.call, unpack
-if (call('GET', KEYS[1]) or '') ~= args[1] then return 0 end
-call('APPEND', KEYS[1], '')
-local at, count = 3, #args
-while at <= count do
-  local last = at + args[at]
-  call(unpack(args, at + 1, last))
-  at = last + 1
-end
-call('SET', KEYS[1], args[2])
-return 1";
+/// Adds the last entry of a batch, and sets the offset back if that fails. A transaction continues after a failed command,
+/// and whatever fails one `XADD` fails the later ones too. No other command of a batch can fail once it is queued.
+const ADD_OR_REWIND: &str = "#!lua flags=no-cluster,allow-oom
+local reply = redis.pcall(unpack(ARGV, 2))
+if type(reply) == 'table' and reply.err then redis.call('SET', KEYS[1], ARGV[1]) end
+return reply";
 
 /// Where records go. Numbers are already text.
 pub(super) enum Target {
@@ -58,43 +51,86 @@ impl Target {
         Ok(())
     }
 
-    /// Adds the commands for a record, or says why there are none.
-    fn encode(&self, record: &SinkRecord, script: &mut Cmd) -> Result<(), &'static str> {
+    /// Adds the commands for a batch, or says why a record has none. `offset` has the key and its current value.
+    fn encode(&self, records: &[SinkRecord], offset: [&str; 2], commands: &mut Pipeline) -> Result<(), &'static str> {
         match self {
             Self::Keys {
                 prefix,
                 as_hash,
                 expire_ms,
-            } => {
-                let key = [prefix.as_bytes(), record.key.as_deref().ok_or("it has no key")?].concat();
-                if key.starts_with(OFFSETS.as_bytes()) {
-                    return Err("its key is among those of the stored offsets; use a prefix");
-                }
-                match (record.value.as_deref(), expire_ms) {
-                    (None, _) => push(script, &[b"DEL", &key]),
-                    (Some(value), _) if *as_hash => replace_hash(script, &key, value, expire_ms.as_deref())?,
-                    (Some(value), None) => push(script, &[b"SET", &key, value]),
-                    (Some(value), Some(ms)) => push(script, &[b"SET", &key, value, b"PX", ms.as_bytes()]),
-                }
-            }
+            } => replace_keys(records, prefix, *as_hash, expire_ms.as_deref(), commands),
             Self::Stream {
                 name,
                 layout,
                 max_length,
             } => {
-                let fields = layout.fields(record)?;
-                if !(1..=MAX_FIELDS).contains(&fields.len()) {
-                    return Err("a stream entry needs between 1 and 3,000 fields");
+                for (number, record) in (1..).zip(records) {
+                    let fields = layout.fields(record)?;
+                    if !(1..=MAX_FIELDS).contains(&fields.len()) {
+                        return Err("a stream entry needs between 1 and 3,000 fields");
+                    }
+                    if number == records.len() {
+                        commands.cmd("EVAL").arg((ADD_OR_REWIND, 1, &offset, "XADD"));
+                    } else {
+                        begin(commands, "XADD", record, fields.len());
+                    }
+                    commands.arg((name, max_length.as_ref().map(|max| ("MAXLEN", "~", max)), "*"));
+                    append(commands, &fields);
                 }
-                let name = name.as_bytes();
-                match max_length {
-                    Some(max) => push_with(script, &[b"XADD", name, b"MAXLEN", b"~", max.as_bytes(), b"*"], &fields),
-                    None => push_with(script, &[b"XADD", name, b"*"], &fields),
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Writes only the last record of each key, and uses one command for all keys where Redis has one.
+fn replace_keys(
+    records: &[SinkRecord],
+    prefix: &str,
+    as_hash: bool,
+    expire_ms: Option<&str>,
+    commands: &mut Pipeline,
+) -> Result<(), &'static str> {
+    let (mut seen, mut latest) = (HashSet::with_capacity(records.len()), Vec::with_capacity(records.len()));
+    for record in records.iter().rev() {
+        let own_key = record.key.as_deref().ok_or("it has no key")?;
+        let key = [prefix.as_bytes(), own_key].concat();
+        if key.starts_with(OFFSETS.as_bytes()) {
+            return Err("its key is among those of the stored offsets; use a prefix");
+        }
+        let fields = record
+            .value
+            .as_deref()
+            .filter(|_| as_hash)
+            .map(json_fields)
+            .transpose()?;
+        if seen.insert(own_key) {
+            latest.push((key, record, fields.unwrap_or_default()));
+        }
+    }
+    let deleted = latest.iter().filter(|(_, record, _)| as_hash || record.value.is_none());
+    let deleted = Vec::from_iter(deleted.map(|(key, ..)| &key[..]));
+    if !deleted.is_empty() {
+        commands.cmd("DEL").arg(deleted);
+    }
+    let mut strings = Vec::new();
+    for (key, record, fields) in latest.iter().rev() {
+        match (record.value.as_deref().filter(|_| !as_hash), expire_ms) {
+            (Some(value), None) => strings.extend([&key[..], value]),
+            (Some(value), Some(ms)) => _ = begin(commands, "SET", record, 0).arg((key, value, "PX", ms)),
+            (None, _) if fields.is_empty() => {}
+            (None, _) => {
+                append(begin(commands, "HSET", record, fields.len()).arg(key), fields);
+                if let Some(ms) = expire_ms {
+                    commands.cmd("PEXPIRE").arg((key, ms));
                 }
             }
         }
-        Ok(())
     }
+    if !strings.is_empty() {
+        commands.cmd("MSET").arg(strings);
+    }
+    Ok(())
 }
 
 type Field<'a> = (Cow<'a, str>, Cow<'a, [u8]>);
@@ -131,28 +167,17 @@ fn json_fields(value: &[u8]) -> Result<Vec<Field<'_>>, &'static str> {
     Ok(converted.collect())
 }
 
-fn replace_hash(script: &mut Cmd, key: &[u8], value: &[u8], expire_ms: Option<&str>) -> Result<(), &'static str> {
-    push(script, &[b"DEL", key]);
-    for fields in json_fields(value)?.chunks(MAX_FIELDS) {
-        push_with(script, &[b"HSET", key], fields);
-    }
-    if let Some(ms) = expire_ms {
-        push(script, &[b"PEXPIRE", key, ms.as_bytes()]);
-    }
-    Ok(())
+/// Starts a command with room for a record, which saves several reallocations.
+fn begin<'a>(commands: &'a mut Pipeline, name: &str, record: &SinkRecord, fields: usize) -> &'a mut Pipeline {
+    let bytes = record.value.as_ref().map_or(0, Vec::len);
+    commands
+        .add_command(Cmd::with_capacity(2 * fields + 6, bytes + 96))
+        .arg(name)
 }
 
-fn push(script: &mut Cmd, words: &[&[u8]]) {
-    push_with(script, words, &[]);
-}
-
-fn push_with(script: &mut Cmd, words: &[&[u8]], fields: &[Field<'_>]) {
-    script.arg(words.len() + 2 * fields.len());
-    for word in words {
-        script.arg(*word);
-    }
+fn append(commands: &mut Pipeline, fields: &[Field<'_>]) {
     for (name, value) in fields {
-        script.arg(name.as_bytes()).arg(&**value);
+        commands.arg(name.as_bytes()).arg(&**value);
     }
 }
 
@@ -179,13 +204,30 @@ impl Writer {
         })
     }
 
+    /// Returns false, and writes nothing, if the offset has changed.
+    async fn commit(&mut self, commands: &Pipeline) -> Result<bool, ConnectError> {
+        let mut begin = redis::pipe();
+        // A request of its own, because the commands would run one by one if the server refused `MULTI`.
+        begin.cmd("WATCH").arg(&self.offset_key).ignore();
+        begin.get(&self.offset_key).cmd("MULTI").ignore();
+        let (stored,): (Option<String>,) = self.connection.query_all(&begin).await?;
+        if stored.unwrap_or_default() != self.stored {
+            return self.connection.query(&redis::cmd("DISCARD")).await.map(|()| false);
+        }
+        let replies: Vec<Value> = self.connection.query_all(commands).await?;
+        Ok(matches!(replies.last(), Some(Value::Array(_))))
+    }
+
     /// Redis closes the connection of an oversized request, so the record could never be skipped.
-    async fn check_size(&mut self, script: &Cmd) -> Result<(), ConnectError> {
+    async fn check_size(&mut self, commands: &Pipeline) -> Result<(), ConnectError> {
         const FRAMING: usize = 16;
-        let sizes = script.args_iter().map(|argument| match argument {
-            Arg::Simple(bytes) => bytes.len() + FRAMING,
-            _ => FRAMING,
-        });
+        let sizes = commands
+            .cmd_iter()
+            .flat_map(Cmd::args_iter)
+            .map(|argument| match argument {
+                Arg::Simple(bytes) => bytes.len() + FRAMING,
+                _ => FRAMING,
+            });
         let (size, (names, lowest)) = (sizes.sum::<usize>(), SIZE_LIMITS);
         if size < lowest {
             return Ok(());
@@ -212,14 +254,14 @@ impl SinkWriter for Writer {
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
         let Some(last) = records.last() else { return Ok(()) };
         let next = format!("{}:{}", self.topic_id, last.offset + 1);
-        let mut script = redis::cmd("EVAL");
-        script.arg((SCRIPT, 1, &self.offset_key, &self.stored, &next));
-        for record in records {
-            let encoded = self.target.encode(record, &mut script);
-            encoded.map_err(|reason| ConnectError::rejected(format!("Redis cannot store the record: {reason}")))?;
-        }
-        self.check_size(&script).await?;
-        if !self.connection.query::<bool>(&script).await? {
+        let mut commands = Pipeline::with_capacity(records.len() + 3);
+        commands.set(&self.offset_key, &next);
+        let encoded = self
+            .target
+            .encode(records, [&self.offset_key, &self.stored], &mut commands);
+        encoded.map_err(|reason| ConnectError::rejected(format!("Redis cannot store the record: {reason}")))?;
+        self.check_size(commands.cmd("EXEC")).await?;
+        if !self.commit(&commands).await? {
             let key = &self.offset_key;
             return Err(ConnectError::unavailable(format!(
                 "another writer has changed the offset in {key}, or it was deleted"

@@ -40,7 +40,11 @@ async fn credentials_and_the_database_come_from_the_url() {
     let url = |user: &str, path: &str| format!("redis://{user}127.0.0.1:{}{path}", server.port());
     let mut output = Output::open(&Redis::keys(url("app:s3cret%2F%40@", "/3"), "k:")).await;
     output.write(&[("public", Some("1"))]).await.unwrap();
-    assert_fails(output.write(&[(SECRET, Some("1"))]).await, Fatal, "access");
+    assert_fails(
+        output.write(&[("public", Some("2")), (SECRET, Some("1"))]).await,
+        Fatal,
+        "access",
+    );
     assert_eq!(server.cli("SELECT 3\nGET k:public").unwrap(), "OK\n1");
 
     assert_fails(check(&url("app:s3cret@", "")).await, Fatal, "WRONGPASS");
