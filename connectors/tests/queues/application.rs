@@ -9,7 +9,7 @@ struct Bridge;
 
 impl log::Log for Bridge {
     fn enabled(&self, metadata: &log::Metadata) -> bool {
-        // The Pulsar source requires this filter. Without it, the level `trace` tests its refusal.
+        // The Pulsar source requires this filter. Without it, the level `trace` tests its rejection.
         metadata.target() != "pulsar::consumer::engine"
             || metadata.level() < log::Level::Debug
             || log::max_level() == log::LevelFilter::Trace

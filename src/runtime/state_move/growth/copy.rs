@@ -199,7 +199,7 @@ impl Writer {
     }
 
     pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
-        // Separately, so that after a crash nobody reads offsets that an open transaction blocks.
+        // Separately, so that the next instance after a crash need not read offsets that an open transaction blocks.
         self.progress.is_verified = true;
         self.commit(reader, &[])?;
         let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();
