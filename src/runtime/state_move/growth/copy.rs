@@ -8,7 +8,7 @@ use super::{
     Move, START_OVER, complete,
     plan::Plan,
     rejection,
-    rows::{Store, plain, read},
+    rows::{Store, payload_bytes, plain, read},
 };
 use crate::{
     cluster::{Isolation, OffsetToCommit},
@@ -154,7 +154,7 @@ impl Writer {
         if let (Some(key), Some(_)) = (&mut record.key, &record.value) {
             ChangelogFormat(&store.plan.spec.kind).renumber(key, *written);
         }
-        self.bytes += record.key.iter().chain(&record.value).map(Vec::len).sum::<usize>();
+        self.bytes += payload_bytes(&record);
         self.batch.push_back(record);
     }
 

@@ -81,8 +81,8 @@ pub(crate) fn run(
         let is_temporary = !matches!(failure, Failure::Fatal(_));
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
         // Another instance may have fenced this one, or completed the move and changed what this one was checking.
-        let patience = is_contested.then_some(config.transaction_timeout);
-        let progress = mover.follow(patience.unwrap_or_default()).ok().flatten();
+        let timeout = is_contested.then_some(config.transaction_timeout);
+        let progress = mover.follow(timeout.unwrap_or_default()).ok().flatten();
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
             return Ok(None);
         }
@@ -155,11 +155,11 @@ impl Move<'_> {
         Ok(())
     }
 
-    /// Returns the progress once it is complete, or has not changed for some time.
-    fn follow(&mut self, patience: Duration) -> Attempt<Option<Progress>> {
+    /// Returns the progress once it is complete, or has not changed for `timeout`.
+    fn follow(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
         let (steps, mut known) = (self.reader.steps, Progress::read(&mut self.reader)?);
         let mut since = steps.clock.now().elapsed;
-        while !known.as_ref().is_some_and(|known| known.is_done) && steps.clock.now().elapsed < since + patience {
+        while !known.as_ref().is_some_and(|known| known.is_done) && steps.clock.now().elapsed < since + timeout {
             std::thread::sleep(BACKOFF);
             let current = Progress::read(&mut self.reader)?;
             if current != known {

@@ -218,7 +218,7 @@ impl Store {
         let (mut records, mut bytes) = (vec![0; growth.new as usize], 0);
         let mut add = |copy: &SourceRecord| {
             records[copy.partition as usize] += 1;
-            bytes += copy.key.iter().chain(&copy.value).map(Vec::len).sum::<usize>();
+            bytes += payload_bytes(copy);
             digest.add(copy);
             digest.limit();
         };
@@ -312,4 +312,8 @@ pub(super) fn plain(partition: i32, key: Vec<u8>, value: Option<Vec<u8>>, timest
         timestamp,
         headers,
     }
+}
+
+pub(super) fn payload_bytes(record: &SourceRecord) -> usize {
+    record.key.iter().chain(&record.value).map(Vec::len).sum()
 }
