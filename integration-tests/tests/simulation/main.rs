@@ -313,6 +313,11 @@ fn a_rollback_is_compared_with_a_version_that_has_only_just_started() {
 }
 
 #[test]
+fn the_previous_version_starts_after_a_rejected_aggregation() {
+    run_without_failure(3_985_729_650_708..3_985_729_650_709);
+}
+
+#[test]
 fn enabled_ordering_reaches_a_timestamp_that_is_ahead_of_the_wall_clock() {
     run_without_failure(3_985_729_652_290..3_985_729_652_291);
 }
