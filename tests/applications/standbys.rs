@@ -54,16 +54,17 @@ fn send(lines: &mut Lines, words: i32) {
 
 #[tokio::test]
 async fn standby_is_promoted_without_restoration() {
-    taken_over_in(GroupProtocol::Streams, Duration::from_secs(1)).await;
+    taken_over_in(GroupProtocol::Streams).await;
 }
 
 #[tokio::test]
 async fn standby_is_promoted_without_restoration_in_a_classic_group() {
-    // The minimum session timeout that brokers allow.
-    taken_over_in(GroupProtocol::Classic, Duration::from_secs(6)).await;
+    taken_over_in(GroupProtocol::Classic).await;
 }
 
-async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
+async fn taken_over_in(protocol: GroupProtocol) {
+    // The minimum that brokers allow. With less, a busy machine evicts an instance, and the other gets all tasks.
+    let session = Duration::from_secs(6);
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
     let cluster = cluster();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -77,7 +78,9 @@ async fn taken_over_in(protocol: GroupProtocol, session: Duration) {
         .unwrap();
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();
-    while ![&first, &second].iter().all(|app| app.metrics().records_processed > 0) {
+    // A replicated record shows that the other instance has committed. A zombie processes records too.
+    let has_work = |app: &KafkaStreams| app.metrics().records_processed > 0 && app.metrics().standby_records > 0;
+    while !has_work(&first) || !has_work(&second) {
         assert!(start.elapsed() < TIMEOUT, "both have work");
         send(&mut lines, 30);
         tokio::time::sleep(Duration::from_millis(20)).await;
