@@ -330,6 +330,11 @@ fn a_simulation_ends_despite_endless_markers_or_a_source_with_a_slow_clock() {
 }
 
 #[test]
+fn retries_get_their_replies_after_the_clock_jumps_by_more_than_an_hour() {
+    run_without_failure(8_796_093_038_178..8_796_093_038_179);
+}
+
+#[test]
 fn warm_starts_equal_one_uninterrupted_run() {
     combinations_pass(Mode::History, 8);
 }

@@ -57,9 +57,9 @@ fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
     let ordered = EventTime::ordered().max_delay(millis(200));
     let unordered = EventTime::default();
     builder.event_time(setup.pick(&[unordered, unordered, ordered, ordered.slack(seconds(2))]));
-    // No jump of the clock may reject a request.
+    // No jump of the clock may reject a request, or expire its ID and its reply.
     let source = Consumed::<i64, i64>::topic(INPUT).max_ahead(days(3_650));
-    let all = builder.requests(source, Replies::to(OUTPUT).or_to(OWN));
+    let all = builder.requests(source, Replies::to(OUTPUT).or_to(OWN).retention(days(1)));
     let mut requests = all.filter(|_, n| passes(*n));
     let mut groups = 7;
     for modulus in [5, 3].into_iter().take(setup.pick(&[0, 0, 1, 1, 2])) {
