@@ -136,7 +136,7 @@ impl TaskGraph {
     /// their position among the outputs are exactly those of Kafka Streams.
     #[doc(hidden)]
     pub fn track_effects(&self) {
-        self.context.effects.enabled.set(self.context.has_dead_letters);
+        self.context.effects.enabled.set(self.context.errors.has_dead_letters());
     }
     /// Lets aggregations keep cached aggregates decoded. The stores must then be read only after `flush_caches`, and the graph
     /// must be closed when their writes are discarded.

@@ -1,11 +1,12 @@
-//! The punctuation queue for one type of time: stream time or wall clock.
+//! Schedules and runs the punctuations of a task, by stream time and by the wall clock.
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     rc::Rc,
     sync::Arc,
 };
 
-use super::{ProcessResult, TaskContext, heap::TimeHeap};
+use super::{Around, ProcessError, ProcessResult, TaskContext, heap::TimeHeap, wrapper::around_punctuator};
 
 /// The type of time that drives a punctuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,68 @@ impl Cancellable {
 
 /// A punctuation callback, which receives the punctuation time.
 pub type Punctuator = Rc<dyn Fn(&TaskContext, i64) -> ProcessResult>;
+
+#[derive(Default)]
+pub(super) struct Punctuations {
+    stream_time: PunctuationQueue,
+    wall_clock: PunctuationQueue,
+    /// The wrappers of operators, which also apply to their punctuations.
+    wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
+}
+
+impl TaskContext {
+    pub(super) fn has_wrappers(&self) -> bool {
+        !self.punctuations.wrapped.borrow().is_empty()
+    }
+    /// Registers a wrapper for the operator `node`.
+    pub(crate) fn wrap(&self, node: &Arc<str>, around: Rc<dyn Around>) {
+        self.punctuations.wrapped.borrow_mut().insert(node.clone(), around);
+    }
+    /// Schedules `f` for the operator `node` every `interval_ms`.
+    pub fn schedule(&self, node: &Arc<str>, interval_ms: i64, kind: PunctuationType, f: Punctuator) -> Cancellable {
+        let around = self.punctuations.wrapped.borrow().get(node).cloned();
+        let f = match around {
+            Some(around) => around_punctuator(node.clone(), around, kind, f),
+            None => f,
+        };
+        match kind {
+            PunctuationType::StreamTime if self.poll.is_delayed(node) => {
+                self.poll.punctuations.schedule(node, 0, interval_ms, f)
+            }
+            PunctuationType::StreamTime => self.punctuations.stream_time.schedule(node, 0, interval_ms, f),
+            PunctuationType::WallClock => {
+                let due = self.wall_clock_ms.get().saturating_add(interval_ms);
+                self.punctuations.wall_clock.schedule(node, due, interval_ms, f)
+            }
+        }
+    }
+    pub(crate) fn punctuate_stream_time(&self) -> Result<bool, Box<ProcessError>> {
+        match self.stream_time() {
+            ..0 => Ok(false),
+            now => self.punctuations.stream_time.run(self, now, &mut || true),
+        }
+    }
+    pub(crate) fn punctuate_wall_clock(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
+        let fired = self.fire_by_wall_clock(has_time)?;
+        Ok(self
+            .punctuations
+            .wall_clock
+            .run(self, self.wall_clock_ms.get(), has_time)?
+            || fired)
+    }
+    pub(super) fn next_stream_time_punctuation(&self) -> Option<i64> {
+        let queues = [&self.punctuations.stream_time, &self.poll.punctuations];
+        queues.into_iter().filter_map(PunctuationQueue::next_due).min()
+    }
+    pub(crate) fn next_wall_clock_punctuation(&self) -> Option<i64> {
+        self.punctuations
+            .wall_clock
+            .next_due()
+            .into_iter()
+            .chain(self.deadlines.next_by_wall_clock())
+            .min()
+    }
+}
 
 struct Entry {
     interval: i64,
@@ -87,7 +150,7 @@ impl PunctuationQueue {
         cx: &TaskContext,
         now: i64,
         has_time: &mut dyn FnMut() -> bool,
-    ) -> Result<bool, Box<super::ProcessError>> {
+    ) -> Result<bool, Box<ProcessError>> {
         // A fast path, because this runs after every record.
         let is_due = self.entries.borrow().first().is_some_and(|due| due <= now);
         if is_due {
@@ -103,7 +166,7 @@ impl PunctuationQueue {
         cx: &TaskContext,
         now: i64,
         has_time: &mut dyn FnMut() -> bool,
-    ) -> Result<bool, Box<super::ProcessError>> {
+    ) -> Result<bool, Box<ProcessError>> {
         let mut ran = false;
         while let Some((due, entry)) = self.pop(now) {
             if entry.cancelled.get() {
@@ -111,7 +174,7 @@ impl PunctuationQueue {
             }
             ran = true;
             tracing::trace!(node = &*entry.node, now, "punctuate");
-            cx.punctuating(now, || (entry.punctuator)(cx, now))?;
+            cx.punctuating(|| (entry.punctuator)(cx, now))?;
             if let Some(next) = entry.next_due(due, now).filter(|_| !entry.cancelled.get()) {
                 self.entries.borrow_mut().push(next, entry);
             }

@@ -138,7 +138,7 @@ impl TaskGraph {
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
-        let emit = || cx.punctuating(-1, || node.operator.emit_next(cx, has_time));
+        let emit = || cx.punctuating(|| node.operator.emit_next(cx, has_time));
         cx.at_stream_time(time_of(stamp), emit).map(|()| true)
     }
 

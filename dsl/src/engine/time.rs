@@ -345,7 +345,7 @@ impl TaskGraph {
                     worked = true;
                     has_time() && !self.is_full_after(index + 1)
                 };
-                cx.punctuating(clock.now(), || node.operator.emit_due(cx, after_result))?;
+                cx.punctuating(|| node.operator.emit_due(cx, after_result))?;
                 if node.is_due() {
                     cx.time.interrupted.set(true);
                     break;

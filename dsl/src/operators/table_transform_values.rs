@@ -89,7 +89,7 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
         value: Option<&V>,
         timestamp: i64,
     ) -> Result<Option<V2>, Box<ProcessError>> {
-        cx.punctuating(timestamp, || self.map(cx, key, value, (timestamp, cx.no_headers())))
+        cx.punctuating(|| self.map(cx, key, value, (timestamp, cx.no_headers())))
     }
 }
 

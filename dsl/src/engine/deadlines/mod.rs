@@ -284,7 +284,7 @@ impl TaskContext {
         let all = self.deadlines.all.borrow();
         let is_due = self.first_due(&all, scope).is_some();
         let (outer, was_interrupted) = (self.deadlines.firing_at.get(), self.time.interrupted.replace(false));
-        let fire = || self.punctuating(-1, || self.fire_in_order(&all, scope, has_time));
+        let fire = || self.punctuating(|| self.fire_in_order(&all, scope, has_time));
         let result = if is_due { self.effects.apart(fire) } else { Ok(()) };
         self.deadlines.firing_at.set(outer);
         let is_unfinished = scope == Scope::EventTime

@@ -1,0 +1,277 @@
+//! The record that a task is processing: its position, its time and its source bytes.
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+};
+
+use millstream_state::{Headers, RecordContext, SourceRecord, UpdateContext};
+
+use super::{ProcessError, RawRecord, TaskContext, error::Input};
+
+pub(super) struct CurrentRecord {
+    /// Empty in a punctuation.
+    topic: RefCell<Rc<str>>,
+    partition: Cell<i32>,
+    offset: Cell<i64>,
+    /// The timestamp of the record in the running processor, for the updates of its stores.
+    time: Cell<i64>,
+    /// The headers of that record, kept only where a record cache needs them.
+    headers: RefCell<Headers>,
+    /// The size of the last input record.
+    value_bytes: Cell<usize>,
+    keeps_source: bool,
+    /// The serialized record, if it is kept. Cached updates share it.
+    source: RefCell<Option<Rc<SourceRecord>>>,
+    /// The key of a buffered record, for a row that was restored without its source bytes.
+    buffered_key: RefCell<Option<Rc<SourceRecord>>>,
+    no_topic: Rc<str>,
+}
+
+impl CurrentRecord {
+    pub(super) fn new(keeps_source: bool) -> Self {
+        let no_topic: Rc<str> = "".into();
+        Self {
+            topic: RefCell::new(no_topic.clone()),
+            partition: Cell::new(-1),
+            offset: Cell::new(-1),
+            time: Cell::new(-1),
+            headers: RefCell::new(Headers::new()),
+            value_bytes: Cell::new(0),
+            keeps_source,
+            source: RefCell::new(None),
+            buffered_key: RefCell::new(None),
+            no_topic,
+        }
+    }
+
+    /// The record context that stores keep beside an update. Allocates only when there are headers.
+    fn context(&self, timestamp: i64, headers: &Headers) -> RecordContext {
+        RecordContext {
+            topic: self.topic.borrow().clone(),
+            partition: self.partition.get(),
+            offset: self.offset.get(),
+            timestamp,
+            headers: headers.clone(),
+            source: self.source.borrow().clone(),
+        }
+    }
+
+    pub(super) fn keep_source(&self, raw: &RawRecord<'_>) {
+        let mut source = self.source.borrow_mut();
+        // Reuse the last record's buffers, unless a cached update still shares them.
+        match source.as_mut().and_then(Rc::get_mut) {
+            Some(kept) => {
+                keep(&mut kept.key, raw.key);
+                keep(&mut kept.value, raw.value);
+            }
+            None => {
+                let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
+                *source = Some(Rc::new(SourceRecord {
+                    key: owned(raw.key),
+                    value: owned(raw.value),
+                }));
+            }
+        }
+    }
+
+    /// Drops source bytes that were kept only for an error handler.
+    pub(super) fn release_source(&self) {
+        if !self.keeps_source {
+            self.source.take();
+        }
+    }
+
+    pub(super) fn has_source(&self) -> bool {
+        self.source.borrow().is_some()
+    }
+
+    fn key_only(&self, key: &[u8]) -> Option<Rc<SourceRecord>> {
+        let key = self.keeps_source.then(|| key.to_vec());
+        key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
+    }
+    /// The bytes that handlers and dead letters show.
+    pub(super) fn shown_bytes(&self) -> Option<Rc<SourceRecord>> {
+        self.source
+            .borrow()
+            .clone()
+            .or_else(|| self.buffered_key.borrow().clone())
+    }
+}
+
+/// The current record, copied only if a store keeps it.
+struct Update<'a> {
+    record: &'a CurrentRecord,
+    timestamp: i64,
+    headers: &'a Headers,
+}
+
+impl Update<'_> {
+    fn is_bare(&self) -> bool {
+        self.headers.is_empty() && self.record.source.borrow().is_none()
+    }
+}
+
+impl UpdateContext for Update<'_> {
+    fn timestamp(&self) -> i64 {
+        self.timestamp
+    }
+    fn headers(&self) -> &Headers {
+        self.headers
+    }
+    fn to_record_context(&self) -> RecordContext {
+        self.record.context(self.timestamp, self.headers)
+    }
+    fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
+        let record = self.record;
+        let is_there = self.is_bare() && Rc::ptr_eq(&record.topic.borrow(), topic);
+        is_there.then(|| (record.partition.get(), record.offset.get()))
+    }
+    fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
+        let record = self.record;
+        self.is_bare().then(|| {
+            (
+                record.topic.borrow().clone(),
+                record.partition.get(),
+                record.offset.get(),
+            )
+        })
+    }
+}
+
+impl TaskContext {
+    /// Returns the topic of the record being processed; `None` inside a punctuation.
+    pub fn topic(&self) -> Option<Rc<str>> {
+        Some(self.record.topic.borrow().clone()).filter(|t| !t.is_empty())
+    }
+    /// Adds the current input record to an error that has none.
+    pub(crate) fn note_input(&self, error: &mut ProcessError) {
+        let topic = self.record.topic.borrow();
+        if error.input.is_none() && !topic.is_empty() {
+            error.input = Some(Input {
+                topic: (&**topic).into(),
+                partition: self.record.partition.get(),
+                offset: self.record.offset.get(),
+            });
+        }
+    }
+    /// Returns the partition of the record being processed, or the task's for a deferred result; -1 inside a punctuation.
+    pub fn partition(&self) -> i32 {
+        self.record.partition.get()
+    }
+    /// Returns the offset of the record being processed; -1 inside a punctuation.
+    pub fn offset(&self) -> i64 {
+        self.record.offset.get()
+    }
+    pub(crate) fn record_bytes(&self) -> usize {
+        self.record.value_bytes.get()
+    }
+
+    /// Returns the current record's context for store updates.
+    pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
+        // Every store update needs this or `current_context`.
+        self.effects.note();
+        Update {
+            record: &self.record,
+            timestamp,
+            headers,
+        }
+    }
+
+    /// Runs a processor at the time of its record; updates of its stores are logged with that time.
+    pub(crate) fn at<T>(&self, timestamp: i64, headers: Option<&Headers>, f: impl FnOnce() -> T) -> T {
+        let outer_time = self.record.time.replace(timestamp);
+        let outer_headers = headers.map(|headers| self.record.headers.replace(headers.clone()));
+        let result = f();
+        self.record.time.set(outer_time);
+        if let Some(outer) = outer_headers {
+            self.record.headers.replace(outer);
+        }
+        result
+    }
+    pub(crate) fn current_time(&self) -> i64 {
+        self.record.time.get()
+    }
+    pub(crate) fn current_context(&self) -> RecordContext {
+        self.effects.note();
+        self.record
+            .context(self.record.time.get(), &self.record.headers.borrow())
+    }
+
+    #[inline]
+    pub(crate) fn enter_record(&self, topic: &Rc<str>, raw: &RawRecord<'_>, global: bool) {
+        self.in_global.set(global);
+        {
+            let mut current = self.record.topic.borrow_mut();
+            if !Rc::ptr_eq(&current, topic) {
+                *current = topic.clone();
+            }
+        }
+        self.record.partition.set(self.task_partition());
+        self.record.offset.set(raw.offset);
+        self.record.value_bytes.set(raw.value.map_or(0, <[u8]>::len));
+        if self.record.keeps_source {
+            self.record.keep_source(raw);
+        }
+    }
+
+    /// Returns the key bytes of the current source record, if source records are kept.
+    pub(crate) fn source_key(&self) -> Option<Vec<u8>> {
+        self.record.source.borrow().as_ref()?.key.clone()
+    }
+
+    /// Runs `f` with `context` as the current record, to forward updates from a record cache.
+    pub fn with_context<T>(&self, context: &RecordContext, f: impl FnOnce() -> T) -> T {
+        let place = (context.topic.clone(), context.partition, context.offset);
+        self.scoped(place, context.source.clone(), f)
+    }
+    /// Like [`with_context`](Self::with_context), for a record that leaves a buffer.
+    pub(crate) fn with_buffered<T>(&self, context: &RecordContext, key: &[u8], f: impl FnOnce() -> T) -> T {
+        let key = context.source.is_none().then(|| self.record.key_only(key)).flatten();
+        let outer = self.record.buffered_key.replace(key);
+        let result = self.with_context(context, f);
+        self.record.buffered_key.replace(outer);
+        result
+    }
+    /// Runs `f` for a result that time has made due. It has its own key and the task's partition, but no topic or offset.
+    pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
+        let place = (self.record.no_topic.clone(), self.task_partition(), -1);
+        self.scoped(place, self.record.key_only(key), f)
+    }
+    pub(crate) fn punctuating<T>(&self, f: impl FnOnce() -> T) -> T {
+        self.scoped((self.record.no_topic.clone(), -1, -1), None, f)
+    }
+    fn scoped<T>(
+        &self,
+        (topic, partition, offset): (Rc<str>, i32, i64),
+        source: Option<Rc<SourceRecord>>,
+        f: impl FnOnce() -> T,
+    ) -> T {
+        let saved_topic = self.record.topic.replace(topic);
+        let (saved_partition, saved_offset) = (
+            self.record.partition.replace(partition),
+            self.record.offset.replace(offset),
+        );
+        let saved_source = self.record.source.replace(source);
+        let in_source_record = self.effects.in_source_record.replace(false);
+        let cause = self.poll.cause.replace(super::poll::Cause::Deferred);
+        let result = f();
+        self.poll.cause.set(cause);
+        self.effects.in_source_record.set(in_source_record);
+        self.record.topic.replace(saved_topic);
+        self.record.partition.set(saved_partition);
+        self.record.offset.set(saved_offset);
+        self.record.source.replace(saved_source);
+        result
+    }
+}
+
+fn keep(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
+    match bytes {
+        None => *slot = None,
+        Some(bytes) => {
+            let buffer = slot.get_or_insert_with(Vec::new);
+            buffer.clear();
+            buffer.extend_from_slice(bytes);
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Routes the errors of a task to its handlers and dead-letter topics.
+use std::{error::Error as _, sync::Arc};
+
+use millstream_state::{Headers, RecordContext, StateError};
+
+use super::{
+    DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, ProcessError, ProcessErrorKind, ProcessResult,
+    RawRecord, Response, TaskContext,
+    effects::Letter,
+    error::{Asked, with_causes},
+};
+use crate::serde::SerdeError;
+
+pub(super) struct ErrorRouting {
+    handlers: Arc<Handlers>,
+    by_source: ErrorsByTopic,
+    /// No handler can skip the error of an operator or a sink.
+    always_fail: bool,
+}
+
+impl ErrorRouting {
+    pub(super) fn new(handlers: Arc<Handlers>, by_source: ErrorsByTopic) -> Self {
+        let always_fail = handlers.processing.always_fails() && handlers.production.always_fails();
+        Self {
+            always_fail: always_fail && !by_source.has_handlers(),
+            handlers,
+            by_source,
+        }
+    }
+
+    pub(super) fn has_dead_letters(&self) -> bool {
+        self.handlers.dead_letter_topic.is_some() || self.by_source.has_dead_letters()
+    }
+
+    pub(super) fn needs_source_bytes(&self) -> bool {
+        self.has_dead_letters() || self.handlers.keep_source_bytes
+    }
+}
+
+impl TaskContext {
+    /// Returns the error handlers.
+    pub fn handlers(&self) -> &Handlers {
+        &self.errors.handlers
+    }
+    /// Whether every error of an operator stops the task. A handler may skip the record, and a processor or a wrapper may
+    /// ignore the error.
+    pub(crate) fn failures_stop(&self) -> bool {
+        self.errors.always_fail && !self.headers_may_change() && !self.has_wrappers()
+    }
+    /// Reports the error of a cached update as one of its last record. The task stops.
+    #[cold]
+    pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
+        let node = error.node.clone();
+        let handled = self.with_context(record, || {
+            self.note_input(&mut error);
+            self.operator_failed(error, record.timestamp, &record.headers)
+        });
+        let skipped = || ProcessError::new(ProcessErrorKind::Store, &node, "a cached update cannot be skipped");
+        let mut error = handled.err().unwrap_or_else(skipped);
+        error.asked = Asked::Yes;
+        error
+    }
+
+    /// Routes an operator's error to the appropriate handler.
+    ///
+    /// A record error goes to the processing handler, unless it comes from downstream, where handlers have already seen
+    /// it. A store failure always stops the task. A store that only rejected an update is intact, so the production
+    /// handler decides.
+    #[cold]
+    pub(crate) fn operator_failed(
+        &self,
+        mut error: Box<ProcessError>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        if error.asked == Asked::NotYet && is_rejected_update(&error) {
+            (error.kind, error.asked) = (ProcessErrorKind::Production, Asked::Yes);
+            return self.production_failed(error, timestamp, headers);
+        }
+        if error.asked != Asked::NotYet || error.kind == ProcessErrorKind::Store {
+            return Err(error);
+        }
+        self.processing_failed(error, timestamp, headers)
+    }
+    /// Calls the processing handler for a failed record. `Ok` means that it was counted as dropped: continue with the
+    /// next.
+    #[cold]
+    pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        error.asked = Asked::Yes;
+        let handlers = self.errors.handlers.clone();
+        if self.in_global.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
+            return Err(error);
+        }
+        self.decide(DropReason::Processing, error, timestamp, headers, |context, error| {
+            handlers.processing.on_processing_error(context, error)
+        })
+    }
+    /// Calls the deserialization handler for bytes that could not be deserialized.
+    #[cold]
+    pub(crate) fn deserialization_failed(
+        &self,
+        error: Box<ProcessError>,
+        raw: &RawRecord<'_>,
+        headers: &Headers,
+    ) -> ProcessResult {
+        self.record.keep_source(raw);
+        let handlers = self.errors.handlers.clone();
+        let reason = match error.kind {
+            ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
+            _ => DropReason::Deserialization,
+        };
+        let decided = self.decide(reason, error, raw.timestamp, headers, |context, error| {
+            handlers.deserialization.on_deserialization_error(context, error)
+        });
+        self.record.release_source();
+        decided
+    }
+    /// Calls the production handler for a record that could not be written.
+    #[cold]
+    pub fn production_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        let handlers = self.errors.handlers.clone();
+        self.decide(DropReason::Production, error, timestamp, headers, |context, error| {
+            handlers.production.on_production_error(context, error)
+        })
+    }
+
+    /// Returns the handler that the source of the current record has set.
+    fn source_handler(&self) -> Option<&dyn ErrorHandler> {
+        self.errors
+            .by_source
+            .of(&self.topic().unwrap_or_default())?
+            .handler
+            .as_deref()
+    }
+
+    /// `ask` calls the application's handler.
+    fn decide(
+        &self,
+        reason: DropReason,
+        error: Box<ProcessError>,
+        timestamp: i64,
+        headers: &Headers,
+        ask: impl FnOnce(&ErrorContext<'_>, &ProcessError) -> Response,
+    ) -> ProcessResult {
+        if is_serde_unavailable(&error) {
+            return Err(error);
+        }
+        let topic = self.topic();
+        let source = self.record.shown_bytes().unwrap_or_default();
+        let context = ErrorContext {
+            task_id: self.task_id(),
+            node: &error.node,
+            topic: topic.as_deref(),
+            partition: self.partition(),
+            offset: self.offset(),
+            timestamp,
+            headers,
+            source_key: source.key.as_deref(),
+            source_value: source.value.as_deref(),
+        };
+        let response = match self.source_handler() {
+            Some(handler) => handler.on_error(&context, &error),
+            None => ask(&context, &error),
+        };
+        self.send_dead_letter(&context, &error)?;
+        match response {
+            Response::Fail => Err(error),
+            Response::Continue => {
+                self.drop_record(&error.node, reason);
+                Ok(())
+            }
+        }
+    }
+
+    /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
+    fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
+        let of_source = context
+            .topic
+            .and_then(|topic| self.errors.by_source.of(topic)?.dead_letter_topic.as_ref());
+        let Some(topic) = of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
+            return Ok(());
+        };
+        let headers = context.headers.clone();
+        let text = |name: &str, value: &str| headers.add(name, Some(value.as_bytes()));
+        text("__streams.errors.exception", &format!("{:?}", error.kind));
+        text("__streams.errors.message", &error.message);
+        text("__streams.errors.stacktrace", &with_causes(error));
+        headers.add("__streams.errors.topic", context.topic.map(str::as_bytes));
+        text("__streams.errors.partition", &context.partition.to_string());
+        text("__streams.errors.offset", &context.offset.to_string());
+        let letter = Letter {
+            topic: topic.clone(),
+            node: error.node.clone(),
+            source: self.record.shown_bytes(),
+            is_source_record: context.topic.is_some() && self.record.has_source(),
+            timestamp: context.timestamp,
+            headers,
+        };
+        self.effects.submit(self.collector(), letter)
+    }
+
+    /// Creates a store error, which stops the task without calling a handler.
+    #[cold]
+    pub fn store_failed(&self, node: &Arc<str>, error: StateError) -> Box<ProcessError> {
+        ProcessError::caused(ProcessErrorKind::Store, node, error)
+    }
+}
+
+fn is_rejected_update(error: &ProcessError) -> bool {
+    let mut causes = std::iter::successors(error.source(), |&error| error.source());
+    causes.any(|cause| matches!(cause.downcast_ref(), Some(StateError::UpdateRejected { .. })))
+}
+
+/// Returns whether a serde failed because of its environment rather than the record. Such an error must never skip a
+/// record.
+fn is_serde_unavailable(error: &ProcessError) -> bool {
+    let causes = std::iter::successors(error.source(), |&error| error.source());
+    causes
+        .filter_map(|cause| cause.downcast_ref::<SerdeError>())
+        .any(SerdeError::is_unavailable)
+}
