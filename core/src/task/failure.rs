@@ -1,8 +1,16 @@
-//! Adds the store and specific advice to errors about a single row.
+//! Converts the errors of operators, and adds their task, record, store and advice.
 
-use std::error::Error as _;
+use std::{error::Error as _, sync::Arc};
 
-use crate::{dsl::store::StoreFailure, error::Error, state::StateError};
+use crate::{
+    cluster::TopicPartition,
+    dsl::{
+        engine::{ProcessError, ProcessErrorKind},
+        store::StoreFailure,
+    },
+    error::{Error, ErrorKind},
+    state::StateError,
+};
 
 const UNREADABLE_ROW: &str = "make the store's serde read the rows that earlier versions wrote (for a new field: \
     #[serde(default)]), or reset the application; no handler skips the input record, because the fault is in the state";
@@ -11,14 +19,6 @@ const REJECTED_UPDATE: &str = "keep the row smaller, raise max.message.bytes of 
 pub(super) const INVALID_TIMESTAMP: &str = "correct the topology or the record, or check the clock; to skip such records, \
     use Consumed::max_ahead with a deserialization handler that continues (future timestamps) or \
     TimestampExtractor::LogAndSkip (negative ones)";
-
-/// Explains a failure after the broker rejected a timestamp. The write may have come from a record cache, long after its input.
-pub fn with_rejected_timestamp(error: Error, task: Option<&super::Task>) -> Error {
-    let jump = task.and_then(|task| task.graph().last_time_jump());
-    let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();
-    let context = format!("the broker rejected a timestamp (INVALID_TIMESTAMP){cause}");
-    error.after(&context).advised(INVALID_TIMESTAMP)
-}
 
 pub fn with_store(error: Error) -> Error {
     let found = std::iter::successors(error.source(), |&cause| cause.source()).find_map(|cause| {
@@ -34,4 +34,37 @@ pub fn with_store(error: Error) -> Error {
         Some((store, advice)) => error.store(store).advised(advice),
         None => error,
     }
+}
+
+pub(super) fn failure(error: ProcessError, task: &Arc<str>) -> Error {
+    let input = error.input_record();
+    let input = input.map(|(topic, partition, offset)| (topic.to_owned(), partition, offset));
+    let error = process_error(error).task(task.clone());
+    match input {
+        Some((topic, partition, offset)) => error.at(topic, partition).offset(offset),
+        None => error,
+    }
+}
+
+/// Adds the task, partition and offset to a processing error.
+#[cold]
+pub fn at_record(error: ProcessError, partition: &TopicPartition, offset: i64, task: &Arc<str>) -> Error {
+    process_error(error)
+        .task(task.clone())
+        .at(partition.topic.clone(), partition.partition)
+        .offset(offset)
+}
+
+pub(super) fn process_error(error: ProcessError) -> Error {
+    let kind = match error.kind {
+        ProcessErrorKind::Store => ErrorKind::State,
+        ProcessErrorKind::Production => ErrorKind::Production,
+        ProcessErrorKind::UnknownChild | ProcessErrorKind::StoreNotConnected => ErrorKind::Topology,
+        _ => ErrorKind::Processing,
+    };
+    let mut located = Error::new(kind, error.message.clone()).operator(error.node.clone());
+    if error.kind == ProcessErrorKind::InvalidTimestamp {
+        located = located.advised(INVALID_TIMESTAMP);
+    }
+    with_store(located.caused_by(error))
 }

@@ -41,6 +41,18 @@ pub struct InputProgress<'a> {
     pub newest_ms: Option<i64>,
 }
 
+/// The interleaving state of one input.
+#[derive(Default)]
+pub(super) struct Pacing {
+    /// Records with later timestamps have to wait. None: the task is not interleaved.
+    pub(super) until: Option<i64>,
+    /// Since when it has been empty although records are expected.
+    pub(super) empty_since: Option<Duration>,
+    pub(super) is_awaited: bool,
+    pub(super) drained_at: Option<Duration>,
+    pub(super) processed: u64,
+}
+
 /// A partition of a source topic.
 pub(super) struct Input {
     pub(super) partition: TopicPartition,
@@ -67,7 +79,7 @@ pub(super) struct Input {
     pub(super) unknown: Vec<(String, i64)>,
     pub(super) table: Option<TableMarker>,
     pub(super) log: SourceLog,
-    pub(super) pacing: super::interleave::Pacing,
+    pub(super) pacing: Pacing,
     pub(super) order: InputOrder,
     /// Whether it holds the history of another input.
     pub(super) is_history: bool,
@@ -115,7 +127,7 @@ impl Input {
             unknown: Vec::new(),
             table: None,
             log: SourceLog::default(),
-            pacing: super::interleave::Pacing::default(),
+            pacing: Pacing::default(),
             order: InputOrder::Unordered,
             is_history: false,
             cut_over: None,

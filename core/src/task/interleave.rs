@@ -64,18 +64,6 @@ pub struct Timeouts {
     pub written: Duration,
 }
 
-/// The interleaving state of one input.
-#[derive(Default)]
-pub(super) struct Pacing {
-    /// Records with later timestamps have to wait. None: the task is not interleaved.
-    pub(super) until: Option<i64>,
-    /// Since when it has been empty although records are expected.
-    empty_since: Option<Duration>,
-    is_awaited: bool,
-    drained_at: Option<Duration>,
-    processed: u64,
-}
-
 impl Input {
     fn observe(&mut self, source: &mut SourceProgress, consumer: &dyn Consumer, timeouts: Timeouts, now: Duration) {
         let processed = self.processed();

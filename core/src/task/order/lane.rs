@@ -12,9 +12,9 @@ use crate::{
     failpoint::fail_point,
     mutants::{Mutant, is_injected},
     task::{
-        at_record,
+        failure::{at_record, process_error},
         input::Input,
-        task_impl::{head_timestamp, process_error, step},
+        selector::{head_timestamp, step},
     },
 };
 

@@ -38,7 +38,7 @@ use {
     stamp::Stamp,
 };
 
-use super::{Task, TaskCollector, input::Input, task_impl::failure};
+use super::{Task, TaskCollector, failure::failure, input::Input};
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{TaskGraph, TopicRef, Topology},

@@ -13,7 +13,7 @@ use crate::{
     dsl::engine::{SinkIndex, mutants::is_injected},
     error::Result,
     log_throttle,
-    task::{Task, input::Input, task_impl::failure, task_name},
+    task::{Task, failure::failure, input::Input, task_name},
 };
 
 const LATE: &str = "records were written after newer records of other partitions had been processed, and are processed out of \

@@ -10,7 +10,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::engine::{Collector, OffsetReset, ProcessError, RawRecord, SourceIndex, TaskGraph},
     error::{Error, Result},
-    task::{input::Input, task_impl::failure},
+    task::{failure::failure, input::Input},
 };
 
 /// Returns the time of a stamp.
