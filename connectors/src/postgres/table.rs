@@ -110,8 +110,8 @@ impl Table {
         )
     }
 
-    /// `columns` starts with those of the key.
-    pub(super) fn upsert(&self, columns: &[usize]) -> String {
+    /// `columns` starts with those of the key. It writes nothing unless `condition` holds.
+    pub(super) fn upsert(&self, columns: &[usize], condition: &str) -> String {
         let names = |columns: &[usize]| self.list(columns, ", ", |_, column| column.quoted.clone());
         let (key, others) = columns.split_at(self.key_length);
         let assignments = self.list(others, ", ", |_, column| format!("{0} = excluded.{0}", column.quoted));
@@ -120,7 +120,8 @@ impl Table {
             _ => format!("UPDATE SET {assignments}"),
         };
         format!(
-            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT * FROM {} ON CONFLICT ({}) DO {action}",
+            "INSERT INTO {} AS t ({}) OVERRIDING SYSTEM VALUE SELECT * FROM {} WHERE {condition}
+            ON CONFLICT ({}) DO {action}",
             self.quoted,
             names(columns),
             self.rows(columns),

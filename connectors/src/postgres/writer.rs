@@ -45,51 +45,65 @@ impl Writer {
     /// Lets the server plan each statement, which checks the user's permissions and the primary key.
     pub(super) async fn check(&self) -> Result<(), ConnectError> {
         let columns: Vec<_> = (0..self.table.columns.len()).collect();
-        for sql in [self.table.upsert(&columns), self.table.delete()] {
+        for sql in [self.table.upsert(&columns, "true"), self.table.delete()] {
             self.connection.query(&format!("EXPLAIN {sql}"), &[Some("[]")]).await?;
         }
         let sql = format!("EXPLAIN {}", self.offset_statement());
-        self.connection.query(&sql, &[None; 5]).await.map(drop)
+        self.connection.query(&sql, &[None; 6]).await.map(drop)
     }
 
-    /// Returns a row only if the stored offset was the expected one.
+    /// Returns a row only if the stored offset was the expected one. `$1` is reserved for the rows of an upsert.
     fn offset_statement(&self) -> String {
         format!(
-            "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($1, $2, $3::bigint) ON CONFLICT (name)
+            "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($2, $3, $4::bigint) ON CONFLICT (name)
             DO UPDATE SET topic_id = excluded.topic_id, next_offset = excluded.next_offset
-            WHERE o.topic_id = $4 AND o.next_offset = $5::bigint RETURNING 1",
+            WHERE o.topic_id = $5 AND o.next_offset = $6::bigint RETURNING 1",
             self.table.offsets
         )
     }
 
-    async fn commit(&self, changes: &Changes, next_offset: i64) -> Result<(), ConnectError> {
-        let (connection, SinkPartition { name, topic_id, .. }) = (&self.connection, &self.partition);
+    /// Runs a statement that contains the [offset statement](Self::offset_statement), and fails if this writer is fenced.
+    async fn advance(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<(), ConnectError> {
+        let SinkPartition { name, topic_id, .. } = &self.partition;
         let (next, expected) = (next_offset.to_string(), self.stored.as_ref().map(|s| s.1.to_string()));
         let expected_id = self.stored.as_ref().map(|stored| stored.0.as_str());
-        let parameters: [Option<&str>; 5] = [
-            Some(name.as_str()),
+        let parameters = [
+            rows,
+            Some(name),
             Some(topic_id),
             Some(&next),
             expected_id,
             expected.as_deref(),
         ];
-        connection.run(BEGIN).await?;
-        if connection
-            .query(&self.offset_statement(), &parameters)
-            .await?
-            .is_empty()
-        {
-            let message = format!(
+        if self.connection.query(sql, &parameters).await?.is_empty() {
+            return Err(ConnectError::unavailable(format!(
                 "another writer has changed the offset of {name} in {}, or it was deleted",
                 self.table.offsets
-            );
-            return Err(ConnectError::unavailable(message));
+            )));
         }
+        Ok(())
+    }
+
+    async fn commit(&self, changes: &Changes, next_offset: i64) -> Result<(), ConnectError> {
+        let (connection, offset) = (&self.connection, self.offset_statement());
+        // The usual batch fits one statement, which saves three round trips.
+        if let Some((columns, rows)) = changes.upserts.first_key_value()
+            && changes.upserts.len() == 1
+            && changes.deletions.is_none()
+        {
+            let upsert = self.table.upsert(columns, "EXISTS (TABLE advanced)");
+            let sql = format!("WITH advanced AS ({offset}), written AS ({upsert}) TABLE advanced");
+            return self.advance(&sql, Some(rows), next_offset).await;
+        }
+        connection.run(BEGIN).await?;
+        self.advance(&offset, None, next_offset).await?;
         if let Some(keys) = &changes.deletions {
             connection.query(&self.table.delete(), &[Some(keys)]).await?;
         }
         for (columns, rows) in &changes.upserts {
-            connection.query(&self.table.upsert(columns), &[Some(rows)]).await?;
+            connection
+                .query(&self.table.upsert(columns, "true"), &[Some(rows)])
+                .await?;
         }
         connection.run("COMMIT").await
     }
