@@ -48,14 +48,14 @@ pub(crate) fn test() -> Result {
 }
 
 /// Prints the rate of the adapters whose benchmarks match `filter`.
-pub(crate) fn bench(filter: Option<&str>, messages: usize) -> Result {
+pub(crate) fn bench(filter: Option<&str>, messages: Option<usize>) -> Result {
     ensure_prerequisites()?;
     let tests = |arguments: &[&str]| {
         let mut tests = cargo("test");
         tests
             .args(["--release", "--all-features", "--tests", "--"])
             .args(arguments);
-        tests.env("MILLSTREAM_BENCH_MESSAGES", messages.to_string());
+        tests.envs(messages.map(|count| ("MILLSTREAM_BENCH_MESSAGES", count.to_string())));
         println!("> {}", run::text(&tests));
         run::output(&mut tests)
     };

@@ -30,7 +30,7 @@ impl RabbitMq {
         RabbitMqQueue {
             server: Server::new(url.as_ref(), &URL_FORMAT),
             name: name.into(),
-            prefetch: 4_000,
+            prefetch: 16_000,
             has_failed: Arc::default(),
         }
     }
@@ -59,7 +59,7 @@ pub struct RabbitMqQueue {
 }
 
 impl RabbitMqQueue {
-    /// Limits the unacknowledged messages, which are all in memory. The default is 4,000; lower it for large messages.
+    /// Limits the unacknowledged messages, which are all in memory. The default is 16,000; lower it for large messages.
     pub fn prefetch(mut self, messages: u16) -> Self {
         self.prefetch = messages;
         self

@@ -14,7 +14,7 @@ use millstream::{
 use millstream_test_broker::ServerConfig;
 
 use super::{
-    SinkSystem, SourceSystem,
+    Server, SinkSystem, SourceSystem,
     instances::{INPUT, Kafka, OUTPUT, TICK, TIMEOUT},
     record, source_options,
 };
@@ -22,18 +22,18 @@ use super::{
 /// The batch size of the loop over the adapter.
 const BATCH: usize = 1000;
 
-fn messages() -> usize {
-    std::env::var("MILLSTREAM_BENCH_MESSAGES").map_or(100_000, |count| count.parse().unwrap())
+fn messages<S: Server>() -> usize {
+    std::env::var("MILLSTREAM_BENCH_MESSAGES").map_or(S::BACKLOG, |count| count.parse().unwrap())
 }
 
 /// Each round has numbers of its own, so that no round overwrites the rows of another.
-fn records(round: usize) -> Vec<(String, String)> {
-    let numbers = round * messages()..(round + 1) * messages();
+fn records<S: Server>(round: usize) -> Vec<(String, String)> {
+    let numbers = round * messages::<S>()..(round + 1) * messages::<S>();
     numbers.map(|number| record(number as u64)).collect()
 }
 
 pub(crate) async fn source<S: SourceSystem>(name: &str) {
-    let values = |round| records(round).into_iter().map(|(_, value)| value).collect();
+    let values = |round| records::<S>(round).into_iter().map(|(_, value)| value).collect();
     let kafka = Kafka::start(ServerConfig::new(1), 1);
     let mut system = S::start().await;
     let meter = Arc::new(Meter::default());
@@ -47,7 +47,7 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
         let gate = meter.gate.write().await;
         system.publish(values(round)).await;
         drop(gate);
-        runtime = meter.round(&app).await;
+        runtime = meter.round::<S>(&app).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
     drop(kafka);
@@ -55,19 +55,19 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
     // The loops use the same warm server, once it has noticed that the previous reader is gone.
     tokio::time::sleep(seconds(2)).await;
     system.publish(values(2)).await;
-    let adapter = read_all(&S::source(system.url())).await;
+    let adapter = read_all::<S>(&S::source(system.url())).await;
     tokio::time::sleep(seconds(2)).await;
     system.publish(values(3)).await;
-    report(name, runtime, adapter, system.bare_read(messages()).await);
+    report::<S>(name, runtime, adapter, system.bare_read(messages::<S>()).await);
 }
 
-async fn read_all(source: &dyn Source) -> Duration {
+async fn read_all<S: Server>(source: &dyn Source) -> Duration {
     let mut readers = Vec::new();
     for split in source.splits().await.unwrap() {
         readers.push(source.open(&split, None).await.unwrap());
     }
     let (start, mut count) = (Instant::now(), 0);
-    while count < messages() {
+    while count < messages::<S>() {
         assert!(start.elapsed() < TIMEOUT * 5, "only {count} messages arrived");
         for reader in &mut readers {
             let batch = reader.read(Limit::new(BATCH, 1 << 20, TICK)).await.unwrap();
@@ -91,15 +91,17 @@ pub(crate) async fn sink<S: SinkSystem>(name: &str) {
     let mut runtime = Duration::ZERO;
     for round in 0..2 {
         let gate = meter.gate.write().await;
-        let written = kafka.client.write(OUTPUT, StringSerde, StringSerde, records(round));
+        let written = kafka
+            .client
+            .write(OUTPUT, StringSerde, StringSerde, records::<S>(round));
         written.unwrap();
         drop(gate);
-        runtime = meter.round(&app).await;
+        runtime = meter.round::<S>(&app).await;
     }
     app.close(CloseOptions::default()).await.unwrap();
     drop(kafka);
-    let adapter = write_all(&S::sink(system.url()), records(2)).await;
-    report(name, runtime, adapter, system.bare_write(&records(3)).await);
+    let adapter = write_all(&S::sink(system.url()), records::<S>(2)).await;
+    report::<S>(name, runtime, adapter, system.bare_write(&records::<S>(3)).await);
 }
 
 async fn write_all(sink: &dyn Sink, records: Vec<(String, String)>) -> Duration {
@@ -132,8 +134,8 @@ async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaS
 
 /// `cargo xtask bench connectors` collects these lines.
 #[expect(clippy::print_stdout, reason = "the result of the benchmark")]
-fn report(name: &str, runtime: Duration, adapter: Duration, client: Option<Duration>) {
-    let rate = |time: Duration| format!("{:.0}", messages() as f64 / time.as_secs_f64());
+fn report<S: Server>(name: &str, runtime: Duration, adapter: Duration, client: Option<Duration>) {
+    let rate = |time: Duration| format!("{:.0}", messages::<S>() as f64 / time.as_secs_f64());
     let share = 100.0 * client.unwrap_or(adapter).as_secs_f64() / runtime.as_secs_f64();
     let name = name
         .split_once("::")
@@ -160,9 +162,9 @@ impl Meter {
         *done = (done.0 + messages, Some(Instant::now()));
     }
 
-    async fn round(&self, app: &KafkaStreams) -> Duration {
+    async fn round<S: Server>(&self, app: &KafkaStreams) -> Duration {
         let start = Instant::now();
-        while self.done.lock().unwrap().0 < messages() {
+        while self.done.lock().unwrap().0 < messages::<S>() {
             assert!(
                 app.error().is_none() && start.elapsed() < TIMEOUT * 5,
                 "{:?}",

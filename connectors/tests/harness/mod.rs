@@ -29,6 +29,8 @@ use millstream::connect::{Sink, Source, SourceOptions};
 pub(crate) trait Server {
     /// Whether messages keep their order.
     const IS_ORDERED: bool = true;
+    /// The messages of a benchmark round, which should take some seconds.
+    const BACKLOG: usize = 200_000;
 
     /// Starts the server, and creates the empty queue, stream or table.
     async fn start() -> Self;

@@ -37,6 +37,8 @@ impl Classic {
 }
 
 impl Server for Classic {
+    const BACKLOG: usize = 15_000;
+
     async fn start() -> Self {
         Self(System::start(QueueSystem::ActiveMq))
     }
@@ -63,8 +65,9 @@ impl SourceSystem for Classic {
         let (_connection, mut session) = self.session(self.0.server.port()).await;
         let start = Instant::now();
         let link = Receiver::builder().name("bare").source(QUEUE);
-        let link = link.credit_mode(CreditMode::Auto(2000));
+        let link = link.credit_mode(CreditMode::Manual);
         let mut receiver = link.attach(&mut session).await.unwrap();
+        receiver.set_credit(count as u32).await.unwrap();
         let mut deliveries = Vec::new();
         for number in 1..=count {
             deliveries.push(receiver.recv::<Body<Value>>().await.unwrap());

@@ -74,6 +74,7 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
 
 impl<const FIFO: bool> Server for ElasticMq<FIFO> {
     const IS_ORDERED: bool = false;
+    const BACKLOG: usize = 2_000;
 
     async fn start() -> Self {
         let mut server = Self(System::start(QueueSystem::ElasticMq));

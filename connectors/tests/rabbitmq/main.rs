@@ -40,6 +40,8 @@ impl<const IS_QUORUM: bool> Queue<IS_QUORUM> {
 }
 
 impl<const IS_QUORUM: bool> Server for Queue<IS_QUORUM> {
+    const BACKLOG: usize = 80_000;
+
     async fn start() -> Self {
         let queue = Self {
             server: RabbitServer::start().unwrap(),
@@ -73,7 +75,7 @@ impl<const IS_QUORUM: bool> SourceSystem for Queue<IS_QUORUM> {
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {
         let channel = self.bare_channel().await;
-        channel.basic_qos(4000, Default::default()).await.unwrap();
+        channel.basic_qos(16_000, Default::default()).await.unwrap();
         let start = Instant::now();
         let consumer = channel.basic_consume("q".into(), "".into(), Default::default(), Default::default());
         let mut batches = consumer.await.unwrap().take(count).chunks(BARE_BATCH);

@@ -71,7 +71,8 @@ impl SourceSystem for System<STREAM> {
 
     async fn publish(&mut self, values: Vec<String>) {
         let commands: Vec<_> = values.iter().map(|v| format!("XADD s * key k value '{v}'")).collect();
-        self.0.cli(&commands.join("\n")).unwrap();
+        // A transaction needs only one fsync.
+        self.0.cli(&format!("MULTI\n{}\nEXEC", commands.join("\n"))).unwrap();
     }
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {

@@ -50,9 +50,9 @@ enum What {
     Connectors {
         /// Only the adapters with this in their name, such as `redis`.
         filter: Option<String>,
-        /// Messages per measurement.
-        #[arg(long, default_value_t = 100_000)]
-        messages: usize,
+        /// Messages per measurement (default: depends on the server).
+        #[arg(long)]
+        messages: Option<usize>,
     },
     /// The native consumer compared with librdkafka.
     Consume(consume::Options),
