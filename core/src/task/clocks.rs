@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     dsl::{
-        engine::{SavedClock, TaskGraph},
+        engine::{SavedClock, TaskGraph, repeats},
         fnv::hash32,
     },
     error::{Error, ErrorKind, Result},
@@ -40,8 +40,15 @@ impl ClockLog {
     pub(super) fn read(graph: &TaskGraph, stores: &[LoggedStore]) -> std::result::Result<Self, StateError> {
         let mut log = Self::default();
         for store in stores.iter().filter(|store| clocks_of(graph, store).next().is_some()) {
-            log.logged
-                .insert(store.store, graph.state().logged_clocks(&store.name)?);
+            let bytes = graph.state().logged_clocks(&store.name)?;
+            if !bytes.is_empty() && decode(&bytes).is_none() {
+                repeats::warn(
+                    "the clocks in a changelog are unreadable, so final results may be repeated; a mirror must copy headers \
+                     unchanged, with ByteArrayConverter as its header.converter",
+                    store.changelog.to_string(),
+                );
+            }
+            log.logged.insert(store.store, bytes);
         }
         // A store from an earlier release gets its copy without waiting for a record.
         log.has_worked = log.logged.values().any(Vec::is_empty);

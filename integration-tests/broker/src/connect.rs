@@ -1,4 +1,4 @@
-//! A standalone Kafka Connect worker with Debezium's PostgreSQL source and JDBC sink.
+//! A standalone Kafka Connect worker with Debezium's PostgreSQL source and JDBC sink, or with MirrorMaker 2.
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -7,9 +7,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::error::{Context, Result};
-use super::jars::{download, kafka_libs, once};
+use super::jars::{download, kafka_libs, libs, once};
 use super::ports::free_ports;
 use super::server::Server;
+use super::version::KAFKA_VERSION;
 
 /// Later versions of the sink do not resolve from Maven Central.
 const PLUGINS: [(&str, &str); 2] = [
@@ -19,6 +20,22 @@ const PLUGINS: [(&str, &str); 2] = [
 /// The worker has these libraries, and a second copy in a plugin clashes with them.
 const PROVIDED: [&str; 3] = ["kafka-", "connect-", "jackson-"];
 const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+const MIRROR: &str = "
+    source.cluster.alias=source
+    target.cluster.alias=target
+    key.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+    value.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+    header.converter=org.apache.kafka.connect.converters.ByteArrayConverter
+    replication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy
+    consumer.isolation.level=read_committed
+    offset.lag.max=0
+    sync.group.offsets.enabled=true
+    sync.group.offsets.interval.seconds=1
+    emit.checkpoints.interval.seconds=1
+    sync.topic.acls.enabled=false
+    replication.factor=1
+    checkpoints.topic.replication.factor=1
+    offset-syncs.topic.replication.factor=1";
 
 /// Logs errors to the standard output, and stops when this value is dropped.
 pub struct ConnectWorker {
@@ -29,14 +46,38 @@ pub struct ConnectWorker {
 impl ConnectWorker {
     /// Starts a worker with the given connectors, each the text of a properties file. Downloads the plugins once.
     pub fn start(bootstrap: &str, connectors: &[String]) -> Result<Self> {
+        Self::with_libraries(bootstrap, connectors, &PLUGINS, &[kafka_libs()?])
+    }
+
+    /// Mirrors all topics and consumer groups under their own names, with the settings that the manual gives.
+    pub fn mirror(source: &str, target: &str) -> Result<Self> {
+        let connectors = ["MirrorSourceConnector", "MirrorCheckpointConnector"].map(|name| {
+            format!(
+                "name={name}\nconnector.class=org.apache.kafka.connect.mirror.{name}\n\
+                 source.cluster.bootstrap.servers={source}\ntarget.cluster.bootstrap.servers={target}\n{MIRROR}"
+            )
+        });
+        let mirror = [("org.apache.kafka", "connect-mirror", KAFKA_VERSION)];
+        let mirror = libs(&format!("connect-mirror-{KAFKA_VERSION}"), &mirror)?;
+        Self::with_libraries(target, &connectors, &[], &[kafka_libs()?, mirror])
+    }
+
+    fn with_libraries(
+        bootstrap: &str,
+        connectors: &[String],
+        plugins: &[(&str, &str)],
+        jars: &[PathBuf],
+    ) -> Result<Self> {
+        let class_path: Vec<_> = jars.iter().map(|dir| format!("{}/*", dir.display())).collect();
         let what = || "starting Kafka Connect".to_owned();
         let dir = TempDir::with_prefix("millstream-connect-").context(what)?;
-        for (name, version) in PLUGINS {
+        for (name, version) in plugins {
             std::os::unix::fs::symlink(plugin(name, version)?, dir.path().join(name)).context(what)?;
         }
         let port = free_ports(1)?[0];
         let worker = format!(
             "bootstrap.servers={bootstrap}\nlisteners=http://127.0.0.1:{port}\noffset.storage.file.filename=offsets\n\
+             offset.flush.interval.ms=1000\n\
              key.converter={CONVERTER}\nvalue.converter={CONVERTER}\nplugin.discovery=service_load\nplugin.path={}\n",
             dir.path().display()
         );
@@ -48,7 +89,7 @@ impl ConnectWorker {
             "-Duser.timezone=UTC",
             "-cp",
         ])
-        .arg(kafka_libs()?.join("*"))
+        .arg(class_path.join(":"))
         .arg("org.apache.kafka.connect.cli.ConnectStandalone");
         for (index, properties) in [&worker].into_iter().chain(connectors).enumerate() {
             let path = dir.path().join(format!("{index}.properties"));

@@ -2,6 +2,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -98,10 +99,12 @@ fn jvm_options(config: &ServerConfig) -> Vec<String> {
     options
 }
 
-/// 16 bytes in base64url, as Kafka writes its ids. Directories are never shared, so it need not be random.
+/// 16 bytes in base64url, as Kafka writes its ids. Applications tell a mirror from its source by this ID.
 fn cluster_id() -> String {
     use base64::Engine;
+    static CLUSTERS: AtomicU32 = AtomicU32::new(0);
     let mut bytes = *b"millstream-test!";
+    bytes[12..].copy_from_slice(&CLUSTERS.fetch_add(1, Ordering::Relaxed).to_be_bytes());
     for (byte, pid) in bytes.iter_mut().zip(std::process::id().to_be_bytes()) {
         *byte = pid;
     }

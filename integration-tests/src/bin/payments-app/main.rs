@@ -39,6 +39,9 @@ struct Args {
     /// Once this file exists, the instance stops as soon as the application has caught up.
     #[arg(long)]
     end_file: PathBuf,
+    /// Joins a classic group.
+    #[arg(long)]
+    classic: bool,
 }
 
 /// Prints an `AppEvent`.
@@ -68,12 +71,15 @@ async fn main() -> Result<(), BoxError> {
 }
 
 async fn run(args: Args, start: Instant) -> Result<(), BoxError> {
-    let builder = KafkaStreams::builder(args.application_id)
+    let mut builder = KafkaStreams::builder(args.application_id)
         .bootstrap_servers(args.bootstrap)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .state_dir(args.state_dir)
         .record_cache_bytes(args.cache_bytes)
         .state_memory_bytes(args.state_memory_bytes);
+    if args.classic {
+        builder = builder.group_protocol(GroupProtocol::Classic);
+    }
     let properties = args.property.iter().filter_map(|p| p.split_once('='));
     let builder = properties.fold(builder, |builder, (name, value)| builder.property(name, value));
     let topology = topologies::all(&args.input, &args.output, minutes(args.grace), args.outage_file)?;

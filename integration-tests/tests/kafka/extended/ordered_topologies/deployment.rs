@@ -73,6 +73,17 @@ impl Deployment {
         }
     }
 
+    pub(super) fn use_classic_group(&mut self) {
+        self.options.arguments.push("--classic".into());
+    }
+
+    /// Directs the input and all further instances to another cluster.
+    pub(super) fn fail_over(&mut self, server: &KafkaServer) {
+        self.observer = server.observer().unwrap();
+        self.producer = self.observer.producer(None).unwrap();
+        self.options.access = server.access().clone();
+    }
+
     pub(super) fn state_dir(&self, instance: usize) -> PathBuf {
         self.directory.path().join(format!("state-{instance}"))
     }
@@ -136,18 +147,26 @@ impl Deployment {
         );
     }
 
-    /// Produces the remaining input, lets the instances stop when they have caught up, and compares all output with SQLite.
+    /// Lets the instances stop when they have caught up. Returns their errors.
+    pub(super) fn drain(&mut self) -> Vec<String> {
+        let end = self.directory.path().join("end");
+        fs::write(&end, "").unwrap();
+        let errors = std::mem::take(&mut self.instances).into_values().filter_map(|process| {
+            wait_for("the instance catches up and stops", || match process.events().pop() {
+                Some(AppEvent::Ended { error }) => Some(error),
+                _ => None,
+            })
+        });
+        let errors = errors.collect();
+        fs::remove_file(end).unwrap();
+        errors
+    }
+
+    /// Produces the remaining input, drains the instances, and compares all output with SQLite.
     pub(super) fn finish_and_compare(&mut self) {
         self.produce_until(i64::from(i32::MAX));
         let expected = Expected::of(&self.input, self.settings.grace_minutes);
-        fs::write(self.directory.path().join("end"), "").unwrap();
-        for (instance, process) in &self.instances {
-            let error = wait_for("the instance catches up and stops", || match process.events().pop() {
-                Some(AppEvent::Ended { error }) => Some(error),
-                _ => None,
-            });
-            assert_eq!(error, None, "instance {instance}");
-        }
+        assert_eq!(self.drain(), [""; 0]);
         let differences = OUTPUTS.iter().filter_map(|output| {
             let records = self.observer.read_committed(&format!("{}-{output}", self.name));
             expected.difference(output, records.unwrap())

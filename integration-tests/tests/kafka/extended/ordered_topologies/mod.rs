@@ -2,6 +2,7 @@
 mod deployment;
 mod expected;
 mod input;
+mod mirror;
 mod release;
 mod upgrade;
 

@@ -1,0 +1,73 @@
+//! An application with open windows and pending timers fails over to a copy that MirrorMaker 2 has made.
+use millstream_integration_tests::kafka::{KafkaServer, Observer};
+use millstream_test_broker::ConnectWorker;
+
+use super::{
+    current_app,
+    deployment::{Deployment, Settings},
+    input::Input,
+};
+use crate::support::until;
+
+/// Runs the application on one cluster, and returns it stopped and directed to the mirror.
+fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
+    let [source, target] = [(); 2].map(|()| KafkaServer::start(1).unwrap());
+    let settings = Settings {
+        cache_bytes: 10 << 20,
+        grace_minutes: 0,
+    };
+    let mut app = Deployment::new(&source, Input::generate(0..241 * 60 + 1), settings);
+    if is_classic {
+        app.use_classic_group();
+    }
+    app.produce_until(50);
+    app.start(0, current_app());
+    app.wait_for_minute(50);
+    let _mirror = ConnectWorker::mirror(source.bootstrap(), target.bootstrap()).unwrap();
+    let (mut topics, copy) = (app.observer.topics().unwrap(), target.observer().unwrap());
+    topics.retain(|topic| topic.starts_with(&app.name));
+    until("the topics are created", || {
+        let created = copy.topics().unwrap();
+        topics.iter().all(|topic| created.contains(topic))
+    });
+    for minute in [70, 90, 110, 133] {
+        app.produce_until(minute);
+        app.wait_for_minute(minute);
+    }
+    assert_eq!(app.drain(), [""; 0]);
+    // The application purges its repartition topics, so only the last record of a partition is comparable.
+    let last_records = |cluster: &Observer, topic: &str| {
+        let records = cluster.read_committed(topic).unwrap().into_iter();
+        std::collections::BTreeMap::from_iter(records.map(|r| (r.partition, (r.key, r.value, r.timestamp_ms))))
+    };
+    for topic in &topics {
+        let expected = last_records(&app.observer, topic);
+        until(&format!("{topic} is copied"), || {
+            let found = last_records(&copy, topic);
+            expected
+                .iter()
+                .all(|(partition, last)| found.get(partition) == Some(last))
+        });
+    }
+    // Nothing shows that the translation of offsets is final. MirrorMaker repeats it every second.
+    std::thread::sleep(std::time::Duration::from_secs(15));
+    app.fail_over(&target);
+    (app, target)
+}
+
+#[test]
+fn a_classic_group_continues_exactly() {
+    let (mut app, _target) = mirrored(true);
+    // The first instance has the state directory of the other cluster, and the second has none.
+    (0..2).for_each(|instance| app.start(instance, current_app()));
+    app.finish_and_compare();
+}
+
+/// MirrorMaker copies only the offsets of consumer groups.
+#[test]
+fn a_streams_group_stops_instead_of_counting_its_input_again() {
+    let (mut app, _target) = mirrored(false);
+    app.start(1, current_app());
+    let errors = app.drain();
+    assert!(errors.len() == 1 && errors[0].contains("offset"), "{errors:?}");
+}
