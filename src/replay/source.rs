@@ -17,8 +17,8 @@ use super::{
 use crate::{
     dsl::{
         engine::{
-            Collector, CollectorError, Handlers, HeaderSource, OutgoingRecord, ProcessError, RawHeaders, RawRecord,
-            SinkTopic, SourceIndex, TaskEnvironment, TaskGraph, TopicRef, Topology,
+            Handlers, HeaderSource, NoOutput, ProcessError, RawHeaders, RawRecord, SourceIndex, TaskEnvironment,
+            TaskGraph, TopicRef, Topology,
         },
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
@@ -179,7 +179,8 @@ impl Reader {
             application_id: settings.application_id.clone(),
             task_id: "input".into(),
             partition: -1,
-            collector: Rc::new(NoDeadLetters),
+            // An unreadable row has no bytes for a dead letter.
+            collector: Rc::new(NoOutput),
             state: TaskState::new(database, Rc::new(NoChangelog), 0),
             handlers: settings.handlers.clone(),
             wall_clock_ms: settings.now_ms,
@@ -262,19 +263,6 @@ fn bad_time(source: &Source, what: &str) -> Error {
     source
         .failed(what)
         .advised("give each row a time in milliseconds since 1970, or correct the source's timestamp extractor")
-}
-
-/// An unreadable row has no bytes to keep.
-struct NoDeadLetters;
-
-impl Collector for NoDeadLetters {
-    fn send(&self, _: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
-        Ok(())
-    }
-
-    fn partition_count(&self, _: SinkTopic<'_>) -> std::result::Result<i32, CollectorError> {
-        Ok(1)
-    }
 }
 
 /// The current row, in reused buffers.

@@ -55,6 +55,7 @@ fn assert_rejected(site: &Site, result: millstream::Result<()>, parts: &[&str]) 
     let error = result.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{error}");
     assert!(parts.iter().all(|part| error.to_string().contains(part)), "{error}");
+    assert!(error.context().task.is_none(), "tasks have run before: {error}");
     assert_eq!(site.read("out"), []);
 }
 
@@ -354,4 +355,20 @@ async fn an_operator_is_added_before_a_suppress_that_holds_updates() {
     };
     ONCE.run(&site, version).await;
     assert_table(&site, &[("food", 2), ("toys", 1)]);
+}
+
+#[tokio::test]
+async fn an_operator_is_added_after_a_suppress_that_has_emitted_its_updates() {
+    let site = Site::new(&["in", "out", "copy", "ranked"], 1);
+    let limited = |builder: &StreamsBuilder| {
+        sold(builder).suppress(Suppressed::until_time_limit(seconds(1), BufferConfig::unbounded()).named("limit"))
+    };
+    site.write("in", [("food/tea", 900, ago(HOUR))]);
+    let earlier = || topology(|builder| drop(limited(builder)));
+    site.run(earlier()).await.unwrap();
+    let app = site.app().start_on(site.cluster.clone(), earlier()).await.unwrap();
+    app.finish(site.left()).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+    ONCE.run(&site, |builder| ranking(&limited(builder), 10)).await;
+    assert_table(&site, &[("food", 1)]);
 }

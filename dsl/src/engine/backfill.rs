@@ -36,7 +36,7 @@ pub(crate) enum TableRole {
     /// Emits final results, which it never retracts and does not keep.
     Final,
     /// Holds updates back, so downstream operators see other rows than its parent has.
-    Holding,
+    Holding { buffer: Arc<str>, is_empty: bool },
     /// Sends rows to the repartition topics of aggregations.
     Grouping,
     /// Needs all rows, and tolerates a repeated one. `is_new`: its own store shows that it has never run.

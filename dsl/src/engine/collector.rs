@@ -51,6 +51,19 @@ pub trait Collector {
     fn set_stamp(&self, _stamp: (u128, usize)) {}
 }
 
+/// Discards all records.
+pub struct NoOutput;
+
+impl Collector for NoOutput {
+    fn send(&self, _: OutgoingRecord<'_>) -> Result<(), CollectorError> {
+        Ok(())
+    }
+
+    fn partition_count(&self, _: SinkTopic<'_>) -> Result<i32, CollectorError> {
+        Ok(1)
+    }
+}
+
 /// An error from sending a record.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

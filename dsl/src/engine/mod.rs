@@ -72,7 +72,7 @@ pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 #[doc(hidden)]
 pub use self::{
     caches::TableCache,
-    collector::{Collector, CollectorError, OutgoingRecord, SinkIndex, SinkTopic},
+    collector::{Collector, CollectorError, NoOutput, OutgoingRecord, SinkIndex, SinkTopic},
     context::TaskContext,
     dead_letter::send as send_dead_letter,
     environment::TaskEnvironment,

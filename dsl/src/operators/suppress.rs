@@ -445,10 +445,13 @@ fn suppress_factory<K: 'static, V: 'static>(
         }
         match rule.until {
             Until::WindowCloses(_) => scope.set_table_role(TableRole::Final),
-            _ if buffer.totals().map_err(|e| faults::store(scope.name(), e))?.records > 0 => {
-                scope.set_table_role(TableRole::Holding)
+            Until::TimeLimit(_) => {
+                let is_empty = buffer.totals().map_err(|e| faults::store(scope.name(), e))?.records == 0;
+                scope.set_table_role(TableRole::Holding {
+                    buffer: store.clone(),
+                    is_empty,
+                });
             }
-            Until::TimeLimit(_) => {}
         }
         let logged = buffer.clone();
         let node = scope.name().clone();

@@ -31,6 +31,8 @@ struct Planner<'a> {
     graph: &'a TaskGraph,
     parts: &'a [TablePart],
     replayed: &'a [Arc<str>],
+    /// In a [dry run](super::dry_run), the stores that have rows. Those of the graph are then empty.
+    filled: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
     known: BTreeMap<String, i64>,
     /// The names of the marks of each node that can be back-filled.
@@ -84,6 +86,10 @@ impl Planner<'_> {
         known.or((self.known.is_empty() && !is_new).then_some(DONE))
     }
 
+    fn is_filled(&self, store: &str) -> bool {
+        self.filled.is_some_and(|filled| filled.contains(store))
+    }
+
     fn name(&self, index: usize) -> Arc<str> {
         match (&self.parts[index].rows, aggregates(self.data, index).last()) {
             (Some(rows), _) => rows.store.clone(),
@@ -102,7 +108,7 @@ impl Planner<'_> {
     fn object_to_lack(&mut self, index: usize, cause: usize) {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
-            TableRole::Holding => {
+            TableRole::Holding { .. } => {
                 format!("{table} is holding updates back; add the operator before `suppress`, or {REBUILD}")
             }
             _ => format!(
@@ -150,7 +156,11 @@ impl Planner<'_> {
                 // The parts of a cogroup share their store.
                 (_, Some(rows)) if !stores.insert(&rows.store) => {}
                 (_, Some(rows)) => {
-                    let has_rows = self.planned.contains_key(&parent) || (rows.scan)()(&self.graph.context, false)?;
+                    let has_rows = match self.filled {
+                        _ if self.planned.contains_key(&parent) => true,
+                        Some(filled) => filled.contains(&rows.store),
+                        None => (rows.scan)()(&self.graph.context, false)?,
+                    };
                     paths.extend(has_rows.then(|| vec![parent]));
                 }
             }
@@ -174,7 +184,7 @@ impl Planner<'_> {
 
     fn job(&mut self, index: usize, ids: &[String]) -> Result<Option<Job>, Failure> {
         let role = &self.parts[index].role;
-        let is_new = matches!(role, TableRole::Consumer { is_new: true, .. });
+        let is_new = matches!(role, TableRole::Consumer { id, is_new: true } if !self.is_filled(id));
         let marks = BTreeSet::from_iter(ids.iter().map(|id| self.mark(id, is_new)));
         let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
             return Ok(None);
@@ -225,12 +235,23 @@ impl Topology {
         replayed: &[Arc<str>],
         is_exactly_once: bool,
     ) -> Result<Vec<ProcessError>, Failure> {
+        self.plan_backfill_with(graph, replayed, None, is_exactly_once)
+    }
+
+    pub(super) fn plan_backfill_with(
+        &self,
+        graph: &TaskGraph,
+        replayed: &[Arc<str>],
+        filled: Option<&BTreeSet<Arc<str>>>,
+        is_exactly_once: bool,
+    ) -> Result<Vec<ProcessError>, Failure> {
         let (parts, marks) = (&graph.backfill.parts[..], &graph.context.marks);
         let mut planner = Planner {
             data: &self.inner,
             graph,
             parts,
             replayed,
+            filled,
             is_exactly_once,
             known: marks.take(Mark::Filled),
             targets: targets(&self.inner, parts),
@@ -239,9 +260,11 @@ impl Topology {
             obstacles: Vec::new(),
         };
         for (index, part) in parts.iter().enumerate() {
-            match part.role {
+            match &part.role {
                 TableRole::Source => planner.check_source(index),
-                TableRole::Holding => planner.lacks(index, index),
+                TableRole::Holding { buffer, is_empty } if !is_empty || planner.is_filled(buffer) => {
+                    planner.lacks(index, index)
+                }
                 _ => {}
             }
             let Some(ids) = planner.targets.get(&index).cloned() else {

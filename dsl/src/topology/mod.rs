@@ -10,6 +10,7 @@ mod config;
 mod deadlines;
 mod describe;
 mod draw;
+mod dry_run;
 mod endpoints;
 mod error;
 mod event_time;
@@ -56,6 +57,8 @@ pub use assemble::{Assemble, AssembleError};
 use call_site::CallSite;
 pub use config::{Optimizations, StoreFormat, TopologyConfig, UpgradeFrom};
 pub(crate) use deadlines::Ttl;
+#[doc(hidden)]
+pub use dry_run::CommittedTask;
 #[doc(hidden)]
 pub use endpoints::SourceTopic;
 pub use error::{BuildError, Violation, ViolationKind};

@@ -1,6 +1,7 @@
 //! Deploys this version of the application at start-up: [`review`]s its changes, recreates the group if necessary, and
 //! records its manifest. Nothing is written before the review has passed.
 
+mod backfills;
 mod group;
 mod manifests;
 mod operator;
@@ -11,6 +12,7 @@ mod scan;
 
 use std::{sync::Arc, time::Duration};
 
+pub(super) use backfills::backfill_error;
 pub(crate) use manifests::ManifestWriter;
 pub(super) use manifests::{ManifestReader, Stored, create_topic};
 pub(crate) use operator::Operator;
@@ -76,6 +78,9 @@ enum Stage {
     Inspect,
     Read(ManifestReader),
     Review(Box<Review>),
+    /// Reports a rejection if the manifest still has the reviewed generation. Otherwise the members or rows that it names may
+    /// be those of this version, whose other instances were faster.
+    Reject(ManifestReader, u64, Error),
     /// Has the manifest to record, if there is a new one.
     PrepareGroup(Option<Record>),
     Write(ManifestWriter),
@@ -180,12 +185,23 @@ impl Deployment {
                 Ok(Stage::Review(Box::new(Review::new(self, stored))))
             }
             Stage::Review(review) => {
-                let record = review.run(operator)?;
+                let record = match review.run(operator) {
+                    Err(Failure::Fatal(error)) if error.kind() == ErrorKind::TopologyChanged => {
+                        return Ok(Stage::Reject(ManifestReader::default(), review.generation(), error));
+                    }
+                    record => record?,
+                };
                 if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited, true) {
                     self.stage = Stage::Inspect;
                     return Err(Failure::Unfinished(JOINING));
                 }
                 Ok(Stage::PrepareGroup(record))
+            }
+            Stage::Reject(reader, generation, error) => {
+                match reader.read(&*cluster, operator, &config.application_id)? {
+                    Stored::Manifest(current) if current.generation != *generation => Ok(Stage::Inspect),
+                    _ => Err(Failure::Fatal(error.clone())),
+                }
             }
             Stage::PrepareGroup(_) => {
                 self.prepare_group(operator)?;

@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     Attempt, Deployment, Failure, NEVER, Operator, REQUEST_LIMIT, Record,
+    backfills::DryRun,
     manifests::Stored,
     scan::{Ranges, Scan},
 };
@@ -24,6 +25,7 @@ use crate::{
         topology::manifest::{self, Change, Changelog, Manifest, Retired, Risk, Store, Verdict, compare},
     },
     error::{Error, ErrorKind},
+    state::StoreKind,
     task::{
         CommittedMetadata, Pending, held_records,
         order::{HistoryPhase, is_marker, processed_below},
@@ -53,6 +55,10 @@ pub(super) struct Review {
     offsets: Option<Vec<OffsetToCommit>>,
     /// The scan for the current change, and hashes of the rows that it has found.
     scan: Option<(Scan, HashSet<u64>)>,
+    /// The sub-topologies below this index can be back-filled.
+    planned: usize,
+    /// The number of rows in the changelogs of `suppress` that have been scanned.
+    buffered: BTreeMap<String, usize>,
     /// A change was accepted because the store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
 }
@@ -79,8 +85,15 @@ impl Review {
             members: (!config.group.is_classic()).then(|| group.map_or(0, |group| group.members)),
             offsets: None,
             scan: None,
+            planned: 0,
+            buffered: BTreeMap::new(),
             assumes_no_other_version: false,
         }
+    }
+
+    /// Returns the generation of the stored manifest, or zero.
+    pub(super) fn generation(&self) -> u64 {
+        self.old.generation
     }
 
     /// Returns the manifest to record, unless it is stored already or cannot be.
@@ -122,6 +135,9 @@ impl Review {
                 },
             ));
         }
+        if policy != TopologyChanges::Always && !self.changes.is_empty() {
+            self.check_backfills(operator)?;
+        }
         let record = self.record(operator, has_other_topics)?;
         // Without a manifest, most differences are only details that the group does not know.
         let is_informative =
@@ -136,6 +152,41 @@ impl Review {
             }
         }
         Ok(record)
+    }
+
+    fn check_backfills(&mut self, operator: &mut Operator<'_>) -> Attempt {
+        self.offsets(operator)?;
+        let topology = self.topology.clone();
+        while let Some(part) = topology.subtopologies().get(self.planned) {
+            let buffers = part
+                .stores
+                .iter()
+                .filter(|store| matches!(store.spec.kind, StoreKind::Suppress));
+            let mut buffers =
+                buffers.filter_map(|store| Some(store.changelog.as_ref()?.full_name(&self.config.application_id)));
+            let unscanned = buffers.find(|topic| !self.buffered.contains_key(topic));
+            if self.scan.is_none() {
+                let dry_run = DryRun {
+                    topology: &topology,
+                    config: &self.config,
+                    offsets: self.offsets.as_deref().unwrap_or_default(),
+                    rows: &self.buffered,
+                };
+                let Some(error) = dry_run.obstacle(operator, part)? else {
+                    self.planned += 1;
+                    continue;
+                };
+                if unscanned.is_none() {
+                    return Err(Failure::Fatal(error));
+                }
+            }
+            // The obstacle may be a buffer that has emitted all its rows.
+            if let Some(topic) = unscanned {
+                let rows = self.rows(operator, &topic, None)?;
+                self.buffered.insert(topic, rows);
+            }
+        }
+        Ok(())
     }
 
     /// The removal is compatible, but only the previous version can complete a warm start that has begun.
@@ -313,8 +364,6 @@ impl Review {
         })
     }
 
-    /// Tasks find this too, but only those that have had input. The others would fill the new repartition topic meanwhile,
-    /// which prevents a rollback.
     fn find_unstored_rows(&mut self, operator: &mut Operator<'_>, name: &str) -> Attempt<Option<String>> {
         let store = self.new.stores.get(name).cloned();
         // Without a current manifest, the store may only seem new.

@@ -78,7 +78,7 @@ impl Simulation<'_> {
         self.adopt(version).map(|()| true)
     }
 
-    /// A rejection at start-up must leave the cluster as it was, and the previous version must start again.
+    /// A rejection must leave the cluster as it was, and the previous version must start again.
     fn replace(&mut self, version: &Version) -> Step<bool> {
         self.stop_all()?;
         let (previous, before) = (self.plan.version(), self.checker.written()?);
@@ -89,10 +89,7 @@ impl Simulation<'_> {
             return Ok(true);
         };
         self.stop_all()?;
-        if error.context().task.is_some() {
-            // Only a task can tell that a back-fill is impossible, and the manifest has been recorded by then.
-            lock(&self.world).happens("deployment rejected by a task");
-        } else if let Some(write) = self.checker.written()?.symmetric_difference(&before).next() {
+        if let Some(write) = self.checker.written()?.symmetric_difference(&before).next() {
             return Err(format!("a deployment changed {write} before it was rejected: {error}"));
         }
         self.start_all(&previous).map(|()| false)

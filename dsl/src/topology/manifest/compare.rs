@@ -128,7 +128,32 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
             add(name, vec![(format!("the store {name} loses its changelog"), verdict)]);
         }
     }
+    // A changed grace period has been reported with its own operator.
+    if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight()) {
+        changes.extend(changed_hold(old, new));
+    }
     changes
+}
+
+/// Finds an operator whose clock shifts because another one was added, removed or changed upstream.
+fn changed_hold(old: &Manifest, new: &Manifest) -> Option<Change> {
+    new.stores.iter().find_map(|(name, store)| {
+        let (was, is, own) = (old.stores.get(name)?.hold_ms?, store.hold_ms?, Named { name, store });
+        (was != is).then(|| Change {
+            name: name.clone(),
+            what: format!("the time for which upstream operators hold the input of {own} was {was} ms and is {is} ms"),
+            verdict: in_flight(),
+        })
+    })
+}
+
+/// Records in ordered topics have stamps that depend on the holds of the version that wrote them.
+fn in_flight() -> Verdict {
+    rejected(
+        Risk::RecordsInFlight,
+        "the operators after a repartition topic would see results out of order or late",
+        "stop the input, let the previous version catch up, and stop all its instances",
+    )
 }
 
 fn history_change(topic: &str, old: &Manifest, new: &Manifest) -> Option<(String, Verdict)> {
@@ -297,16 +322,14 @@ impl Named<'_> {
                             "the results that it holds would be late for the operators after a repartition topic",
                             format!("keep the value, rebuild the state with `millstream reset`, or {FINISH}"),
                         ),
-                        _ if shifts_other_tasks && is_ordered => rejected(
-                            Risk::RecordsInFlight,
-                            "the operators after a repartition topic would see results out of order or late",
-                            "stop the input, let the previous version catch up, and stop all its instances",
-                        ),
+                        _ if shifts_other_tasks && is_ordered => in_flight(),
                         Effect::None => Verdict::Compatible,
                         Effect::Migration(how) => Verdict::Migrated(how),
                         Effect::Conflict => self.conflict(before),
                     };
+                    let needs_both = shifts_other_tasks && is_ordered && verdict != in_flight();
                     found.push((sentence(name, was, is), verdict));
+                    found.extend(needs_both.then(|| (sentence(name, was, is), in_flight())));
                     // The remedy would be the same, and a new size of tumbling windows is also a new advance.
                     if matches!(effect, Effect::Conflict) {
                         break;

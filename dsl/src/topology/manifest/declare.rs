@@ -10,7 +10,7 @@ use crate::topology::{
     holding::beyond,
     node::{Node, Role, parents, users},
     ordering::reachable,
-    time_flow::{parts, timing},
+    time_flow::{Flows, parts, timing},
 };
 
 impl Topology {
@@ -109,7 +109,20 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
             .collect(),
         converted_inputs: names(&converted, id),
         delays_other_tasks: delays_other_tasks(data, part, index),
+        hold_ms: hold_ms(data, index, &in_task),
     }
+}
+
+/// `in_task` has the nodes upstream in the same task.
+fn hold_ms(data: &TopologyData, index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
+    let nodes = &data.nodes;
+    let has_clock =
+        timing(&nodes[index]).is_some() || sites(nodes, &data.stores).iter().any(|site| site.owner == index);
+    let flows = has_clock.then(|| Flows::of(nodes))?;
+    let sources = in_task
+        .iter()
+        .filter(|n| nodes[**n].source_topics().iter().any(is_internal));
+    sources.map(|n| flows[*n].lag_ms).max()
 }
 
 fn delays_other_tasks(data: &TopologyData, part: &Subtopology, index: usize) -> bool {

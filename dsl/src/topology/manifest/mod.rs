@@ -64,6 +64,9 @@ pub struct Store {
     pub converted_inputs: BTreeSet<String>,
     /// Whether its grace period or delay decides how far an operator of another task stays behind.
     delays_other_tasks: bool,
+    /// If it has a clock, for how long the operators of other tasks hold its input back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    hold_ms: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,6 +160,7 @@ impl Manifest {
             sources: BTreeSet::new(),
             tables: BTreeSet::new(),
             converted_inputs: BTreeSet::new(),
+            hold_ms: None,
             delays_other_tasks: false,
         };
         let entry = self.stores.entry(name.to_owned());

@@ -12,6 +12,7 @@ use crate::{
     dsl::engine::repeats,
     dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
     error::{Error, ErrorKind, Result},
+    runtime::deployment::backfill_error,
     runtime::stream::context::{BATCH, ThreadContext},
     task::{CommittedMetadata, Task},
 };
@@ -177,10 +178,7 @@ fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Resu
         .topology
         .plan_backfill(task.graph(), replayed, cx.config.exactly_once());
     for obstacle in obstacles.map_err(|error| not_built(*error, task.name().clone()))? {
-        let error = Error::new(ErrorKind::TopologyChanged, obstacle.message)
-            .operator(obstacle.node)
-            .task(task.name().clone())
-            .advised("apply this remedy, or start the previous version again");
+        let error = backfill_error(obstacle).task(task.name().clone());
         if cx.config.topology_changes != TopologyChanges::Always {
             return Err(error);
         }

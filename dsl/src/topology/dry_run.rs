@@ -1,0 +1,51 @@
+//! Plans the back-fills of a deployment without the tasks' state, so that start-up can reject it before any task has run.
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+
+use millstream_state::{NoChangelog, StateEngine, TaskState};
+
+use super::{Subtopology, Topology, instantiate::assemble_task};
+use crate::engine::{NoOutput, ProcessError, TaskEnvironment};
+
+/// What the cluster shows of a task.
+pub struct CommittedTask {
+    /// The entries of its offset metadata, sorted.
+    pub entries: Vec<(String, i64)>,
+    /// The highest timestamp that each source has delivered, or -1.
+    pub source_times: Vec<i64>,
+    /// The stores that have rows.
+    pub filled: BTreeSet<Arc<str>>,
+}
+
+impl Topology {
+    /// Returns why one of these tasks could not be back-filled. Other failures are left for the task to report.
+    /// `replayed` has the stores that can be restored from their source topics.
+    #[doc(hidden)]
+    pub fn backfill_obstacle(
+        &self,
+        subtopology: &Subtopology,
+        tasks: &[CommittedTask],
+        replayed: &[Arc<str>],
+        is_exactly_once: bool,
+    ) -> Option<ProcessError> {
+        let stores = subtopology.stores.iter().chain(self.global_stores());
+        let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
+        let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
+        let database = StateEngine::in_memory().open_task(&task_id, &specs).ok()?;
+        let environment = TaskEnvironment {
+            application_id: "".into(),
+            task_id,
+            partition: 0,
+            collector: Rc::new(NoOutput),
+            state: TaskState::new(database, Rc::new(NoChangelog), 0),
+            handlers: Arc::default(),
+            wall_clock_ms: 0,
+        };
+        // The processors are created, but never initialized.
+        let graph = assemble_task(self, subtopology.id, environment, false).ok()?;
+        tasks.iter().find_map(|task| {
+            graph.restore_marks(&task.entries, &task.source_times);
+            let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
+            obstacles.ok()?.into_iter().next()
+        })
+    }
+}

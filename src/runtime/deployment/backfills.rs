@@ -1,0 +1,92 @@
+//! Finds an added operator that cannot start from the rows of its table, from offsets and changelog bounds alone.
+//!
+//! Tasks find this too, but only those with rows. The others would run meanwhile, and their records prevent a rollback.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Attempt, Operator};
+use crate::{
+    cluster::OffsetToCommit,
+    config::StreamsConfig,
+    dsl::{
+        engine::{ProcessError, Subtopology, Topology},
+        topology::CommittedTask,
+    },
+    error::{Error, ErrorKind},
+    runtime::source_tables::is_restored,
+    task::CommittedMetadata,
+};
+
+pub(in crate::runtime) fn backfill_error(obstacle: ProcessError) -> Error {
+    Error::new(ErrorKind::TopologyChanged, obstacle.message)
+        .operator(obstacle.node)
+        .advised("apply this remedy, or start the previous version again")
+}
+
+pub(super) struct DryRun<'a> {
+    pub(super) topology: &'a Topology,
+    pub(super) config: &'a StreamsConfig,
+    pub(super) offsets: &'a [OffsetToCommit],
+    /// The number of rows of some changelogs. Any other has rows wherever it has records.
+    pub(super) rows: &'a BTreeMap<String, usize>,
+}
+
+impl DryRun<'_> {
+    pub(super) fn obstacle(&self, operator: &mut Operator<'_>, part: &Subtopology) -> Attempt<Option<Error>> {
+        let (id, mut tasks, mut replayed) = (&self.config.application_id, self.tasks(part), Vec::new());
+        if tasks.is_empty() {
+            return Ok(None);
+        }
+        for store in part.stores.iter().filter(|store| is_restored(store)) {
+            let name = &store.spec.name;
+            let changelog = store.changelog.as_ref().map(|topic| topic.full_name(id));
+            if let Some(topic) = changelog.filter(|topic| self.rows.get(topic) != Some(&0)) {
+                for (partition, (first, end)) in operator.bounds(&topic)? {
+                    if let Some(task) = tasks.get_mut(&partition.partition).filter(|_| end > first) {
+                        task.filled.insert(name.clone());
+                    }
+                }
+            }
+            let topic = self.topology.source_table_topic(name);
+            if let Some(source) = topic.and_then(|topic| part.sources.iter().position(|s| *s.full_name(id) == **topic))
+            {
+                replayed.push(name.clone());
+                for task in tasks.values_mut().filter(|task| task.source_times[source] >= 0) {
+                    task.filled.insert(name.clone());
+                }
+            }
+        }
+        let tasks = Vec::from_iter(tasks.into_values());
+        let obstacle = self
+            .topology
+            .backfill_obstacle(part, &tasks, &replayed, self.config.exactly_once());
+        Ok(obstacle.map(backfill_error))
+    }
+
+    /// Returns the tasks that have processed input, by partition.
+    fn tasks(&self, part: &Subtopology) -> BTreeMap<i32, CommittedTask> {
+        let sources = part
+            .sources
+            .iter()
+            .map(|topic| topic.full_name(&self.config.application_id));
+        let (sources, mut tasks) = (BTreeMap::from_iter(sources.zip(0..)), BTreeMap::new());
+        for offset in self.offsets {
+            let Some(&source) = sources.get(&*offset.partition.topic) else {
+                continue;
+            };
+            let task = tasks
+                .entry(offset.partition.partition)
+                .or_insert_with(|| CommittedTask {
+                    entries: Vec::new(),
+                    source_times: vec![-1; part.sources.len()],
+                    filled: BTreeSet::new(),
+                });
+            let metadata = CommittedMetadata::decode(&offset.metadata);
+            task.source_times[source] = metadata.partition_time;
+            task.entries.extend(metadata.processors);
+        }
+        tasks.retain(|_, task| task.source_times.iter().any(|time| *time >= 0));
+        tasks.values_mut().for_each(|task| task.entries.sort());
+        tasks
+    }
+}
