@@ -80,18 +80,19 @@ impl Changes {
     }
 
     fn group(changes: &[Change<'_>], key_length: usize) -> Self {
-        let mut grouped = Self::default();
+        let (mut grouped, mut columns) = (Self::default(), Vec::new());
         for change in changes {
             if change.deletes {
                 add_row(grouped.deletions.get_or_insert_default(), &change.key, &[]);
             }
             if let Some(cells) = &change.cells {
-                let columns = (0..cells.len()).filter(|&index| index < key_length || cells[index].is_some());
-                add_row(
-                    grouped.upserts.entry(columns.collect()).or_default(),
-                    &change.key,
-                    cells,
-                );
+                columns.clear();
+                columns.extend((0..cells.len()).filter(|&index| index < key_length || cells[index].is_some()));
+                let rows = match grouped.upserts.get_mut(&columns) {
+                    Some(rows) => rows,
+                    None => grouped.upserts.entry(columns.clone()).or_default(),
+                };
+                add_row(rows, &change.key, cells);
             }
         }
         grouped
@@ -116,7 +117,8 @@ fn key_fields(key: &[u8], table: &Table, format: KeyFormat) -> Result<String, St
         (KeyFormat::Text, [column]) if column.kind == Kind::Bytes => hex(key),
         (KeyFormat::Text, [_]) => {
             let text = str::from_utf8(key).ok().filter(|text| !text.contains('\0'));
-            serde_json::Value::from(text.ok_or("its key is not text; for a number, use `integer_key`")?).to_string()
+            let text = text.ok_or("its key is not text; for a number, use `integer_key`")?;
+            serde_json::to_string(text).map_err(|error| error.to_string())?
         }
         (KeyFormat::Integer, [column]) => {
             let number = key.try_into().map(i64::from_be_bytes);
@@ -142,7 +144,7 @@ fn key_fields(key: &[u8], table: &Table, format: KeyFormat) -> Result<String, St
             return Ok(cells.collect::<Result<Vec<_>, String>>()?.join(","));
         }
     };
-    Ok(format!("\"c0\":{json}"))
+    Ok(["\"c0\":", &json].concat())
 }
 
 /// Makes a string of each value, so that `7` and `"7"` are one key.

@@ -21,6 +21,8 @@ use crate::filling::Filling;
 const PREFETCH: u32 = 4000;
 /// The client responds to no query while its queue is full, and only a read empties it.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// After a batch of this size, the queue would probably fill during a query, so reads with messages skip it for a while.
+const BURST: (usize, Duration) = (200, Duration::from_secs(5));
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Reader {
@@ -34,6 +36,7 @@ pub(super) struct Reader {
     /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
     complete: Option<MessageIdData>,
     unacknowledged: VecDeque<Option<MessageIdData>>,
+    burst_began: Option<Instant>,
     partitions: usize,
     count_partitions_at: Instant,
 }
@@ -65,6 +68,7 @@ impl Reader {
             is_skipping: false,
             complete: None,
             unacknowledged: VecDeque::new(),
+            burst_began: None,
             partitions,
             count_partitions_at: Instant::now() + PARTITIONS_INTERVAL,
         })
@@ -189,7 +193,13 @@ impl SourceReader for Reader {
         }
         // Reads during a commit are frequent, and the backlog still counts the batch that is being committed.
         let is_waiting = batch.messages.is_empty() && !self.unacknowledged.is_empty();
-        batch.caught_up = has_room && !is_waiting && self.is_at_end().await?;
+        if batch.messages.len() >= BURST.0 {
+            self.burst_began.get_or_insert_with(Instant::now);
+        }
+        let in_burst = !batch.messages.is_empty() && self.burst_began.is_some_and(|at| at.elapsed() < BURST.1);
+        if has_room && !is_waiting && !in_burst {
+            (batch.caught_up, self.burst_began) = (self.is_at_end().await?, None);
+        }
         Ok(batch)
     }
 

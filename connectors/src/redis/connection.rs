@@ -5,6 +5,7 @@ use std::time::Duration;
 use millstream::connect::ConnectError;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisConnectionInfo, RedisError};
+use tokio::task::JoinHandle;
 
 use crate::endpoint::{Endpoint, Server, UrlFormat};
 use crate::{socket, task::ConnectionTask, tls::is_tls_failure};
@@ -60,6 +61,12 @@ impl Connection {
     pub(super) async fn query_all<T: FromRedisValue>(&mut self, commands: &Pipeline) -> Result<T, ConnectError> {
         let result = commands.query_async(&mut self.client).await;
         result.map_err(|error| classify(&self.endpoint, &error))
+    }
+
+    /// Sends the commands now. The task returns nothing after an error, and ends with the connection.
+    pub(super) fn query_ahead<T: FromRedisValue + Send + 'static>(&self, commands: Pipeline) -> JoinHandle<Option<T>> {
+        let mut client = self.client.clone();
+        tokio::spawn(async move { commands.query_async(&mut client).await.ok() })
     }
 
     /// Returns whether the stream exists, and fails if its key has another type.

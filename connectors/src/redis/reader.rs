@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use millstream::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, SourceReader};
 use millstream::prelude::async_trait;
-use redis::Value;
+use redis::{Pipeline, Value};
+use tokio::task::JoinHandle;
 
 use super::connection::{Connection, RESPONSE_TIMEOUT};
 use super::position::{EntryId, Extent, Position};
@@ -14,6 +15,11 @@ use super::{KEY, Layout, RedisStream, TOMBSTONE};
 /// The size of the first request, before the size of the entries is known.
 const FIRST_COUNT: usize = 16;
 
+/// From this size on, the next request is sent before a full response is converted.
+const READ_AHEAD_COUNT: usize = 1_000;
+
+/// The information on the stream, and its entries.
+type Response = ((HashMap<String, Value>, Value),);
 type Fields = Vec<(Vec<u8>, Vec<u8>)>;
 
 pub(super) struct Reader {
@@ -23,6 +29,8 @@ pub(super) struct Reader {
     position: Position,
     /// The mean size of the latest entries. Redis limits a response only by count.
     entry_bytes: Option<usize>,
+    /// The request for the entries after this ID.
+    ahead: Option<(EntryId, JoinHandle<Option<Response>>)>,
 }
 
 impl Reader {
@@ -34,6 +42,7 @@ impl Reader {
             name: stream.name.clone(),
             layout: stream.layout.clone(),
             entry_bytes: None,
+            ahead: None,
         })
     }
 
@@ -44,18 +53,35 @@ impl Reader {
     }
 
     /// Uses a transaction, so that the extent describes the stream that the entries came from.
-    async fn fetch(&mut self, count: usize) -> Result<(Extent, Vec<(EntryId, Fields)>), ConnectError> {
+    fn request(&self, after: EntryId, count: usize) -> Pipeline {
         let mut commands = redis::pipe();
         // Not `atomic()`, which panics in a debug build if the server rejects MULTI.
         commands.cmd("MULTI").ignore();
         commands.cmd("XINFO").arg("STREAM").arg(&self.name).ignore();
-        let after = format!("({}", self.position.id);
+        let after = format!("({after}");
         commands
             .cmd("XRANGE")
             .arg((&self.name, after, "+", "COUNT", count))
             .ignore();
         commands.cmd("EXEC");
-        let mut result = self.connection.query_all(&commands).await;
+        commands
+    }
+
+    /// Returns the response to the request that was sent ahead, if it is full and more entries follow. It is too old to show
+    /// where the stream ends.
+    async fn take_ahead(&mut self, count: usize) -> Option<Response> {
+        let (_, request) = self.ahead.take().filter(|(after, _)| *after == self.position.id)?;
+        let ((info, entries),) = request.await.ok()??;
+        let last = last_id(&entries, count)?;
+        (last < extent(&info)?.last_generated).then_some(((info, entries),))
+    }
+
+    async fn fetch(&mut self, count: usize) -> Result<(Extent, Vec<(EntryId, Fields)>), ConnectError> {
+        let commands = self.request(self.position.id, count);
+        let mut result = match self.take_ahead(count).await {
+            Some(response) => Ok(response),
+            None => self.connection.query_all(&commands).await,
+        };
         if matches!(&result, Err(error) if error.kind() == ConnectErrorKind::Fatal) {
             if !self.connection.has_stream(&self.name).await? {
                 return Ok(Default::default());
@@ -63,7 +89,12 @@ impl Reader {
             // The stream may have been created since the failure.
             result = self.connection.query_all(&commands).await;
         }
-        let ((info, entries),): ((HashMap<String, Value>, Value),) = result?;
+        let ((info, entries),) = result?;
+        if let Some(last) = last_id(&entries, count).filter(|_| count >= READ_AHEAD_COUNT) {
+            self.ahead = Some((last, self.connection.query_ahead(self.request(last, count))));
+            // A spawned task waits for the one that spawned it.
+            tokio::task::yield_now().await;
+        }
         let parsed = extent(&info).zip(array(entries).and_then(|all| all.into_iter().map(entry).collect()));
         parsed.ok_or_else(|| {
             self.connection
@@ -72,9 +103,10 @@ impl Reader {
     }
 
     async fn read_available(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+        // Rounded down, so that the count rarely changes and the whole response fits. Both let a request be sent ahead.
         let fitting = self
             .entry_bytes
-            .map_or(FIRST_COUNT, |size| (limit.bytes / size).saturating_add(1));
+            .map_or(FIRST_COUNT, |size| 1 << (limit.bytes / size).max(1).ilog2());
         let count = fitting.min(limit.messages).clamp(1, i32::MAX as usize);
         let (extent, entries) = self.fetch(count).await?;
         let rest = (entries.len() < count).then_some(entries.len() as u64);
@@ -204,6 +236,12 @@ fn entry(value: Value) -> Option<(EntryId, Fields)> {
         pairs.push((name, value));
     }
     Some((entry_id(&id)?, pairs))
+}
+
+/// Returns the ID of the last entry, if there are exactly `count`.
+fn last_id(entries: &Value, count: usize) -> Option<EntryId> {
+    let entries = entries.as_sequence().filter(|entries| entries.len() == count)?;
+    entry_id(entries.last()?.as_sequence()?.first()?)
 }
 
 fn entry_id(value: &Value) -> Option<EntryId> {
