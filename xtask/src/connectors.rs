@@ -61,7 +61,8 @@ pub(crate) fn bench(filter: Option<&str>, messages: Option<usize>) -> Result {
     };
     let list = tests(&["--list"])?;
     let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    let mut rows = Vec::new();
+    // The file adapter is an example, without a client to compare with.
+    let (names, mut rows) = (names.filter(|name| !name.contains("file_")), Vec::new());
     for name in names.filter(|name| name.ends_with("::benchmark") && name.contains(filter.unwrap_or_default())) {
         let output = tests(&["--exact", name, "--nocapture"])?;
         let row = output.lines().find(|line| line.starts_with("| "));
@@ -72,8 +73,8 @@ pub(crate) fn bench(filter: Option<&str>, messages: Option<usize>) -> Result {
     if rows.is_empty() {
         return Err("no benchmark of an adapter matches the filter".to_owned());
     }
-    println!("Messages per second. The share is that of the runtime in the client's rate, or else in the adapter's.\n");
-    println!("| Adapter | Runtime | Adapter alone | Client alone | Share |\n|---|---|---|---|---|");
+    println!("Messages per second. Each is the median of three rounds.\n");
+    println!("| Adapter | Runtime | Bare loop | Share |\n|---|---|---|---|");
     println!("{}", rows.join("\n"));
     Ok(())
 }

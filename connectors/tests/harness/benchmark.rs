@@ -1,4 +1,4 @@
-//! The rate of an adapter through the runtime, against loops without Kafka on the same server.
+//! The rate of an adapter through the runtime, against a bare loop without Kafka on the same server.
 
 use std::{
     sync::{Arc, Mutex},
@@ -19,8 +19,15 @@ use super::{
     record, source_options,
 };
 
-/// The batch size of the loop over the adapter.
-const BATCH: usize = 1000;
+/// The first round warms up the servers, and the result is the median of the others.
+const ROUNDS: usize = 4;
+/// How long the server needs to notice that a reader has closed.
+const READER_GONE: Duration = Duration::from_millis(1500);
+
+fn median<T: Ord>(mut times: Vec<T>) -> T {
+    times.sort();
+    times.swap_remove(times.len() / 2)
+}
 
 fn messages<S: Server>() -> usize {
     std::env::var("MILLSTREAM_BENCH_MESSAGES").map_or(S::BACKLOG, |count| count.parse().unwrap())
@@ -38,46 +45,30 @@ pub(crate) async fn source<S: SourceSystem>(name: &str) {
     let mut system = S::start().await;
     let meter = Arc::new(Meter::default());
     let app = start(&kafka, |b| {
-        b.source(INPUT, source_options(Metered(S::source(system.url()), meter.clone())))
+        b.source(
+            INPUT,
+            source_options(Metered(Arc::new(S::source(system.url())), meter.clone())),
+        )
     })
     .await;
-    // The first round warms up both servers. Each round is a backlog, so that the publisher does not set the rate.
-    let mut runtime = Duration::ZERO;
-    for round in 0..2 {
+    // Each round is a backlog, so that the publisher does not set the rate.
+    let (mut runtime, mut bare) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
         let gate = meter.gate.write().await;
+        tokio::time::sleep(READER_GONE).await;
         system.publish(values(round)).await;
         drop(gate);
-        runtime = meter.round::<S>(&app).await;
+        runtime.push(meter.round::<S>(&app).await);
     }
     app.close(CloseOptions::default()).await.unwrap();
     drop(kafka);
 
-    // The loops use the same warm server, once it has noticed that the previous reader is gone.
-    tokio::time::sleep(seconds(2)).await;
-    system.publish(values(2)).await;
-    let adapter = read_all::<S>(&S::source(system.url())).await;
-    tokio::time::sleep(seconds(2)).await;
-    system.publish(values(3)).await;
-    report::<S>(name, runtime, adapter, system.bare_read(messages::<S>()).await);
-}
-
-async fn read_all<S: Server>(source: &dyn Source) -> Duration {
-    let mut readers = Vec::new();
-    for split in source.splits().await.unwrap() {
-        readers.push(source.open(&split, None).await.unwrap());
+    for round in ROUNDS + 1..2 * ROUNDS {
+        tokio::time::sleep(READER_GONE).await;
+        system.publish(values(round)).await;
+        bare.push(system.bare_read(messages::<S>()).await);
     }
-    let (start, mut count) = (Instant::now(), 0);
-    while count < messages::<S>() {
-        assert!(start.elapsed() < TIMEOUT * 5, "only {count} messages arrived");
-        for reader in &mut readers {
-            let batch = reader.read(Limit::new(BATCH, 1 << 20, TICK)).await.unwrap();
-            if !batch.messages.is_empty() {
-                count += batch.messages.len();
-                reader.acknowledge().await.unwrap();
-            }
-        }
-    }
-    start.elapsed()
+    report::<S>(name, median(runtime.split_off(1)), median(bare));
 }
 
 pub(crate) async fn sink<S: SinkSystem>(name: &str) {
@@ -88,37 +79,19 @@ pub(crate) async fn sink<S: SinkSystem>(name: &str) {
         b.sink(OUTPUT, Metered(S::sink(system.url()), meter.clone()))
     })
     .await;
-    let mut runtime = Duration::ZERO;
-    for round in 0..2 {
+    let (mut runtime, mut bare) = (Vec::new(), Vec::new());
+    for round in 0..ROUNDS {
         let gate = meter.gate.write().await;
         let written = kafka
             .client
-            .write(OUTPUT, StringSerde, StringSerde, records::<S>(round));
+            .write(OUTPUT, StringSerde, StringSerde, records::<S>(2 * round));
         written.unwrap();
         drop(gate);
-        runtime = meter.round::<S>(&app).await;
+        runtime.push(meter.round::<S>(&app).await);
+        bare.push(system.bare_write(&records::<S>(2 * round + 1)).await);
     }
     app.close(CloseOptions::default()).await.unwrap();
-    drop(kafka);
-    let adapter = write_all(&S::sink(system.url()), records::<S>(2)).await;
-    report::<S>(name, runtime, adapter, system.bare_write(&records::<S>(3)).await);
-}
-
-async fn write_all(sink: &dyn Sink, records: Vec<(String, String)>) -> Duration {
-    let mut partition = SinkPartition::default();
-    (partition.name, partition.topic_id) = ("benchmark".into(), "benchmark".into());
-    let records = records.into_iter().zip(0..).map(|((key, value), offset)| {
-        let mut record = SinkRecord::default();
-        (record.offset, record.key, record.value) = (offset, Some(key.into()), Some(value.into()));
-        record
-    });
-    let records: Vec<_> = records.collect();
-    let mut writer = sink.open(&partition).await.unwrap();
-    let start = Instant::now();
-    for batch in records.chunks(BATCH) {
-        writer.write(batch).await.unwrap();
-    }
-    start.elapsed()
+    report::<S>(name, median(runtime.split_off(1)), median(bare.split_off(1)));
 }
 
 async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> KafkaStreams {
@@ -134,25 +107,23 @@ async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaS
 
 /// `cargo xtask bench connectors` collects these lines.
 #[expect(clippy::print_stdout, reason = "the result of the benchmark")]
-fn report<S: Server>(name: &str, runtime: Duration, adapter: Duration, client: Option<Duration>) {
+fn report<S: Server>(name: &str, runtime: Duration, client: Option<Duration>) {
+    let Some(client) = client else { return };
     let rate = |time: Duration| format!("{:.0}", messages::<S>() as f64 / time.as_secs_f64());
-    let share = 100.0 * client.unwrap_or(adapter).as_secs_f64() / runtime.as_secs_f64();
+    let share = 100.0 * client.as_secs_f64() / runtime.as_secs_f64();
     let name = name
         .split_once("::")
         .map_or(name, |(_, path)| path)
         .trim_start_matches("extended::");
-    let client = client.map_or("-".into(), rate);
-    println!(
-        "\n| {name} | {} | {} | {client} | {share:.0} % |",
-        rate(runtime),
-        rate(adapter)
-    );
+    println!("\n| {name} | {} | {} | {share:.0} % |", rate(runtime), rate(client));
 }
 
 /// Holds the adapter back while a backlog is prepared, and times it from then until its last acknowledgement or write.
 #[derive(Default)]
 struct Meter {
     gate: tokio::sync::RwLock<()>,
+    /// When the first reader of the round had connected. A bare loop does not count that time either.
+    opened: Mutex<Option<Instant>>,
     done: Mutex<(usize, Option<Instant>)>,
 }
 
@@ -172,6 +143,12 @@ impl Meter {
             );
             tokio::time::sleep(TICK).await;
         }
+        let start = self
+            .opened
+            .lock()
+            .unwrap()
+            .take()
+            .map_or(start, |opened| opened.max(start));
         std::mem::take(&mut *self.done.lock().unwrap()).1.unwrap() - start
     }
 }
@@ -179,7 +156,7 @@ impl Meter {
 struct Metered<A>(A, Arc<Meter>);
 
 #[async_trait]
-impl<S: Source> Source for Metered<S> {
+impl<S: Source> Source for Metered<Arc<S>> {
     fn describe(&self) -> String {
         self.0.describe()
     }
@@ -193,29 +170,52 @@ impl<S: Source> Source for Metered<S> {
     }
 
     async fn open(&self, split: &str, position: Option<&[u8]>) -> Result<Box<dyn SourceReader>, ConnectError> {
-        let reader = self.0.open(split, position).await?;
-        Ok(Box::new(Metered((reader, Vec::new()), self.1.clone())))
+        Ok(Box::new(MeteredReader {
+            source: self.0.clone(),
+            meter: self.1.clone(),
+            split: split.to_owned(),
+            position: position.map(<[u8]>::to_vec),
+            reader: None,
+            unacknowledged: Vec::new(),
+        }))
     }
 }
 
-/// With the sizes of its unacknowledged batches.
+/// Is disconnected while a backlog is published, because the client would prefetch it before the round starts.
+struct MeteredReader {
+    source: Arc<dyn Source>,
+    meter: Arc<Meter>,
+    split: String,
+    position: Option<Vec<u8>>,
+    reader: Option<Box<dyn SourceReader>>,
+    /// The sizes of the batches.
+    unacknowledged: Vec<usize>,
+}
+
 #[async_trait]
-impl SourceReader for Metered<(Box<dyn SourceReader>, Vec<usize>)> {
+impl SourceReader for MeteredReader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
-        drop(self.1.gate.read().await);
-        let batch = self.0.0.read(limit).await?;
-        self.0.1.extend(Some(batch.messages.len()).filter(|size| *size > 0));
+        self.reader.take_if(|_| self.meter.gate.try_read().is_err());
+        if self.reader.is_none() {
+            drop(self.meter.gate.read().await);
+            self.reader = Some(self.source.open(&self.split, self.position.as_deref()).await?);
+            self.meter.opened.lock().unwrap().get_or_insert_with(Instant::now);
+        }
+        let batch = self.reader.as_mut().unwrap().read(limit).await?;
+        self.unacknowledged
+            .extend(Some(batch.messages.len()).filter(|size| *size > 0));
+        self.position = batch.position.clone().or(self.position.take());
         Ok(batch)
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectError> {
-        self.0.0.acknowledge().await?;
-        self.1.count(self.0.1.remove(0));
+        self.reader.as_mut().unwrap().acknowledge().await?;
+        self.meter.count(self.unacknowledged.remove(0));
         Ok(())
     }
 
     async fn keep_alive(&mut self) -> Result<(), ConnectError> {
-        self.0.0.keep_alive().await
+        self.reader.as_mut().unwrap().keep_alive().await
     }
 }
 

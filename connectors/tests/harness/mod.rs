@@ -30,7 +30,7 @@ pub(crate) trait Server {
     /// Whether messages keep their order.
     const IS_ORDERED: bool = true;
     /// The messages of a benchmark round, which should take some seconds.
-    const BACKLOG: usize = 200_000;
+    const BACKLOG: usize = 150_000;
 
     /// Starts the server, and creates the empty queue, stream or table.
     async fn start() -> Self;
@@ -52,7 +52,7 @@ pub(crate) trait SourceSystem: Server {
     async fn publish(&mut self, values: Vec<String>);
 
     /// Reads and acknowledges the `count` waiting messages with the adapter's client alone, and returns the time that it
-    /// took. Without it, the benchmark has only a loop over the adapter to compare with.
+    /// took. Without it, the benchmark reports nothing.
     async fn bare_read(&mut self, _count: usize) -> Option<Duration> {
         None
     }
@@ -70,7 +70,7 @@ pub(crate) trait SinkSystem: Server {
     async fn read_back(&mut self) -> Vec<u64>;
 
     /// Writes these keys and values durably with the adapter's client alone, and returns the time that it took. Without
-    /// it, the benchmark has only a loop over the adapter to compare with.
+    /// it, the benchmark reports nothing.
     async fn bare_write(&mut self, _records: &[(String, String)]) -> Option<Duration> {
         None
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use fe2o3_amqp::connection::ConnectionHandle;
 use fe2o3_amqp::link::CreditMode;
 use fe2o3_amqp::session::SessionHandle;
+use fe2o3_amqp::types::definitions::SenderSettleMode;
 use fe2o3_amqp::types::messaging::{self, Body, Header};
 use fe2o3_amqp::types::primitives::{Binary, Value};
 use fe2o3_amqp::{Connection, Receiver, Sender, Session};
@@ -37,7 +38,7 @@ impl Classic {
 }
 
 impl Server for Classic {
-    const BACKLOG: usize = 15_000;
+    const BACKLOG: usize = 6_000;
 
     async fn start() -> Self {
         Self(System::start(QueueSystem::ActiveMq))
@@ -65,17 +66,26 @@ impl SourceSystem for Classic {
         let (_connection, mut session) = self.session(self.0.server.port()).await;
         let start = Instant::now();
         let link = Receiver::builder().name("bare").source(QUEUE);
-        let link = link.credit_mode(CreditMode::Manual);
+        let link = link
+            .credit_mode(CreditMode::Manual)
+            .sender_settle_mode(SenderSettleMode::Unsettled);
         let mut receiver = link.attach(&mut session).await.unwrap();
         receiver.set_credit(count as u32).await.unwrap();
         let mut deliveries = Vec::new();
-        for number in 1..=count {
-            deliveries.push(receiver.recv::<Body<Value>>().await.unwrap());
-            if deliveries.len() == 1000 || number == count {
+        let mut accepted = 0;
+        while accepted < count {
+            // The broker sends only a page of messages ahead of the acknowledgements.
+            let next = tokio::time::timeout(Duration::from_millis(5), receiver.recv::<Body<Value>>()).await;
+            let is_paused = next.is_err();
+            deliveries.extend(next.ok().map(Result::unwrap));
+            if deliveries.len() == 100 || is_paused {
+                accepted += deliveries.len();
                 receiver.accept_all(deliveries.drain(..)).await.unwrap();
             }
         }
-        Some(start.elapsed())
+        let time = start.elapsed();
+        receiver.close().await.unwrap();
+        Some(time)
     }
 }
 
@@ -99,7 +109,12 @@ impl SinkSystem for Classic {
             for (key, value) in batch {
                 let message = messaging::Message::builder()
                     .header(Header::builder().durable(true).build())
-                    .properties(messaging::Properties::builder().message_id(key.clone()).build())
+                    .properties(
+                        messaging::Properties::builder()
+                            .message_id(key.clone())
+                            .group_id(key.clone())
+                            .build(),
+                    )
                     .data(Binary::from(value.clone()));
                 outcomes.push(sender.send_batchable(message.build()).await.unwrap());
             }

@@ -22,7 +22,7 @@ use crate::system::{System, TIMEOUT, bytes, consume, limit, now, open, read_all,
 /// As many as the adapter has.
 const THREADS: usize = 16;
 
-struct ElasticMq<const FIFO: bool>(System);
+struct ElasticMq<const FIFO: bool, const GROUPS: u64 = 500>(System);
 
 type Standard = ElasticMq<false>;
 
@@ -30,7 +30,7 @@ fn queue(url: String) -> Sqs {
     Sqs::queue(url).visibility_timeout(Duration::from_secs(6))
 }
 
-impl<const FIFO: bool> ElasticMq<FIFO> {
+impl<const FIFO: bool, const GROUPS: u64> ElasticMq<FIFO, GROUPS> {
     const QUEUE: &str = if FIFO { "payments.fifo" } else { "payments" };
 
     fn url_of(&self, name: &str) -> String {
@@ -72,7 +72,7 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
     }
 }
 
-impl<const FIFO: bool> Server for ElasticMq<FIFO> {
+impl<const FIFO: bool, const GROUPS: u64> Server for ElasticMq<FIFO, GROUPS> {
     const IS_ORDERED: bool = false;
     const BACKLOG: usize = 2_000;
 
@@ -97,13 +97,13 @@ impl<const FIFO: bool> Server for ElasticMq<FIFO> {
     }
 }
 
-impl<const FIFO: bool> SourceSystem for ElasticMq<FIFO> {
+impl<const FIFO: bool, const GROUPS: u64> SourceSystem for ElasticMq<FIFO, GROUPS> {
     fn source(url: String) -> impl Source {
         queue(url)
     }
 
     async fn publish(&mut self, values: Vec<String>) {
-        self.0.publish(Self::QUEUE, values);
+        self.0.publish_in_groups(Self::QUEUE, values, GROUPS);
     }
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {
@@ -124,7 +124,7 @@ impl<const FIFO: bool> SourceSystem for ElasticMq<FIFO> {
     }
 }
 
-impl<const FIFO: bool> SinkSystem for ElasticMq<FIFO> {
+impl<const FIFO: bool, const GROUPS: u64> SinkSystem for ElasticMq<FIFO, GROUPS> {
     /// ElasticMQ forgets the deduplication IDs of a FIFO queue when it restarts.
     const IS_ONCE: bool = false;
 
@@ -137,9 +137,15 @@ impl<const FIFO: bool> SinkSystem for ElasticMq<FIFO> {
     }
 
     async fn bare_write(&mut self, records: &[(String, String)]) -> Option<Duration> {
-        let entry = |(key, value): &(String, String)| match FIFO {
-            true => json!({"Id": key, "MessageBody": value, "MessageGroupId": key, "MessageDeduplicationId": key}),
-            false => json!({"Id": key, "MessageBody": value}),
+        // The same messages as the adapter's, because the server stores and hashes each attribute.
+        let entry = |(key, value): &(String, String)| {
+            let text = json!({"DataType": "String", "StringValue": key});
+            let attributes = json!({"millstream_key": text, "millstream_id": text, "millstream_timestamp": text});
+            let mut entry = json!({"Id": key, "MessageBody": value, "MessageAttributes": attributes});
+            if FIFO {
+                (entry["MessageGroupId"], entry["MessageDeduplicationId"]) = (json!(key), json!(key));
+            }
+            entry
         };
         Some(self.bare_loop(|thread, call| {
             for request in records.chunks(10).skip(thread).step_by(THREADS) {
@@ -154,6 +160,15 @@ source_tests!(sqs_source, Standard);
 sink_tests!(sqs_sink, Standard);
 source_tests!(sqs_fifo_source, ElasticMq<true>);
 sink_tests!(sqs_fifo_sink, ElasticMq<true>);
+
+/// Batches in flight block all of 500 groups, but few of these.
+#[cfg(not(debug_assertions))]
+mod sqs_fifo_source_with_many_groups {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn benchmark() {
+        crate::harness::benchmark::source::<super::ElasticMq<true, 100_000>>(module_path!()).await;
+    }
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fifo_source_keeps_the_order_of_a_group() {

@@ -40,7 +40,7 @@ impl<const IS_QUORUM: bool> Queue<IS_QUORUM> {
 }
 
 impl<const IS_QUORUM: bool> Server for Queue<IS_QUORUM> {
-    const BACKLOG: usize = 80_000;
+    const BACKLOG: usize = 40_000;
 
     async fn start() -> Self {
         let queue = Self {
@@ -87,7 +87,9 @@ impl<const IS_QUORUM: bool> SourceSystem for Queue<IS_QUORUM> {
                 .await
                 .unwrap();
         }
-        Some(start.elapsed())
+        let time = start.elapsed();
+        channel.close(200, "".into()).await.unwrap();
+        Some(time)
     }
 }
 
