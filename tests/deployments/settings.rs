@@ -308,3 +308,56 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
         [10; 3]
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
+    let (t, site, classic) = (ago(6 * HOUR), Site::new(&["in", "out"], 2), GroupProtocol::Classic);
+    let version = |suppresses: bool| {
+        topology(|builder| {
+            builder.event_time(EventTime::ordered().max_delay(millis(100)));
+            let mut users = builder.table_with::<String, i64>("in", "users");
+            if suppresses {
+                users =
+                    users.suppress(Suppressed::until_time_limit(minutes(5), BufferConfig::unbounded()).named("limit"));
+            }
+            let all = users
+                .to_stream()
+                .map_values(|_| 1_i64)
+                .group_by_with(|_, _| "all".to_owned(), Grouped::named("all"));
+            let windows = all.windowed_by(TimeWindows::of(minutes(1)));
+            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("minutes"), t);
+        })
+    };
+    site.write("in", [("ann", 1, t)]);
+    let other_host = tempfile::tempdir().unwrap();
+    let app = site.app().group_protocol(classic).state_dir(other_host.path());
+    let app = app.start_on(site.cluster.clone(), version(false)).await.unwrap();
+    app.until_caught_up(site.left()).await.unwrap();
+    let next = site.app().group_protocol(classic);
+    let error = next.start_on(site.cluster.clone(), version(true)).await.err().unwrap();
+    assert!(
+        error.to_string().contains("minutes was 0 ms and is 300000 ms"),
+        "{error}"
+    );
+    site.close(app).await.unwrap();
+    site.write("in", [("ben", 1, t + 1), ("cat", 1, t + HOUR)]);
+    site.run_in(classic, version(true)).await;
+    assert_eq!(site.values("out", "all@0"), [2]);
+}
+
+/// No window is open, but results with the stamps of the longer hold may be on their way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
+    let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));
+    let (classic, other_host) = (
+        || site.app().group_protocol(GroupProtocol::Classic),
+        tempfile::tempdir().unwrap(),
+    );
+    let app = classic().state_dir(other_host.path());
+    let app = app.start_on(site.cluster.clone(), roll_up(t, hours(1))).await.unwrap();
+    app.until_running(site.left()).await.unwrap();
+    let next = classic().start_on(site.cluster.clone(), roll_up(t, minutes(1))).await;
+    assert!(next.is_err_and(|error| error.to_string().contains("stop all its instances")));
+    site.close(app).await.unwrap();
+    site.run_as(classic(), roll_up(t, minutes(1))).await.unwrap();
+}

@@ -9,6 +9,8 @@ mod partitioning;
 mod retention;
 mod review;
 mod scan;
+#[cfg(test)]
+mod tests;
 
 use std::{sync::Arc, time::Duration};
 
