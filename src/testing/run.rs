@@ -78,7 +78,7 @@ impl<'a> Simulation<'a> {
             num_standby_replicas: plan.standbys,
             ..MemoryClusterConfig::default()
         };
-        let cluster = MemoryCluster::with(config, clock.clone());
+        let cluster = MemoryCluster::with_topic_ids_after(0, config, clock.clone());
         for (name, partitions) in &plan.topics {
             cluster
                 .create_topic(name, *partitions, &[])

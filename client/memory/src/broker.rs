@@ -35,11 +35,11 @@ pub(crate) struct Broker {
 }
 
 impl Broker {
-    pub(crate) fn new(config: MemoryClusterConfig, now_ms: i64) -> Self {
+    pub(crate) fn new(config: MemoryClusterConfig, last_topic_id: u64, now_ms: i64) -> Self {
         Broker {
             next_cleanup_ms: now_ms.saturating_add(config.cleanup_interval_ms),
             config,
-            topics: Topics::default(),
+            topics: Topics::with_ids_after(last_topic_id),
             transactions: Transactions::default(),
             groups: Groups::default(),
             watchers: FxHashMap::default(),

@@ -48,7 +48,14 @@ impl MemoryCluster {
     /// Creates a cluster with the given settings and clock.
     #[must_use]
     pub fn with(config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
-        let broker = Mutex::new(Broker::new(config, clock.now_ms()));
+        // The target of a sink outlives the cluster, and identifies records by topic ID and offset.
+        Self::with_topic_ids_after(uuid::Uuid::new_v4().as_u64_pair().1 >> 1, config, clock)
+    }
+
+    /// Creates a cluster with reproducible topic IDs, for simulations.
+    #[doc(hidden)]
+    pub fn with_topic_ids_after(last_id: u64, config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
+        let broker = Mutex::new(Broker::new(config, last_id, clock.now_ms()));
         MemoryCluster {
             shared: Arc::new(Shared {
                 id: OnceLock::new(),

@@ -117,13 +117,17 @@ pub(crate) struct Topic {
 }
 
 /// All topics by name, in name order.
-#[derive(Default)]
 pub(crate) struct Topics {
     by_name: BTreeMap<Arc<str>, Topic>,
-    next_id: u64,
+    last_id: u64,
 }
 
 impl Topics {
+    pub(crate) fn with_ids_after(last_id: u64) -> Self {
+        let by_name = BTreeMap::new();
+        Self { by_name, last_id }
+    }
+
     pub(crate) fn get(&self, name: &str) -> Option<&Topic> {
         self.by_name.get(name)
     }
@@ -176,9 +180,9 @@ impl Topics {
         match self.by_name.entry(name.into()) {
             MapEntry::Occupied(_) => Err(TOPIC_ALREADY_EXISTS.error(format!("Topic '{name}' already exists."))),
             MapEntry::Vacant(vacant) => {
-                self.next_id += 1;
+                self.last_id += 1;
                 vacant.insert(Topic {
-                    id: self.next_id,
+                    id: self.last_id,
                     config,
                     partitions: (0..count).map(|_| PartitionLog::default()).collect(),
                 });

@@ -125,3 +125,12 @@ fn no_member() -> GroupIdentity {
         member_epoch: -1,
     }
 }
+
+#[test]
+fn two_clusters_give_the_same_topic_different_ids() {
+    let id = || {
+        let mut admin = World::with_topic(1, &[]).cluster.admin("test").unwrap();
+        admin.topic_ids(&["t".to_owned()], Duration::ZERO).unwrap()[0].unwrap()
+    };
+    assert_ne!(id(), id());
+}
