@@ -65,13 +65,15 @@ impl Endpoint {
             host => host.to_string(),
         };
         let (mut files, mut parameters) = (TlsFiles::default(), Vec::new());
-        for pair in url.query().into_iter().flat_map(|query| query.split_terminator('&')) {
+        for (number, pair) in (1..).zip(url.query().unwrap_or_default().split_terminator('&')) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if format.parameters.contains(&name) {
                 parameters.push((name.to_owned(), decode(value)?));
             } else if !files.set(name, decode(value)?) {
                 let known = [format.parameters, &TlsFiles::PARAMETERS].concat().join(", ");
-                return Err(format!("it has an unknown parameter; the parameters are {known}"));
+                return Err(format!(
+                    "it has an unknown parameter at position {number}; the parameters are {known}"
+                ));
             }
         }
         if !is_tls && files != TlsFiles::default() {

@@ -20,7 +20,8 @@ pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Socket>, Conn
     let config = endpoint.tls.as_ref().map(|files| files.client_config()).transpose()?;
     let failed = |error: std::io::Error| match is_tls_failure(&error) {
         true => ConnectError::fatal(format!(
-            "TLS with {endpoint} failed: {error}; check the port, the host name and the URL's parameter `ca_file`"
+            "TLS with {endpoint} failed: {error}; check the port, the host name and the URL's parameter `ca_file`. A \
+             self-signed certificate needs `basicConstraints=CA:FALSE`"
         )),
         false => ConnectError::unavailable(format!("cannot connect to {endpoint}: {error}")),
     };

@@ -140,7 +140,9 @@ impl Topic {
         let advice = match code {
             ServerError::AuthenticationError => "check the token or the password",
             ServerError::AuthorizationError => "grant the role access to the topic",
-            ServerError::TopicNotFound | ServerError::InvalidTopicName => "create the topic, or correct its name",
+            ServerError::TopicNotFound | ServerError::InvalidTopicName => {
+                "create the topic and its namespace, or correct its name"
+            }
             ServerError::SubscriptionNotFound => "create the subscription",
             ServerError::TopicTerminatedError => "use another topic",
             ServerError::IncompatibleSchema | ServerError::NotAllowedError => "check the policies of the topic",

@@ -11,8 +11,9 @@ use pulsar::{Payload, producer};
 /// The property by which a consumer recognizes a repeated record.
 const ID: &str = "millstream_id";
 
-pub(super) fn incoming(Payload { metadata, data }: Payload) -> Message {
+pub(super) fn incoming(id: String, Payload { metadata, data }: Payload) -> Message {
     let mut message = Message::default();
+    message.id = Some(id.into_bytes());
     if metadata.num_chunks_from_msg() > 1 {
         message.error = Some("it is a chunk of a larger message".into());
     }

@@ -179,7 +179,9 @@ impl SourceReader for Reader {
             let next = next.ok_or_else(|| self.client.topic.lost("the consumer was closed"))?;
             let message = next.map_err(|error| self.not_received(&error))?;
             if self.advance(message.message_id(), &message.payload)? {
-                filling.push(incoming(message.payload));
+                let id = message.message_id();
+                let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());
+                filling.push(incoming(id, message.payload));
             }
         }
         let has_room = filling.has_room();

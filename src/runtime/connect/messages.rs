@@ -97,9 +97,12 @@ fn key_and_time(
 ) -> Result<(Option<Vec<u8>>, i64), String> {
     let key = (options.key)(message);
     if key.is_none() && !options.allows_null_keys {
-        return Err("it has no key; see key(), key_header() and allow_null_keys() of SourceOptions".to_owned());
+        let options = "key(), key_header() and allow_null_keys() of SourceOptions";
+        return Err(format!("it has no key, or the key function found none; see {options}"));
     }
-    let time = (options.time)(message, now_ms)
-        .ok_or("it has no timestamp; see time(), time_header() and arrival_time() of SourceOptions")?;
+    let time = (options.time)(message, now_ms).ok_or(
+        "it has no timestamp, or the time function found none; see time(), time_header() and arrival_time() of \
+         SourceOptions",
+    )?;
     Ok((key, limits.check(time, now_ms)?))
 }

@@ -70,7 +70,8 @@ impl Item {
             (Target::Topic, _) if route.dead_letters.is_some() => {
                 if let Some(repeated) = log_throttle::left_out(&format!("dead letters of {}", route.topic)) {
                     tracing::warn!(
-                        topic = route.topic,
+                        source_topic = route.topic,
+                        dead_letter_topic = route.name(Target::DeadLetters),
                         problem,
                         repeated,
                         "a message goes to the dead-letter topic"
