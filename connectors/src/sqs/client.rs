@@ -90,6 +90,10 @@ impl Client {
         })))
     }
 
+    pub(super) fn is_fifo(&self) -> bool {
+        self.queue_name().ends_with(".fifo")
+    }
+
     pub(super) fn queue_name(&self) -> &str {
         self.0.queue_url.rsplit('/').next().unwrap_or_default()
     }

@@ -34,8 +34,7 @@ impl Writer {
     }
 
     fn convert(&self, record: &SinkRecord) -> Result<Outgoing, String> {
-        let fifo = self.client.queue_name().ends_with(".fifo");
-        let message = Outgoing::new(record, &self.partition, fifo, self.base64)?;
+        let message = Outgoing::new(record, &self.partition, self.client.is_fifo(), self.base64)?;
         match message.bytes <= self.max_bytes {
             true => Ok(message),
             false => Err(format!(

@@ -22,6 +22,8 @@ use crate::filling::Filling;
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
 /// How long a read keeps collecting full responses.
 const COLLECT: Duration = Duration::from_millis(200);
+/// A held message blocks its FIFO group, so a batch takes only what half of the requests return. The other half deletes the last one.
+const FIFO_BATCH: usize = CONCURRENCY / 2 * REQUEST_MESSAGES;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The visibility timeout has passed, so there is nothing left to extend or release.
 const EXPIRED: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
@@ -81,7 +83,11 @@ impl Reader {
     }
 
     /// Returns the next messages. Their leases go to the last unacknowledged batch, where `drop` finds them.
-    async fn fill(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
+    async fn fill(&mut self, mut limit: Limit) -> Result<Batch, ConnectError> {
+        let mut collect = COLLECT;
+        if self.client.is_fifo() {
+            (limit.messages, collect) = (limit.messages.min(FIFO_BATCH), Duration::ZERO);
+        }
         let mut filling = Filling::new(limit);
         let mut collect_until = None;
         let mut was_full = self.surplus.len() >= REQUEST_MESSAGES;
@@ -98,7 +104,7 @@ impl Reader {
             }
             if was_full {
                 let now = Instant::now();
-                filling.deadline = (now + RESPONSE_GAP).min(*collect_until.get_or_insert(now + COLLECT));
+                filling.deadline = (now + RESPONSE_GAP).min(*collect_until.get_or_insert(now + collect));
             }
             self.start_polls(limit);
             let Ok(Some(poll)) = timeout_at(filling.deadline, self.polls.join_next()).await else {

@@ -161,7 +161,7 @@ sink_tests!(sqs_sink, Standard);
 source_tests!(sqs_fifo_source, ElasticMq<true>);
 sink_tests!(sqs_fifo_sink, ElasticMq<true>);
 
-/// Batches in flight block all of 500 groups, but few of these.
+/// Each message has a group of its own, so none waits for another.
 #[cfg(not(debug_assertions))]
 mod sqs_fifo_source_with_many_groups {
     #[tokio::test(flavor = "multi_thread")]
