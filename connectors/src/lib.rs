@@ -30,6 +30,7 @@ mod task;
 mod tls;
 
 #[cfg(all(doctest, feature = "postgres", feature = "rabbitmq", feature = "redis"))]
+#[cfg(all(feature = "activemq", feature = "pulsar", feature = "sqs"))]
 #[doc = include_str!("../../docs/connectors.md")]
 mod manual {}
 
