@@ -1,6 +1,7 @@
 //! Consumes a queue with manual acknowledgements.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use lapin::Consumer;
@@ -9,8 +10,13 @@ use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::types::{FieldTable, ShortString};
 use millstream::connect::{Batch, ConnectError, Limit, SourceReader};
 use millstream::prelude::async_trait;
+use tokio::time::{Instant, timeout};
 
 use super::{RabbitMqQueue, connection::Connection, message};
+
+/// In a backlog, a read collects deliveries until they pause for the first duration, and at most for the second.
+const COLLECT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(100));
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Reader {
     consumer: Consumer,
@@ -20,6 +26,11 @@ pub(super) struct Reader {
     received: VecDeque<Delivery>,
     /// The last delivery tag of each unacknowledged batch.
     unacknowledged: VecDeque<u64>,
+    /// A batch of this size leaves most of the prefetch free, so the server delivers during its commit.
+    target: usize,
+    /// The last count of the queue, minus the deliveries since.
+    waiting: u32,
+    counted_at: Instant,
 }
 
 impl Reader {
@@ -28,7 +39,8 @@ impl Reader {
         let (queue, channel) = (connection.name(&source.name)?, &connection.channel);
         // A previous owner holds earlier messages until the server notices that it is gone. An exclusive consumer would
         // wait too, but quorum queues do not have those.
-        if connection.inspect_queue(&queue).await?.consumer_count() > 0 {
+        let counts = connection.inspect_queue(&queue).await?;
+        if counts.consumer_count() > 0 {
             return Err(ConnectError::unavailable(format!(
                 "the queue {queue} has another consumer; stop it unless it is this source's previous owner"
             )));
@@ -44,6 +56,9 @@ impl Reader {
             queue,
             received: VecDeque::new(),
             unacknowledged: VecDeque::new(),
+            target: usize::from(source.prefetch / 4),
+            waiting: counts.message_count(),
+            counted_at: Instant::now(),
         })
     }
 
@@ -65,23 +80,48 @@ impl Reader {
             )));
         }
         self.received.push_back(delivery);
+        self.waiting = self.waiting.saturating_sub(1);
         Ok(())
+    }
+
+    async fn collect(&mut self, limit: Limit) -> Result<(), ConnectError> {
+        if self.received.is_empty()
+            && let Ok(next) = timeout(limit.wait, self.consumer.next()).await
+        {
+            self.receive(next)?;
+        }
+        let start = Instant::now();
+        while self.waiting > 0
+            && (1..self.target.min(limit.messages)).contains(&self.received.len())
+            && start.elapsed() < COLLECT.1
+            && let Ok(next) = timeout(COLLECT.0, self.consumer.next()).await
+        {
+            self.receive(next)?;
+        }
+        Ok(())
+    }
+
+    /// The response waits behind all deliveries and acknowledgements in flight, so a busy reader counts rarely.
+    async fn count_if_due(&mut self) -> Result<Option<u32>, ConnectError> {
+        let may_be_empty = self.unacknowledged.is_empty() && (self.waiting == 0 || self.received.is_empty());
+        if !may_be_empty && self.counted_at.elapsed() < COUNT_INTERVAL {
+            return Ok(None);
+        }
+        let count = self.connection.inspect_queue(&self.queue).await?.message_count();
+        if count == 0 {
+            // The count can overtake deliveries that have left the queue. The response to a later request cannot.
+            self.connection.inspect_queue(&self.queue).await?;
+        }
+        self.counted_at = Instant::now();
+        Ok(Some(count))
     }
 }
 
 #[async_trait]
 impl SourceReader for Reader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
-        if self.received.is_empty()
-            && let Ok(next) = tokio::time::timeout(limit.wait, self.consumer.next()).await
-        {
-            self.receive(next)?;
-        }
-        let waiting = self.connection.inspect_queue(&self.queue).await?.message_count();
-        if waiting == 0 {
-            // The count can overtake deliveries that have left the queue. The response to a later request cannot.
-            self.connection.inspect_queue(&self.queue).await?;
-        }
+        self.collect(limit).await?;
+        let count = self.count_if_due().await?;
         while let Some(next) = self.consumer.next().now_or_never() {
             self.receive(next)?;
         }
@@ -94,8 +134,9 @@ impl SourceReader for Reader {
             batch.messages.push(message::from_delivery(delivery));
         }
         self.unacknowledged.extend(last_tag);
-        let backlog = u64::from(waiting) + self.received.len() as u64;
-        (batch.backlog, batch.caught_up) = (Some(backlog), backlog == 0);
+        self.waiting = count.unwrap_or(self.waiting);
+        let backlog = u64::from(self.waiting) + self.received.len() as u64;
+        (batch.backlog, batch.caught_up) = (Some(backlog), backlog == 0 && count.is_some());
         Ok(batch)
     }
 
