@@ -22,7 +22,7 @@ use crate::system::{System, TIMEOUT, bytes, consume, limit, now, open, read_all,
 /// As many as the adapter has.
 const THREADS: usize = 16;
 
-struct ElasticMq<const FIFO: bool, const GROUPS: u64 = 500>(System);
+struct ElasticMq<const FIFO: bool>(System);
 
 type Standard = ElasticMq<false>;
 
@@ -30,7 +30,7 @@ fn queue(url: String) -> Sqs {
     Sqs::queue(url).visibility_timeout(Duration::from_secs(6))
 }
 
-impl<const FIFO: bool, const GROUPS: u64> ElasticMq<FIFO, GROUPS> {
+impl<const FIFO: bool> ElasticMq<FIFO> {
     const QUEUE: &str = if FIFO { "payments.fifo" } else { "payments" };
 
     fn url_of(&self, name: &str) -> String {
@@ -72,7 +72,7 @@ impl<const FIFO: bool, const GROUPS: u64> ElasticMq<FIFO, GROUPS> {
     }
 }
 
-impl<const FIFO: bool, const GROUPS: u64> Server for ElasticMq<FIFO, GROUPS> {
+impl<const FIFO: bool> Server for ElasticMq<FIFO> {
     const IS_ORDERED: bool = false;
     const BACKLOG: usize = 2_000;
 
@@ -97,13 +97,13 @@ impl<const FIFO: bool, const GROUPS: u64> Server for ElasticMq<FIFO, GROUPS> {
     }
 }
 
-impl<const FIFO: bool, const GROUPS: u64> SourceSystem for ElasticMq<FIFO, GROUPS> {
+impl<const FIFO: bool> SourceSystem for ElasticMq<FIFO> {
     fn source(url: String) -> impl Source {
         queue(url)
     }
 
     async fn publish(&mut self, values: Vec<String>) {
-        self.0.publish_in_groups(Self::QUEUE, values, GROUPS);
+        self.0.publish(Self::QUEUE, values);
     }
 
     async fn bare_read(&mut self, count: usize) -> Option<Duration> {
@@ -124,7 +124,7 @@ impl<const FIFO: bool, const GROUPS: u64> SourceSystem for ElasticMq<FIFO, GROUP
     }
 }
 
-impl<const FIFO: bool, const GROUPS: u64> SinkSystem for ElasticMq<FIFO, GROUPS> {
+impl<const FIFO: bool> SinkSystem for ElasticMq<FIFO> {
     /// ElasticMQ forgets the deduplication IDs of a FIFO queue when it restarts.
     const IS_ONCE: bool = false;
 
@@ -160,15 +160,6 @@ source_tests!(sqs_source, Standard);
 sink_tests!(sqs_sink, Standard);
 source_tests!(sqs_fifo_source, ElasticMq<true>);
 sink_tests!(sqs_fifo_sink, ElasticMq<true>);
-
-/// Each message has a group of its own, so none waits for another.
-#[cfg(not(debug_assertions))]
-mod sqs_fifo_source_with_many_groups {
-    #[tokio::test(flavor = "multi_thread")]
-    async fn benchmark() {
-        crate::harness::benchmark::source::<super::ElasticMq<true, 100_000>>(module_path!()).await;
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fifo_source_keeps_the_order_of_a_group() {

@@ -42,11 +42,7 @@ impl System {
 
     /// The few messages of the contract test share a key, so that a FIFO queue keeps their order.
     pub(crate) fn publish(&mut self, queue: &str, values: Vec<String>) {
-        self.publish_in_groups(queue, values, 500);
-    }
-
-    pub(crate) fn publish_in_groups(&mut self, queue: &str, values: Vec<String>, groups: u64) {
-        let message = |value: String| QueueMessage::new((number_of(&value).unwrap_or(0) % groups).to_string(), value);
+        let message = |value: String| QueueMessage::new((number_of(&value).unwrap_or(0) % 500).to_string(), value);
         let messages: Vec<_> = values.into_iter().map(message).collect();
         self.client.send(queue, "", &messages).unwrap();
     }
