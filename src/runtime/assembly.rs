@@ -70,6 +70,7 @@ pub(crate) struct Blueprint {
     pub(crate) description: Arc<TopologyDescription>,
     /// The manifest to record once the instance has a task.
     pub(crate) unrecorded: Option<Manifest>,
+    pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) engine: StateEngine,
@@ -460,6 +461,7 @@ impl ThreadMaker {
         let link = self.join();
         let cx = ThreadContext {
             index: self.index,
+            compact_offsets: b.compact_offsets,
             process_id: b.engine.process_id().to_owned(),
             config: b.config.clone(),
             topology: b.topology.clone(),

@@ -132,6 +132,7 @@ impl KafkaStreamsBuilder {
             topology,
             description: deployment.description(),
             unrecorded: deployment.unrecorded(),
+            compact_offsets: deployment.compact_offsets(),
             patterns,
             cluster,
             engine,

@@ -276,7 +276,8 @@ impl Instance {
             return Ok(());
         }
         let (description, unrecorded) = (deployment.description(), deployment.unrecorded());
-        let machines = self.assemble(now_us, plan, description, unrecorded)?;
+        let compact_offsets = deployment.compact_offsets();
+        let machines = self.assemble(now_us, plan, description, unrecorded, compact_offsets)?;
         self.life = Life::Up(Box::new(machines));
         Ok(())
     }
@@ -287,6 +288,7 @@ impl Instance {
         plan: &Plan,
         description: Arc<TopologyDescription>,
         unrecorded: Option<Manifest>,
+        compact_offsets: bool,
     ) -> Result<Machines> {
         let threads = self.config.stream_threads;
         let (calls, mut executor) = super::calls::executor(self.index, &self.world, plan, now_us);
@@ -295,6 +297,7 @@ impl Instance {
             topology: self.topology.clone(),
             description,
             unrecorded,
+            compact_offsets,
             patterns: Arc::new(Patterns::of(&self.topology, &self.config.application_id)?),
             cluster: clients(&self.cluster),
             engine: StateEngine::on_memory_disk(&self.disk),

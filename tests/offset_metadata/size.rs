@@ -61,7 +61,7 @@ async fn kafka_streams_can_commit_the_metadata_that_it_takes_over() {
 #[tokio::test]
 async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
     type Define = fn(&StreamsBuilder, &KStream<String, i64>);
-    let cases: [Define; 5] = [
+    let cases: [Define; 6] = [
         |_, input| {
             let windows = input
                 .group_by(|_, n| n.to_string())
@@ -87,9 +87,10 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
                 .to("out")
         },
         |_, input| unconfirmed(&echo(input)).to("out"),
+        |_, input| unconfirmed(&input.select_key(|_, n| n.to_string()).repartition()).to("out"),
     ];
     let mut lengths = Vec::new();
-    for define in cases {
+    for (define, is_ordered) in cases.into_iter().flat_map(|define| [(define, false), (define, true)]) {
         let site = Site::new(&["in", "other", "out"], 2);
         for topic in ["other", "in"] {
             site.write(
@@ -97,12 +98,50 @@ async fn ordinary_topologies_commit_at_most_300_bytes_per_offset() {
                 (0..100).map(|n| (format!("key {}", n % 7), n, ago(HOUR) + n * 1000)),
             );
         }
-        site.run(topology(|builder| define(builder, &builder.stream("in"))))
-            .await
-            .unwrap();
+        let topology = topology(|builder| {
+            if is_ordered {
+                builder.event_time(EventTime::ordered());
+            }
+            define(builder, &builder.stream("in"));
+        });
+        site.run(topology).await.unwrap();
         lengths.push(longest(&site.cluster.committed_offsets("shop")));
     }
     assert!(lengths.iter().all(|length| *length <= 300), "{lengths:?}");
+}
+
+#[tokio::test]
+async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_a_manifest() {
+    let site = Site::new(&["in", "out"], 1);
+    let run = async |stores: &[&str], is_ordered| {
+        site.write("in", [("ann", 1, ago(HOUR))]);
+        let topology = topology(|builder| {
+            if is_ordered {
+                builder.event_time(EventTime::ordered());
+            }
+            let input = builder.stream::<String, i64>("in").group_by_key();
+            let counts: Vec<_> = stores.iter().map(|store| input.count_with(*store)).collect();
+            counts[0].to_stream().to("out");
+        });
+        site.run(topology).await.unwrap();
+        STANDARD
+            .decode(&site.cluster.committed_offsets("shop")[0].metadata)
+            .unwrap()[0]
+    };
+    let delete_manifest = || {
+        let (mut admin, topic) = (site.cluster.admin("operator").unwrap(), "shop-millstream-manifest");
+        admin.delete_topics(&[topic.to_owned()], site.left()).unwrap();
+    };
+    let (kafka_streams, compact) = (2, b'M');
+    assert_eq!(run(&["a"], false).await, kafka_streams);
+    delete_manifest();
+    assert_eq!(run(&["a"], true).await, kafka_streams);
+    assert_eq!(run(&["a"], true).await, kafka_streams);
+    assert_eq!(run(&["a", "b"], true).await, compact);
+    delete_manifest();
+    assert_eq!(run(&["a", "b"], true).await, compact);
+    assert_eq!(run(&["a", "b"], false).await, kafka_streams);
+    assert_eq!(site.values("out", "ann"), [1, 2, 3, 4, 5, 6]);
 }
 
 #[tokio::test]

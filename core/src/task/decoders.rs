@@ -9,7 +9,10 @@ use super::{CommittedMetadata, Lineage, metadata::OffsetMetadata};
 fn offset_metadata_decoder_never_panics() {
     decode_everything("offset-metadata", |bytes| {
         assert!(Lineage::from_bytes(bytes).is_none_or(|lineage| lineage.to_bytes() == bytes));
-        // Use the bytes both as the metadata string and as its base64 payload.
+        // Use the bytes as the metadata string, as its base64 payload, and as the payload of the compact form.
+        let compact = STANDARD.encode([b"M", bytes].concat());
+        let known = OffsetMetadata::decode(&compact);
+        assert_eq!(OffsetMetadata::decode(&known.encode_compact()).work, known.work);
         let texts = [String::from_utf8_lossy(bytes).into_owned(), STANDARD.encode(bytes)];
         for text in texts {
             let known = CommittedMetadata::decode(&text);

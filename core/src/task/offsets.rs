@@ -52,7 +52,10 @@ impl Task {
             offsets.push(OffsetToCommit {
                 partition: self.inputs[n].partition.clone(),
                 offset,
-                metadata: metadata.encode(),
+                metadata: match self.compact_offsets {
+                    true => metadata.encode_compact(),
+                    false => metadata.encode(),
+                },
             });
         }
         offsets

@@ -64,6 +64,8 @@ pub struct Task {
     pub keys_checked: bool,
     /// Whether its repartition topics are partitioned by the key bytes of the input records. Committed with the offsets.
     pub by_input: bool,
+    /// Whether its offset metadata has the form that neither Kafka Streams nor earlier releases read.
+    pub compact_offsets: bool,
     /// Committed with the offsets, also after `history_before` has been removed, in case it returns.
     pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: Moving,
@@ -121,6 +123,7 @@ impl Task {
             moving: Moving::resume(phase, &mut inputs),
             paused_since: None,
             by_input: false,
+            compact_offsets: false,
             keys_checked: inputs.iter().any(|input| input.metadata().keys_checked),
             history_phase: inputs.iter().filter_map(|input| input.metadata().history_phase).max(),
             inputs,

@@ -114,6 +114,8 @@ pub(crate) struct Deployment {
     /// Whether a version that started at the same time has had the time to join.
     has_waited: bool,
     unrecorded: Option<Manifest>,
+    /// As in the stored manifest.
+    reads_compact_offsets: bool,
     /// The description of the topology.
     declared: Arc<TopologyDescription>,
     /// `declared`, with the existing partition counts of repartition topics whose input has grown.
@@ -141,6 +143,7 @@ impl Deployment {
             is_partitioned: false,
             has_waited: false,
             unrecorded: None,
+            reads_compact_offsets: false,
             config: config.clone(),
             source: read_from_its_beginning(topology),
             began: None,
@@ -157,6 +160,11 @@ impl Deployment {
     /// Returns the manifest that the instance must record once the group has given it a task.
     pub(crate) fn unrecorded(&self) -> Option<Manifest> {
         self.unrecorded.clone()
+    }
+
+    /// Other topologies keep the form that Kafka Streams can take over.
+    pub(crate) fn compact_offsets(&self) -> bool {
+        self.manifest.ordered && self.reads_compact_offsets
     }
 
     /// Returns `None` once the application may join its group, or else the backoff before the next step.
@@ -184,6 +192,7 @@ impl Deployment {
             Stage::Inspect => self.inspect(operator).map(|()| Stage::Read(ManifestReader::default())),
             Stage::Read(reader) => {
                 let stored = reader.read(&*cluster, operator, &config.application_id)?;
+                self.reads_compact_offsets = matches!(&stored, Stored::Manifest(m) if m.reads_compact_offsets);
                 Ok(Stage::Review(Box::new(Review::new(self, stored))))
             }
             Stage::Review(review) => {
@@ -218,6 +227,10 @@ impl Deployment {
                 Stored::Manifest(first) if !first.agrees_with(&self.manifest) => {
                     (self.stage, self.has_waited) = (Stage::Inspect, false);
                     Err(self.concurrent_change())
+                }
+                Stored::Manifest(first) => {
+                    self.reads_compact_offsets = first.reads_compact_offsets;
+                    Ok(Stage::Done)
                 }
                 _ => Ok(Stage::Done),
             },

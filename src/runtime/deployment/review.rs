@@ -260,6 +260,7 @@ impl Review {
         };
         let mut manifest = self.new.clone();
         manifest.generation = self.old.generation.saturating_add(1);
+        manifest.reads_compact_offsets = self.old.reads_compact_offsets || self.may_start_compacting(operator)?;
         manifest.retired = self.old.retired.clone();
         for (name, store) in self.old.stores.clone() {
             if store.changelog.is_some() && !self.new.stores.contains_key(&name) {
@@ -287,6 +288,14 @@ impl Review {
             awaits_tasks,
             altered,
         }))
+    }
+
+    /// An earlier release may be a member of the group, or return in a rollback of the deployment that adopts a manifest.
+    fn may_start_compacting(&mut self, operator: &mut Operator<'_>) -> Attempt<bool> {
+        let (is_alone, has_manifest) = (self.members(operator)? == 0, self.generation() > 0);
+        let offsets = self.offsets(operator)?;
+        let has_started = offsets.iter().any(|o| CommittedMetadata::is_compact(&o.metadata));
+        Ok(has_started || (is_alone && (has_manifest || offsets.is_empty())))
     }
 
     /// Describes the data at risk, if there is any.

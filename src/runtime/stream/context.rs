@@ -29,6 +29,7 @@ pub(crate) struct ThreadContext {
     pub(crate) process_id: String,
     pub(crate) config: Arc<StreamsConfig>,
     pub(crate) topology: Topology,
+    pub(crate) compact_offsets: bool,
     pub(crate) engine: StateEngine,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,

@@ -113,6 +113,14 @@ impl OffsetMetadata {
     }
 
     pub(in crate::task) fn encode(&self) -> String {
+        self.to_envelope().encode()
+    }
+
+    pub(in crate::task) fn encode_compact(&self) -> String {
+        self.to_envelope().encode_compact()
+    }
+
+    fn to_envelope(&self) -> CommittedMetadata {
         let mut entries = self.entries();
         // Room for the signature is always reserved, because it is added to the finished text.
         let lengths = entries.iter().map(|(name, _)| name.len());
@@ -128,11 +136,10 @@ impl OffsetMetadata {
         entries.extend((0..).map(names::word).zip(packed::write(self, words)));
         entries.extend(self.signature.map(|value| (names::SIGNATURE.to_owned(), value)));
         entries.sort();
-        let envelope = CommittedMetadata {
+        CommittedMetadata {
             partition_time: self.partition_time.unwrap_or(-1),
             processors: entries,
-        };
-        envelope.encode()
+        }
     }
 
     /// Returns the entries that are not packed, apart from the signature.
@@ -165,7 +172,7 @@ impl OffsetMetadata {
             (format!("{}{text}", names::MERGE), checkpoint.read)
         });
         fixed
-            .chain(clocks.map(|(part, value)| (names::clock(*part), *value)))
+            .chain(clocks.map(|(&(part, hash), value)| (names::hashed(part as u8, hash), *value)))
             .chain(checkpoint)
             .chain(operators.named.iter().cloned())
             .collect()

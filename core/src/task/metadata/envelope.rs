@@ -5,9 +5,11 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{names, take};
+use super::{compact, names, take};
 
 const LATEST: u8 = 2;
+/// Our own version, with [`compact`] entries. Its text starts with `T`.
+const COMPACT: u8 = b'M';
 /// The broker's default `offset.metadata.max.bytes`.
 pub(super) const LIMIT: usize = 4096;
 /// The bytes before the first entry, and those of an entry apart from its name.
@@ -61,6 +63,17 @@ impl CommittedMetadata {
         write(self.partition_time, &processors)
     }
 
+    pub fn is_compact(text: &str) -> bool {
+        text.starts_with('T')
+    }
+
+    pub(super) fn encode_compact(&self) -> String {
+        let mut bytes = [&[COMPACT][..], &self.partition_time.to_be_bytes()].concat();
+        compact::write(self.partition_time, &self.processors, &mut bytes);
+        let text = STANDARD.encode(bytes);
+        if text.len() <= LIMIT { text } else { self.encode() }
+    }
+
     /// Returns a processor's value, stored under either its name or its hash.
     pub fn value_of(processors: &[(String, i64)], name: &str) -> Option<i64> {
         let under = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
@@ -73,7 +86,10 @@ impl CommittedMetadata {
         metadata.processors.retain(|(name, _)| name != names::SIGNATURE);
         metadata.processors.push((names::SIGNATURE.into(), signature));
         metadata.processors.sort();
-        metadata.encode()
+        match Self::is_compact(text) {
+            true => metadata.encode_compact(),
+            false => metadata.encode(),
+        }
     }
 
     pub fn decode(text: &str) -> Self {
@@ -103,6 +119,7 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
     let mut processors = Vec::new();
     match version {
         1 => {}
+        &COMPACT => processors = compact::read(partition_time, &mut rest)?,
         &LATEST if rest.is_empty() => {}
         &LATEST => {
             let count = i32::from_be_bytes(take(&mut rest)?);

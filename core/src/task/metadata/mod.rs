@@ -1,10 +1,11 @@
 //! The metadata of a committed offset.
 //!
 //! The rest of the crate uses [`OffsetMetadata`]. `codec` maps its fields to the entries in `names`, `packed` fits those
-//! of variable size into numbers, and `envelope` is the format that Kafka Streams can read.
+//! of variable size into numbers, and `envelope` is the format that Kafka Streams can read. `compact` shortens it.
 
 mod clocks;
 mod codec;
+mod compact;
 mod envelope;
 mod names;
 mod packed;

@@ -53,19 +53,22 @@ pub(super) enum ClockPart {
     Rows = b's',
 }
 
-pub(super) fn clock((part, hash): (ClockPart, u32)) -> String {
-    format!("{SHORT}{}{hash:08x}", char::from(part as u8))
+/// Names a part of a clock, or a mark.
+pub(super) fn hashed(letter: u8, hash: u32) -> String {
+    format!("{SHORT}{}{hash:08x}", char::from(letter))
+}
+
+pub(super) fn letter_and_hash(name: &str) -> Option<(u8, u32)> {
+    let (letter, hash) = name.strip_prefix(SHORT)?.split_at_checked(1)?;
+    let (letter, hash) = (letter.bytes().next()?, u32::from_str_radix(hash, 16).ok()?);
+    (hashed(letter, hash) == name).then_some((letter, hash))
 }
 
 pub(super) fn clock_part(name: &str) -> Option<(ClockPart, u32)> {
     use ClockPart::{Ahead, Behind, Newest, Rows, StampPlace, StampTime};
-    let (letter, hash) = name.strip_prefix(SHORT)?.split_at_checked(1)?;
+    let (letter, hash) = letter_and_hash(name)?;
     let mut parts = [Newest, Ahead, Behind, StampTime, StampPlace, Rows].into_iter();
-    let found = (
-        parts.find(|part| letter.as_bytes() == [*part as u8])?,
-        u32::from_str_radix(hash, 16).ok()?,
-    );
-    (clock(found) == name).then_some(found)
+    Some((parts.find(|part| *part as u8 == letter)?, hash))
 }
 
 /// Returns whether the value can be estimated from the stores if it is missing.

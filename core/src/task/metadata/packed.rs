@@ -87,7 +87,7 @@ fn put_log(log: &LogPosition, bytes: &mut Vec<u8>) {
     put_number(log.offset, bytes);
 }
 
-fn put_number(number: i64, bytes: &mut Vec<u8>) {
+pub(super) fn put_number(number: i64, bytes: &mut Vec<u8>) {
     let mut rest = ((number << 1) ^ (number >> 63)).cast_unsigned();
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
@@ -142,7 +142,7 @@ fn log(rest: &mut &[u8]) -> Option<LogPosition> {
     })
 }
 
-fn number(rest: &mut &[u8]) -> Option<i64> {
+pub(super) fn number(rest: &mut &[u8]) -> Option<i64> {
     let mut bits = 0_u64;
     for shift in (0..64).step_by(7) {
         let [byte] = take(rest)?;

@@ -150,6 +150,13 @@ proptest! {
     }
 
     #[test]
+    fn the_compact_form_has_the_same_entries_and_stays_compact_when_signed(metadata in metadata()) {
+        let [long, short] = [metadata.encode(), metadata.encode_compact()].map(|t| CommittedMetadata::signed(&t, 7));
+        prop_assert!(short.len() < long.len());
+        prop_assert_eq!(CommittedMetadata::decode(&short), CommittedMetadata::decode(&long));
+    }
+
+    #[test]
     fn optional_logs_never_exceed_the_target_length(lineage in lineage(), work in work()) {
         let metadata = OffsetMetadata { lineage: Some(lineage), work, ..OffsetMetadata::default() };
         let text = CommittedMetadata::signed(&metadata.encode(), 1);
@@ -179,7 +186,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_are_decoded_without_panic(bytes in vec(any::<u8>(), 0..200), at in any::<usize>(), valid in metadata()) {
-        let mut corrupt = STANDARD.decode(valid.encode()).unwrap();
+        let mut corrupt = STANDARD.decode(if bytes.len() % 2 == 0 { valid.encode() } else { valid.encode_compact() }).unwrap();
         let at = at % corrupt.len();
         corrupt.iter_mut().skip(at).zip(bytes.iter().take(4)).for_each(|(byte, new)| *byte = *new);
         for text in [String::from_utf8_lossy(&bytes).into_owned(), STANDARD.encode(&bytes), STANDARD.encode(corrupt)] {
@@ -218,4 +225,31 @@ fn clocks_that_exceed_the_broker_limit_are_left_to_the_estimate() {
         CommittedMetadata::value_of(&OffsetMetadata::decode(&text).operators.named, "sales"),
         Some(5)
     );
+}
+
+#[test]
+fn the_compact_form_never_changes() {
+    let checkpoint = format!("{}{}", names::MERGE, "A".repeat(80));
+    let entries = [
+        ("#1", i64::MIN),
+        ("#r0000002a", 999),
+        ("#time", 998),
+        (&checkpoint, 3),
+        ("s", 1),
+    ];
+    let envelope = CommittedMetadata {
+        partition_time: 1000,
+        processors: entries.map(|(name, value)| (name.to_owned(), value)).into(),
+    };
+    let bytes: [&[u8]; 7] = [
+        b"M\0\0\0\0\0\0\x03\xe8",
+        b"\xd9\x80\0\0\0\0\0\0\0",
+        b"\x41\x01r\0\0\0\x2a",
+        b"\x8e\x01",
+        b"\x02\x06",
+        &[0; 16],
+        b"\0\x02\x02s",
+    ];
+    assert_eq!(envelope.encode_compact(), STANDARD.encode(bytes.concat()));
+    assert_eq!(CommittedMetadata::decode(&envelope.encode_compact()), envelope);
 }

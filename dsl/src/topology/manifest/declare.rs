@@ -10,7 +10,7 @@ use crate::topology::{
     holding::beyond,
     node::{Node, Role, parents, users},
     ordering::reachable,
-    time_flow::{Flows, parts, timing},
+    time_flow::{Flow, Flows, parts, timing},
 };
 
 impl Topology {
@@ -27,12 +27,13 @@ impl Topology {
     #[doc(hidden)]
     pub fn manifest_of(&self, application_id: &str) -> Manifest {
         let (data, mut manifest) = (&*self.inner, Manifest::default());
+        let times = Times::of(data);
         for subtopology in &data.subtopologies {
             let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
             manifest.repartition_topics.extend(names(internal, application_id));
             for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
                 if let Some(owner) = owner(&data.nodes, store).filter(|owner| subtopology.nodes.contains(owner)) {
-                    let entry = entry(data, (subtopology, owner), store, application_id);
+                    let entry = entry(data, &times, (subtopology, owner), store, application_id);
                     manifest.stores.insert(store.spec.name.to_string(), entry);
                 }
             }
@@ -58,7 +59,13 @@ fn owner(nodes: &[Node], store: &StoreBuilder) -> Option<usize> {
     users(nodes, &store.spec.name).next()
 }
 
-fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &StoreBuilder, id: &str) -> Store {
+fn entry(
+    data: &TopologyData,
+    times: &Times,
+    (part, index): (&Subtopology, usize),
+    store: &StoreBuilder,
+    id: &str,
+) -> Store {
     let nodes = &data.nodes;
     let above = |step: &dyn Fn(usize) -> Vec<usize>| -> BTreeSet<usize> {
         parts(nodes, index).flat_map(|part| reachable(part, step)).collect()
@@ -108,29 +115,39 @@ fn entry(data: &TopologyData, (part, index): (&Subtopology, usize), store: &Stor
             .map(|table| table.spec.name.to_string())
             .collect(),
         converted_inputs: names(&converted, id),
-        delays_other_tasks: delays_other_tasks(data, part, index),
-        hold_ms: hold_ms(data, index, &in_task),
+        delays_other_tasks: times.delays_other_tasks(nodes, part, index),
+        hold_ms: times.hold_ms(nodes, index, &in_task),
     }
 }
 
-/// `in_task` has the nodes upstream in the same task.
-fn hold_ms(data: &TopologyData, index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
-    let nodes = &data.nodes;
-    let has_clock =
-        timing(&nodes[index]).is_some() || sites(nodes, &data.stores).iter().any(|site| site.owner == index);
-    let flows = has_clock.then(|| Flows::of(nodes))?;
-    let sources = in_task
-        .iter()
-        .filter(|n| nodes[**n].source_topics().iter().any(is_internal));
-    sources.map(|n| flows[*n].lag_ms).max()
+/// How event time passes through each node.
+struct Times {
+    flows: Vec<Flow>,
+    has_clock: Vec<bool>,
 }
 
-fn delays_other_tasks(data: &TopologyData, part: &Subtopology, index: usize) -> bool {
-    let (nodes, sites) = (&data.nodes, sites(&data.nodes, &data.stores));
-    let (own, others): (Vec<_>, Vec<_>) = beyond(nodes, index).into_iter().partition(|n| part.nodes.contains(n));
-    let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
-    let has_clock = |n: usize| timing(&nodes[n]).is_some() || sites.iter().any(|site| site.owner == n);
-    own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(has_clock)
+impl Times {
+    fn of(data: &TopologyData) -> Self {
+        let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
+        for site in sites(&data.nodes, &data.stores) {
+            has_clock[site.owner] = true;
+        }
+        let flows = Flows::of(&data.nodes);
+        Self { flows, has_clock }
+    }
+
+    /// `in_task` has the nodes upstream in the same task.
+    fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
+        let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
+        let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);
+        holds.max().filter(|_| self.has_clock[index])
+    }
+
+    fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {
+        let (own, others): (Vec<_>, Vec<_>) = beyond(nodes, index).into_iter().partition(|n| part.nodes.contains(n));
+        let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
+        own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
+    }
 }
 
 /// Adds the settings of the store to those of its operator.

@@ -32,7 +32,10 @@ pub struct Manifest {
     pub repartition_topics: BTreeSet<String>,
     /// Whether the topology has `EventTime::ordered`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    ordered: bool,
+    pub ordered: bool,
+    /// Whether every instance reads compact offset metadata. It is never set while a release without manifests may run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reads_compact_offsets: bool,
     /// The cut-over of each source topic that has history.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub history: BTreeMap<String, i64>,

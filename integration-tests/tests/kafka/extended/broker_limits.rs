@@ -33,6 +33,17 @@ fn run(server: &KafkaServer, topology: Topology) -> MetricsSnapshot {
 
 #[test]
 fn one_thread_commits_2000_partitions() {
+    commit_2000_partitions(StreamsBuilder::new());
+}
+
+#[test]
+fn one_thread_commits_2000_ordered_partitions() {
+    let builder = StreamsBuilder::new();
+    builder.event_time(EventTime::ordered());
+    commit_2000_partitions(builder);
+}
+
+fn commit_2000_partitions(builder: StreamsBuilder) {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
     let topics: Vec<String> = (0..50).map(|n| format!("in-{n}")).collect();
@@ -43,7 +54,6 @@ fn one_thread_commits_2000_partitions() {
         observer.create_topic(topic, 40).unwrap();
         observer.produce(topic, &records).unwrap();
     }
-    let builder = StreamsBuilder::new();
     let input = builder.stream::<String, String>(Consumed::topics(topics.clone()));
     let _counts = input.group_by_key().count_with("counts");
     assert_eq!(run(&server, builder.build().unwrap()).records_processed, 2000);
