@@ -22,8 +22,9 @@ use crate::filling::Filling;
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
 /// How long a read keeps collecting full responses.
 const COLLECT: Duration = Duration::from_millis(200);
-/// A held message blocks its FIFO group, so a batch takes only what half of the requests return. The other half deletes the last one.
-const FIFO_BATCH: usize = CONCURRENCY / 2 * REQUEST_MESSAGES;
+/// A held message blocks its FIFO group. With more polls or larger batches, the reader mostly waits for groups that it holds.
+const FIFO_POLLS: usize = 4;
+const FIFO_BATCH: usize = 2 * FIFO_POLLS * REQUEST_MESSAGES;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
 /// The visibility timeout has passed, so there is nothing left to extend or release.
 const EXPIRED: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
@@ -77,7 +78,8 @@ impl Reader {
         let is_full = received.len() == REQUEST_MESSAGES;
         // A small limit keeps fewer polls in flight. A larger width would then only take longer to shrink.
         let doubled = self.width.max(2 * (self.polls.len() + 1));
-        self.width = if is_full { doubled } else { self.width - 1 }.clamp(1, CONCURRENCY);
+        let widest = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
+        self.width = if is_full { doubled } else { self.width - 1 }.clamp(1, widest);
         self.surplus.extend(received);
         Ok(is_full)
     }
