@@ -129,7 +129,9 @@ fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Resu
 /// Returns the instructions in the profile of one thread, if that thread processes records.
 fn stream_thread_total(profile: &str) -> Option<u64> {
     let total = profile.lines().find_map(|line| line.strip_prefix("totals:"))?;
-    let processes_records = profile.contains("runtime::stream::work");
+    // The first is the name of the module in released commits.
+    let processes_records =
+        profile.contains("runtime::stream::work") || profile.contains("runtime::stream::executor::round");
     total.trim().parse().ok().filter(|_| processes_records)
 }
 
