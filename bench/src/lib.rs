@@ -1,8 +1,4 @@
-//! The Java peer's workloads on Millstream, and the measurements of the benchmark programs.
-pub mod input;
-pub mod measure;
-pub mod transform;
-pub mod workload;
+//! What the benchmark programs share.
+pub mod usage;
 
-/// An error that is only printed.
-pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+pub use millstream::prelude::BoxError;

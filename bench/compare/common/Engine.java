@@ -10,9 +10,13 @@ import java.util.List;
 interface Engine {
     record Job(String id, String topology, String bootstrap, List<String> inputs, String output, String stateDir,
                String compression, int threads, long commitMs, boolean commitWhenIdle, long stateBytes, long cacheBytes,
-               long leadIn) { }
+               long leadIn, boolean exactlyOnce, String client, boolean bare) { }
 
     void start(Job job) throws Exception;
+
+    default long restoredRecords() {
+        return 0;
+    }
 
     void resume();
 
@@ -32,7 +36,10 @@ interface Engine {
                     case "resume" -> resume();
                     case "finish" -> note = finish();
                     case "stop" -> stop();
-                    default -> start(mapper.readValue(command, Job.class));
+                    default -> {
+                        start(mapper.readValue(command, Job.class));
+                        note += restoredRecords();
+                    }
                 }
                 System.out.println("ok " + note);
             } catch (Exception e) {

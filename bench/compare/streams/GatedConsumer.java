@@ -36,7 +36,7 @@ final class GatedConsumer extends KafkaConsumer<byte[], byte[]> {
 
     /** Whether the lead-in has had time to be committed and to pass through the repartition topics. */
     boolean isIdle() {
-        return emptyPolls >= IDLE_POLLS;
+        return emptyPolls >= (job.leadIn() == 0 && job.threads() == 1 ? 1 : IDLE_POLLS);
     }
 
     @Override

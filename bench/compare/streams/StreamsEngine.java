@@ -5,9 +5,13 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.kafka.clients.consumer.Consumer;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.CloseOptions;
 import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.processor.StateRestoreListener;
 import org.apache.kafka.streams.processor.internals.DefaultKafkaClientSupplier;
 import org.apache.kafka.streams.state.RocksDBConfigSetter;
 import org.rocksdb.BlockBasedTableConfig;
@@ -23,6 +27,7 @@ public final class StreamsEngine implements Engine {
     private static volatile Cache blockCache;
     private static volatile WriteBufferManager writeBuffers;
 
+    private final AtomicLong restored = new AtomicLong();
     private KafkaStreams streams;
     private volatile boolean isOpen;
 
@@ -45,11 +50,26 @@ public final class StreamsEngine implements Engine {
                 return consumer;
             }
         });
+        restored.set(0);
+        streams.setGlobalStateRestoreListener(new StateRestoreListener() {
+            public void onRestoreStart(TopicPartition partition, String store, long start, long end) { }
+
+            public void onBatchRestored(TopicPartition partition, String store, long end, long records) { }
+
+            public void onRestoreEnd(TopicPartition partition, String store, long records) {
+                restored.addAndGet(records);
+            }
+        });
         streams.start();
         while (streams.state() != KafkaStreams.State.RUNNING || !consumers.stream().allMatch(GatedConsumer::isIdle)) {
             if (!streams.state().isRunningOrRebalancing()) throw new IllegalStateException("state " + streams.state());
             Thread.sleep(10);
         }
+    }
+
+    @Override
+    public long restoredRecords() {
+        return restored.get();
     }
 
     @Override
@@ -68,7 +88,10 @@ public final class StreamsEngine implements Engine {
 
     @Override
     public void stop() {
-        if (streams != null && !streams.close(Duration.ofSeconds(25))) throw new IllegalStateException("close timed out");
+        // Otherwise the next start of this job would wait for the session timeout.
+        var options = CloseOptions.timeout(Duration.ofSeconds(25))
+            .withGroupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP);
+        if (streams != null && !streams.close(options)) throw new IllegalStateException("close timed out");
         streams = null;
         writeBuffers.close();
         blockCache.close();
@@ -81,7 +104,7 @@ public final class StreamsEngine implements Engine {
         config.put("application.id", job.id());
         config.put("bootstrap.servers", job.bootstrap());
         config.put("state.dir", job.stateDir());
-        config.put("processing.guarantee", "exactly_once_v2");
+        config.put("processing.guarantee", job.exactlyOnce() ? "exactly_once_v2" : "at_least_once");
         config.put("commit.interval.ms", job.commitMs());
         config.put("num.stream.threads", job.threads());
         config.put("statestore.cache.max.bytes", job.cacheBytes());

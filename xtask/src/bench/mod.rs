@@ -1,12 +1,9 @@
 //! `cargo xtask bench`: micro-benchmarks, operator costs and comparisons with Kafka Streams.
 mod binary;
-mod consume;
 mod criterion;
 mod instructions;
 mod operators;
 mod ordering;
-mod peer;
-mod processes;
 mod replay;
 mod statistics;
 mod tables;
@@ -35,17 +32,20 @@ pub(crate) struct Options {
     arguments: Vec<String>,
 }
 
+#[derive(Args)]
+#[command(disable_help_flag = true)]
+struct Forwarded {
+    /// Passed on to the benchmark; `--help` lists them.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
 #[derive(Subcommand)]
 enum What {
     /// Records lost in back-fills, with and without ordering and on Kafka Streams, and the cost of ordering.
-    #[command(disable_help_flag = true)]
-    Backfill {
-        /// Passed on to the benchmark: `--rows`, `--scale`, `--help`.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Backfill(Forwarded),
     /// The same workloads on Kafka Streams and on Millstream, run in turn with the same broker and data.
-    Peer(peer::Options),
+    Peer(Forwarded),
     /// Each source and sink through the runtime, compared with a bare loop on the same client.
     Connectors {
         /// Only the adapters with this in their name, such as `redis`.
@@ -55,21 +55,11 @@ enum What {
         messages: Option<usize>,
     },
     /// The native consumer compared with librdkafka.
-    Consume(consume::Options),
+    Consume(Forwarded),
     /// The time until reads and tasks resume after an instance is killed or frozen.
-    #[command(disable_help_flag = true)]
-    Failover {
-        /// Passed on to the benchmark: `--rounds`, `--rows`, `--help`.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Failover(Forwarded),
     /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
-    #[command(disable_help_flag = true)]
-    Latency {
-        /// Passed on to the benchmark: `--rows`, `--rates`, `--brokers`, `--help`.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Latency(Forwarded),
     /// Interactive queries and their effect on processing.
     Queries {
         /// Passed on to the benchmark; `-- --help` lists its options.
@@ -77,12 +67,7 @@ enum What {
         arguments: Vec<String>,
     },
     /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
-    #[command(disable_help_flag = true)]
-    Replay {
-        /// Passed on to the benchmark: `--file`, `--inputs`, `--runs`, `--help`.
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    Replay(Forwarded),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
@@ -93,18 +78,12 @@ enum What {
 
 pub(crate) fn run(options: &Options) -> Result {
     match &options.what {
-        Some(What::Backfill { arguments }) => {
-            prerequisites::ensure(WITH_KAFKA_STREAMS)?;
-            run::run(program("backfill")?.args(arguments))
-        }
-        Some(What::Latency { arguments }) => {
-            prerequisites::ensure(WITH_KAFKA_STREAMS)?;
-            run::run(program("compare")?.arg("latency").args(arguments))
-        }
-        Some(What::Peer(options)) => peer::run(options),
+        Some(What::Backfill(forwarded)) => with_kafka_streams("backfill", None, forwarded),
+        Some(What::Latency(forwarded)) => with_kafka_streams("compare", Some("latency"), forwarded),
+        Some(What::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
         Some(What::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
-        Some(What::Consume(options)) => consume::run(options),
-        Some(What::Failover { arguments }) => {
+        Some(What::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
+        Some(What::Failover(Forwarded { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             run::run(program("failover")?.args(arguments))
         }
@@ -112,12 +91,17 @@ pub(crate) fn run(options: &Options) -> Result {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
             run::run(program("queries")?.args(arguments))
         }
-        Some(What::Replay { arguments }) => replay::run(arguments),
+        Some(What::Replay(Forwarded { arguments })) => replay::run(arguments),
         Some(What::Operators(options)) => operators::run(options),
         Some(What::Instructions(options)) => instructions::run(options),
         Some(What::Ordering(options)) => ordering::run(options),
         None => micro(&options.arguments),
     }
+}
+
+fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &Forwarded) -> Result {
+    prerequisites::ensure(WITH_KAFKA_STREAMS)?;
+    run::run(program(name)?.args(suite).args(&forwarded.arguments))
 }
 
 fn micro(arguments: &[String]) -> Result {

@@ -8,7 +8,7 @@ use std::{
 
 use clap::ValueEnum;
 use millstream::prelude::*;
-use millstream_bench::measure::{own_cpu_s, status_mib};
+use millstream_bench::usage::{Usage, peak_mib};
 
 use crate::rows::{Engine, ROWS, Row};
 
@@ -81,13 +81,13 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
         let reply = match command?.as_str() {
             "join" => until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
             "resume" => {
-                cpu_before = own_cpu_s()?;
+                cpu_before = Usage::of(std::process::id())?.cpu_s;
                 handle.resume().map(|()| 0.0)?
             }
             "finish" => runtime.block_on(app.until_caught_up(TIMEOUT)).map(|()| 0.0)?,
             "lag" => runtime.block_on(app.lag())? as f64,
-            "cpu" => own_cpu_s()? - cpu_before,
-            "memory" => status_mib("VmHWM")?,
+            "cpu" => Usage::of(std::process::id())?.cpu_s - cpu_before,
+            "memory" => peak_mib(std::process::id())?,
             records => {
                 let records: u64 = records.parse()?;
                 until(&app, || app.metrics().records_processed >= records)?;

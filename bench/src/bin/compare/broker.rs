@@ -20,7 +20,7 @@ use crate::{
     relay::Relay,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct Input {
@@ -44,7 +44,13 @@ pub(crate) struct Broker {
 /// An application's group, and the partitions that it reads.
 pub(crate) struct Group(Box<dyn GroupClient>, Vec<TopicPartition>);
 
-struct Unpark(thread::Thread);
+pub(crate) struct Unpark(thread::Thread);
+
+impl Unpark {
+    pub(crate) fn current() -> Self {
+        Self(thread::current())
+    }
+}
 
 impl Waker for Unpark {
     fn wake(&self) {
@@ -148,9 +154,7 @@ impl Broker {
         topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
         topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
-        let client = self
-            .cluster
-            .group("compare", &job.id, Arc::new(Unpark(thread::current())))?;
+        let client = self.cluster.group("compare", &job.id, Arc::new(Unpark::current()))?;
         Ok(Group(client, self.admin.partitions(&topics, TIMEOUT)?))
     }
 

@@ -17,10 +17,18 @@ pub(crate) enum Output {
     Table,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Digest {
     pub(crate) results: u64,
     pub(crate) checksum: u64,
+    /// Also covers timestamps. Equality ignores it, because Flink and the substitutes for our operators set other ones.
+    pub(crate) timed_checksum: u64,
+}
+
+impl PartialEq for Digest {
+    fn eq(&self, other: &Self) -> bool {
+        (self.results, self.checksum) == (other.results, other.checksum)
+    }
 }
 
 impl Digest {
@@ -33,7 +41,9 @@ impl Digest {
             StartOffset::Earliest,
         )?;
         reader.read_to_end(|record| {
-            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((&record.key, &record.value));
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            let hash = hasher.hash_one((&record.key, &record.value));
+            let hash = [hash, hasher.hash_one((hash, record.timestamp_ms))];
             match output {
                 Output::Stream => digest.add(hash),
                 Output::Table => {
@@ -45,9 +55,10 @@ impl Digest {
         Ok(digest)
     }
 
-    fn add(&mut self, hash: u64) {
+    fn add(&mut self, [hash, timed]: [u64; 2]) {
         self.results += 1;
         self.checksum = self.checksum.wrapping_add(hash);
+        self.timed_checksum = self.timed_checksum.wrapping_add(timed);
     }
 }
 

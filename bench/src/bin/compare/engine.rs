@@ -3,7 +3,7 @@
 //!
 //! | Command | The engine replies when |
 //! |---|---|
-//! | a [`Job`] as JSON | all tasks are running, with their input withheld |
+//! | a [`Job`] as JSON | all tasks are running, with their input withheld; the note is the number of restored records |
 //! | `resume` | input is released |
 //! | `finish` | work that committed offsets do not show is done, and input is withheld again |
 //! | `stop` | the job is closed |
@@ -53,6 +53,24 @@ impl fmt::Display for Engine {
     }
 }
 
+#[derive(Clone, Copy, Default, Serialize, Deserialize, ValueEnum)]
+pub(crate) enum Client {
+    /// Millstream's own client.
+    #[default]
+    Native,
+    /// librdkafka.
+    Rdkafka,
+}
+
+impl From<Client> for millstream::cluster::kafka::Client {
+    fn from(client: Client) -> Self {
+        match client {
+            Client::Native => Self::Native,
+            Client::Rdkafka => Self::Rdkafka,
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Job {
@@ -66,8 +84,11 @@ pub(crate) struct Job {
     pub(crate) compression: String,
     pub(crate) threads: u16,
     pub(crate) commit_ms: u64,
-    /// Only Millstream has this setting.
+    pub(crate) exactly_once: bool,
+    /// Only Millstream has this and the next two settings.
     pub(crate) commit_when_idle: bool,
+    pub(crate) client: Client,
+    pub(crate) bare: bool,
     pub(crate) state_bytes: usize,
     pub(crate) cache_bytes: usize,
     /// Records per input partition that Kafka Streams may process before the measurement, to open its stores.
@@ -86,7 +107,10 @@ impl Process {
     pub(crate) fn start(engine: Engine, options: &Options) -> Result<Self, BoxError> {
         let launcher = &options.launcher;
         let (program, arguments): (PathBuf, &[&str]) = match engine {
-            Engine::Millstream => (std::env::current_exe()?, &[instance::ARGUMENT]),
+            Engine::Millstream => (
+                options.program.clone().unwrap_or(std::env::current_exe()?),
+                &[instance::ARGUMENT],
+            ),
             Engine::KafkaStreams => (launcher.into(), &["streams"]),
             Engine::Flink => (launcher.into(), &["flink", "rocksdb"]),
             Engine::FlinkHeap => (launcher.into(), &["flink", "hashmap"]),
@@ -125,6 +149,10 @@ impl Process {
         self.child.id()
     }
 
+    pub(crate) fn kill(&mut self) {
+        self.child.kill().and_then(|()| self.child.wait()).ok();
+    }
+
     pub(crate) fn send(&mut self, command: &str) -> Result<(), BoxError> {
         if std::mem::replace(&mut self.is_busy, true) {
             return Err("the engine hangs".into());
@@ -158,6 +186,6 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).ok();
+        self.kill();
     }
 }

@@ -29,8 +29,8 @@ pub(crate) enum Data {
     Profiles,
     /// Bids with a skewed choice of the keys of `Profiles`.
     Lookups,
-    /// Bids by visitor. Each 20,000 come from a new, skewed group of 1,000 visitors.
-    Visits,
+    /// Bids by visitor. Each run of `bids` comes from a new, skewed group of `visitors`.
+    Visits { bids: u64, visitors: u64 },
     /// Two days of payments, with this average number per card.
     Payments(u64),
     /// Ten minutes of orders with ascending IDs. The value is a deadline, which is earlier for odd IDs.
@@ -39,6 +39,10 @@ pub(crate) enum Data {
     Ticks,
     /// An hour of small records with timestamps in whole minutes. Each five minutes have 10,000 new keys.
     Clicks,
+    /// Every `step`th record of a series of text records, from the `first` on. The series has ten per millisecond.
+    Text { keys: u64, first: u64, step: u64 },
+    /// A row for each of this many keys of `Text`, before its first record.
+    Rows(u64),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -55,6 +59,7 @@ impl Data {
         match self {
             Self::Auctions => 3,
             Self::Bids => 46,
+            Self::Rows(_) => 0,
             _ => 1,
         }
     }
@@ -75,8 +80,8 @@ impl Data {
                 Self::Persons | Self::Auctions | Self::Bids => next(&mut events)?,
                 Self::Profiles => (random(n), next(&mut events)?.1, start + n / 100),
                 Self::Lookups => (random(skewed(n, records)), next(&mut events)?.1, start + HOUR + n / 100),
-                Self::Visits => (
-                    n / 20_000 * 1_000 + skewed(n, 1_000),
+                Self::Visits { bids, visitors } => (
+                    n / bids * visitors + skewed(n, visitors),
                     next(&mut events)?.1,
                     start + n / 10,
                 ),
@@ -94,6 +99,8 @@ impl Data {
                 }
                 Self::Orders => (n, number(start + (2 - n % 2) * HOUR), start + n * 10 * MINUTE / records),
                 Self::Ticks => (!n, number(start + 2 * HOUR), start + HOUR),
+                Self::Text { keys, first, step } => text(first + n * step, keys, start),
+                Self::Rows(_) => (n, format!("row-{n:046}").into_bytes(), start - MINUTE),
                 Self::Clicks => {
                     let (key, minute) = click(n, records);
                     (key, number(n), start + minute * MINUTE)
@@ -111,6 +118,19 @@ fn next(events: &mut EventGenerator) -> Result<Record, BoxError> {
         Event::Bid(bid) => (bid.auction, serde_json::to_vec(bid)?),
     };
     Ok((key as u64, value, event.timestamp()))
+}
+
+/// A sequence number, an amount and padding to 100 bytes. About 1 % are out of order, and 0.1 % are late for every window.
+fn text(n: u64, keys: u64, start: u64) -> Record {
+    let bits = random(n);
+    let mut value = format!("{n},{},", bits % 10_000).into_bytes();
+    value.extend((value.len()..100).map(|at| b'a' + (bits >> (at % 32) & 15) as u8));
+    let delay = match bits % 1024 {
+        0..10 => 1 + (bits >> 10) % 512,
+        10 => 20_000,
+        _ => 0,
+    };
+    ((bits >> 20) % keys, value, start + n / 10 - delay)
 }
 
 fn click(n: u64, records: u64) -> (u64, u64) {

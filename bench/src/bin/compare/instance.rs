@@ -6,7 +6,7 @@ use std::{
 
 use millstream::prelude::*;
 
-use crate::{engine::Job, topologies};
+use crate::{bare, engine::Job, topologies};
 
 /// Starts this program as an engine.
 pub(crate) const ARGUMENT: &str = "instance";
@@ -31,7 +31,12 @@ fn config(job: &Job) -> millstream::Result<StreamsConfig> {
     config
         .bootstrap_servers(&job.bootstrap)
         .state_dir(&job.state_dir)
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .processing_guarantee(if job.exactly_once {
+            ProcessingGuarantee::ExactlyOnce
+        } else {
+            ProcessingGuarantee::AtLeastOnce
+        })
+        .client(job.client.into())
         .commit_interval(millis(job.commit_ms))
         .commit_when_idle(job.commit_when_idle)
         .stream_threads(job.threads.into())
@@ -50,7 +55,11 @@ fn run() -> Result<(), BoxError> {
             .try_for_each(|line| sender.send(line))
     });
     let job: Job = serde_json::from_str(&commands.recv()?)?;
+    if job.bare {
+        return bare::serve(&job, &commands);
+    }
     let runtime = tokio::runtime::Runtime::new()?;
+    let is_restart = job.state_dir.read_dir().is_ok_and(|mut files| files.next().is_some());
     let app = runtime.block_on(KafkaStreams::with_config(config(&job)?).start(topologies::build(&job)?))?;
     let handle = app.handle();
     handle.pause()?;
@@ -62,8 +71,9 @@ fn run() -> Result<(), BoxError> {
         std::thread::sleep(if job.threads == 1 { POLL } else { seconds(1) });
         runtime.block_on(app.until_running(TIMEOUT))?;
     }
-    println!("ok {} records", app.metrics().records_restored);
-    let (mut commits, mut processed) = (Commits::new(&app), 0);
+    println!("ok {}", app.metrics().records_restored);
+    // A restarted instance receives its tasks immediately, so it may process records before the pause.
+    let (mut commits, mut processed) = (Commits::new(&app), if is_restart { u64::MAX } else { 0 });
     loop {
         commits.observe(&app)?;
         let command = match commands.recv_timeout(POLL) {

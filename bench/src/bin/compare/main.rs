@@ -1,5 +1,6 @@
 //! Runs the same workloads on Millstream, Kafka Streams and Flink, and compares their costs and outputs.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
+mod bare;
 mod broker;
 mod digest;
 mod engine;
@@ -7,11 +8,12 @@ mod harness;
 mod input;
 mod instance;
 mod latency;
+mod measurement;
 mod options;
 mod relay;
 mod report;
+mod small;
 mod topologies;
-mod usage;
 mod workloads;
 
 use clap::Parser;
@@ -25,7 +27,9 @@ fn main() -> Result<(), BoxError> {
     match std::env::args().nth(1).as_deref() {
         Some(instance::ARGUMENT) => return instance::serve(),
         Some(latency::ARGUMENT) => return latency::run(),
-        _ => {}
+        Some("consume") => return small::consume::run(),
+        Some(suite) if !suite.starts_with('-') => {}
+        _ => return small::run(),
     }
     let options = Options::parse();
     let workloads = options.workloads()?;

@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf, time::Duration};
 use clap::{Parser, ValueEnum, value_parser};
 
 use crate::{
-    engine::Engine,
+    engine::{Client, Engine},
     input::{Data, PROFILE_BYTES},
     workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, SCALING, Workload},
 };
@@ -88,6 +88,19 @@ pub(crate) struct Options {
     /// The script that starts the Java engines.
     #[arg(long, default_value = "bench/compare/run")]
     pub(crate) launcher: PathBuf,
+    /// Marks the suite with small records, which has no lead-in. Only it sets the following fields.
+    #[arg(skip)]
+    pub(crate) small_records: bool,
+    #[arg(skip)]
+    pub(crate) at_least_once: bool,
+    #[arg(skip)]
+    pub(crate) client: Client,
+    /// Another build of this program, which runs Millstream.
+    #[arg(skip)]
+    pub(crate) program: Option<PathBuf>,
+    /// A plain loop over the client replaces Millstream.
+    #[arg(skip)]
+    pub(crate) bare: bool,
 }
 
 impl Options {
@@ -131,7 +144,7 @@ impl Options {
     }
 
     pub(crate) fn timeout(&self, workload: &Workload, records: u64) -> Duration {
-        let default = (60 * records.div_ceil(workload.records)).max(records / 20_000);
+        let default = (60 * records.div_ceil(workload.records).max(1)).max(records / 20_000);
         Duration::from_secs(self.timeout_seconds.map_or(default, u64::from))
     }
 }

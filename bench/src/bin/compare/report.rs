@@ -16,11 +16,17 @@ pub(crate) struct Sample {
     pub(crate) broker_mb: f64,
     pub(crate) disk_mb: f64,
     pub(crate) state_mb: f64,
+    /// The time until all tasks ran.
+    pub(crate) startup_s: f64,
+    /// CPU time from before the start of the job until it has closed.
+    pub(crate) job_cpu_s: f64,
+    /// The median, the 99th percentile and the maximum.
+    pub(crate) latency_ms: [f64; 3],
     pub(crate) note: String,
 }
 
 impl Sample {
-    fn cpu_us(&self) -> f64 {
+    pub(crate) fn cpu_us(&self) -> f64 {
         self.cpu_s / self.records * 1e6
     }
 
@@ -28,9 +34,15 @@ impl Sample {
         100.0 * self.jit_s / self.cpu_s
     }
 
-    fn rate(&self) -> f64 {
+    pub(crate) fn rate(&self) -> f64 {
         self.records / self.seconds
     }
+}
+
+pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<_> = values.collect();
+    values.sort_by(f64::total_cmp);
+    f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
 }
 
 pub(crate) struct Run {
@@ -51,9 +63,7 @@ struct Row {
 
 impl Row {
     fn median(&self, figure: impl Fn(&Sample) -> f64) -> f64 {
-        let mut values: Vec<_> = self.samples.iter().map(figure).collect();
-        values.sort_by(f64::total_cmp);
-        f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2])
+        median(self.samples.iter().map(figure))
     }
 
     fn ratio(&self, other: &Self, figure: fn(&Sample) -> f64) -> f64 {
@@ -251,7 +261,10 @@ mod tests {
             cpu_s,
             ..Sample::default()
         }];
-        let digest = Digest { results, checksum: 0 };
+        let digest = Digest {
+            results,
+            ..Digest::default()
+        };
         report.add(
             &REAL[0],
             engine,

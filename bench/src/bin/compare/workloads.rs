@@ -6,6 +6,17 @@ use crate::{
     options::Options,
 };
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Measure {
+    /// The processing of a backlog.
+    Processing,
+    /// A start without local state, after the backlog.
+    Restoration,
+    /// A start after `kill -9` in the middle of the backlog.
+    Restart,
+    Latency,
+}
+
 pub(crate) struct Workload {
     pub(crate) name: &'static str,
     pub(crate) topology: &'static str,
@@ -16,6 +27,7 @@ pub(crate) struct Workload {
     pub(crate) second_stage: Option<(&'static str, Data)>,
     pub(crate) compression: &'static str,
     pub(crate) output: Output,
+    pub(crate) measure: Measure,
     /// For a workload that only Millstream runs: the number of results for a number of records.
     pub(crate) alone: Option<fn(u64) -> u64>,
     /// The workload whose CPU time and rate this one's are compared with.
@@ -26,7 +38,7 @@ pub(crate) struct Workload {
     pub(crate) vary: Option<fn(&mut Options)>,
 }
 
-const fn workload(name: &'static str, inputs: &'static [Data], records: u64, output: Output) -> Workload {
+pub(crate) const fn workload(name: &'static str, inputs: &'static [Data], records: u64, output: Output) -> Workload {
     Workload {
         name,
         topology: name,
@@ -35,6 +47,7 @@ const fn workload(name: &'static str, inputs: &'static [Data], records: u64, out
         second_stage: None,
         compression: "lz4",
         output,
+        measure: Measure::Processing,
         alone: None,
         baseline: None,
         once: false,
@@ -52,7 +65,15 @@ const TABLE: Workload = Workload {
     ..workload("table", &[Profiles], 320_000, Stream)
 };
 const FOREIGN_KEY: Workload = workload("foreign-key", &[Persons, Auctions], 80_000, Table);
-const SESSIONS: Workload = workload("sessions", &[Visits], 80_000, Table);
+const SESSIONS: Workload = workload("sessions", &[FEW_VISITORS], 80_000, Table);
+const FEW_VISITORS: Data = Visits {
+    bids: 20_000,
+    visitors: 1_000,
+};
+const MANY_VISITORS: Data = Visits {
+    bids: 55_556,
+    visitors: 5_000,
+};
 
 pub(crate) const REAL: &[Workload] = &[
     workload("q1", &[Bids], 1_000_000, Stream),
@@ -67,6 +88,10 @@ pub(crate) const REAL: &[Workload] = &[
     TABLE,
     FOREIGN_KEY,
     SESSIONS,
+    Workload {
+        topology: "sessions",
+        ..workload("many-sessions", &[MANY_VISITORS], 500_000, Table)
+    },
 ];
 
 pub(crate) const FEATURES: &[Workload] = &[
@@ -199,8 +224,9 @@ impl Workload {
     /// Divides the records among the inputs so that all cover the same period.
     pub(crate) fn shares(&self, records: u64) -> impl Iterator<Item = (Data, u64)> {
         let total: u64 = self.inputs.iter().map(|data| data.proportion()).sum();
-        self.inputs
-            .iter()
-            .map(move |&data| (data, records * data.proportion() / total))
+        self.inputs.iter().map(move |&data| match data {
+            Data::Rows(keys) => (data, keys),
+            _ => (data, records * data.proportion() / total),
+        })
     }
 }

@@ -14,6 +14,8 @@ use millstream::{
 use crate::input::random;
 
 const CARDS: u64 = 1_000;
+/// Unmeasured load after the measured period.
+const LEAD_OUT: Duration = Duration::from_millis(300);
 
 pub(super) type Client = Requester<i64, i64, i64>;
 
@@ -40,11 +42,18 @@ fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)
 }
 
 pub(super) struct Load {
-    pub(super) rate: u32,
-    pub(super) repartitions: usize,
+    rate: u32,
+    /// The number of running sums between a request and its reply.
+    sums: usize,
     /// Since the start.
     pub(super) measured: Range<Duration>,
-    pub(super) length: Duration,
+}
+
+impl Load {
+    pub(super) fn new(rate: u32, sums: usize, lead_in: Duration, length: u64) -> Self {
+        let measured = lead_in..lead_in + seconds(length);
+        Self { rate, sums, measured }
+    }
 }
 
 /// Returns the sorted latencies of the measured period. Fails unless every reply is the model's.
@@ -53,9 +62,9 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
         .worker_threads(1)
         .enable_time()
         .build()?;
-    let mut model = Model(vec![vec![0; CARDS as usize]; load.repartitions + 1]);
+    let mut model = Model(vec![vec![0; CARDS as usize]; load.sums]);
     let mut calls = Vec::new();
-    for (n, at) in schedule(load.rate, load.length) {
+    for (n, at) in schedule(load.rate, load.measured.end + LEAD_OUT) {
         // Tokio's timers would round up to a millisecond.
         thread::sleep((start + at).saturating_duration_since(Instant::now()));
         let (card, cents) = (random(n) % CARDS, (n % 10_000).cast_signed());

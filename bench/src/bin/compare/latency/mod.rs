@@ -3,13 +3,13 @@ mod caller;
 mod options;
 
 use std::{
-    collections::HashMap,
     thread,
     time::{Duration, Instant},
 };
 
 use clap::Parser;
 use millstream::prelude::*;
+use millstream_bench::usage::{Usage, resident_mib};
 use millstream_test_broker::ServerConfig;
 
 use self::{
@@ -18,18 +18,20 @@ use self::{
 };
 use crate::{
     broker::Broker,
-    engine::{Engine, Job, Process},
+    digest::Output,
+    engine::Engine,
     harness::Harness,
+    measurement::Measurement,
     options::Options as Common,
-    usage::Usage,
+    report::Sample,
+    workloads::{Measure, workload},
 };
 
 /// Selects this benchmark.
 pub(crate) const ARGUMENT: &str = "latency";
 const PARTITIONS: u16 = 6;
-/// Unmeasured load before and after the measured period.
+/// Unmeasured load before the measured period.
 const LEAD_IN: Duration = Duration::from_millis(1_200);
-const LEAD_OUT: Duration = Duration::from_millis(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const HEADER: &str = "| Brokers | Requests/s | Topology | Engine | Commits | p50 ms | p99 ms | Max ms | Engine cores (JIT) | \
                       Broker cores (JIT) |\n|---|---|---|---|---|---|---|---|---|---|";
@@ -57,13 +59,10 @@ struct Measured {
 }
 
 /// The cases of one cluster.
-struct Runner<'a> {
+struct Runner<'a, 'h> {
     options: &'a Options,
     common: &'a Common,
-    broker: &'a mut Broker,
-    /// Kafka Streams keeps its JVM, to stay warm.
-    jvms: &'a mut HashMap<Engine, Process>,
-    jobs: u32,
+    harness: &'a mut Harness<'h>,
 }
 
 pub(crate) fn run() -> Result<(), BoxError> {
@@ -73,24 +72,26 @@ pub(crate) fn run() -> Result<(), BoxError> {
     }
     let runs = options.backlog_runs.max(1).to_string();
     let common = Common::parse_from(["compare", "backlog", "--runs", &runs, "--minutes", "60"]);
-    let (mut jvms, mut table, mut backlog) = (HashMap::new(), vec![HEADER.to_owned()], None);
+    let (mut previous, mut table, mut backlog) = (None::<Harness<'_>>, vec![HEADER.to_owned()], None);
     for &brokers in &options.brokers {
-        let mut broker = Broker::start(PARTITIONS, brokers.into(), |config| tuned(config, brokers, &options))?;
+        // Kafka Streams keeps its JVM from one cluster to the next, to stay warm.
+        let jvms = previous.map(|harness| harness.jvms).unwrap_or_default();
+        let broker = Broker::start(PARTITIONS, brokers.into(), |config| tuned(config, brokers, &options))?;
+        let mut harness = Harness::start(&common, &[], broker)?;
+        harness.jvms = jvms;
         let mut runner = Runner {
             options: &options,
             common: &common,
-            broker: &mut broker,
-            jvms: &mut jvms,
-            jobs: 0,
+            harness: &mut harness,
         };
         runner.warm_up(options.warm_up_seconds / u64::from(brokers))?;
         for &rate in &options.rates {
             table.extend(runner.measure_rows(rate)?);
         }
         if backlog.is_none() && options.backlog_runs > 0 {
-            let workloads = common.workloads()?;
-            backlog = Some(Harness::start(&common, &workloads, broker)?.run_all(&workloads));
+            backlog = Some(harness.run_all(&common.workloads()?));
         }
+        previous = Some(harness);
     }
     println!(
         "\n{}\n\nEvery reply was as expected. A latency of {TIMEOUT:?} is a timeout.",
@@ -113,7 +114,7 @@ fn tuned(config: ServerConfig, brokers: u16, options: &Options) -> ServerConfig 
     properties.fold(config, |config, (name, value)| config.property(name, value))
 }
 
-impl Runner<'_> {
+impl Runner<'_, '_> {
     /// Runs the transaction code of the brokers, and Kafka Streams, until they are compiled.
     fn warm_up(&mut self, seconds: u64) -> Result<(), BoxError> {
         let engines = &self.options.engines;
@@ -158,81 +159,92 @@ impl Runner<'_> {
     }
 
     fn measure(&mut self, case: Case) -> Result<Measured, BoxError> {
-        let (engine, state) = (case.engine(), tempfile::tempdir()?);
-        self.jobs += 1;
-        let id = format!("latency{}-{}", self.jobs, case.row.topology());
-        let job = Job {
-            topology: case.row.topology().to_owned(),
-            bootstrap: self.broker.bootstrap(None),
-            inputs: vec![format!("{id}-in")],
-            output: format!("{id}-out"),
-            id,
-            state_dir: state.path().to_owned(),
-            compression: "none".to_owned(),
-            threads: 1,
-            commit_ms: case.commit_ms.unwrap_or(self.common.commit_ms),
-            commit_when_idle: case.commit_ms.is_none(),
-            state_bytes: self.common.state_mib << 20,
-            // A record cache would merge requests.
-            cache_bytes: 0,
-            lead_in: 0,
-        };
-        self.broker.create(&job.inputs[0])?;
-        self.broker.create(&job.output)?;
-        let mut process = match self.jvms.remove(&engine) {
-            Some(process) => process,
-            None => Process::start(engine, self.common)?,
-        };
-        process.call(&serde_json::to_string(&job)?, TIMEOUT)?;
-        process.call("resume", TIMEOUT)?;
-        let measured =
-            (self.apply_load(case, &job, process.id())).map_err(|e| format!("{} on {engine}: {e}", job.id))?;
-        println!("{} {}", measured.line, process.call("finish", TIMEOUT)?);
-        process.call("stop", TIMEOUT)?;
-        if engine != Engine::Millstream {
-            self.jvms.insert(engine, process);
-        }
-        self.broker.delete_topics_of(&job)?;
-        Ok(measured)
-    }
-
-    fn apply_load(&self, case: Case, job: &Job, pid: u32) -> Result<Measured, BoxError> {
-        let client: caller::Client = self.broker.cluster.requester(&job.inputs[0], &job.output)?;
-        let client = client
-            .max_pending(usize::MAX)
-            .max_pending_bytes(1 << 30)
-            .timeout(TIMEOUT);
-        let load = Load {
-            rate: case.rate,
-            repartitions: case.row.repartitions(),
-            measured: LEAD_IN..LEAD_IN + seconds(case.seconds),
-            length: LEAD_IN + seconds(case.seconds) + LEAD_OUT,
-        };
-        let (brokers, start) = (self.broker.pids(), Instant::now());
-        let usage_at = |at: Duration| -> Result<_, BoxError> {
-            thread::sleep((start + at).saturating_duration_since(Instant::now()));
-            Ok([cpu_and_jit_s(&[pid])?, cpu_and_jit_s(&brokers)?])
-        };
-        let (before, after, latencies) = thread::scope(|scope| {
-            let calls = scope.spawn(|| caller::call(&client, &load, start));
-            (usage_at(load.measured.start), usage_at(load.measured.end), calls.join())
-        });
-        let (before, after, latencies) = (before?, after?, latencies.map_err(|_| "the caller has panicked")??);
-        let last = latencies.len().checked_sub(1).ok_or("no request was measured")?;
-        let ms = [50, 99, 100].map(|percent| latencies[last * percent / 100].as_secs_f64() * 1e3);
-        let [engine_cores, broker_cores] = [0, 1].map(|of| {
-            let [cpu, jit] = [0, 1].map(|part| (after[of][part] - before[of][part]) / case.seconds as f64);
-            format!("{cpu:.2} ({jit:.2})")
-        });
+        let (engine, topology, mut common) = (case.engine(), case.row.topology(), self.common.clone());
+        common.commit_ms = case.commit_ms.unwrap_or(common.commit_ms);
+        common.commit_when_idle = case.commit_ms.is_none();
+        // A record cache would merge requests.
+        common.cache_mib = 0;
+        let load = Load::new(case.rate, case.row.repartitions() + 1, LEAD_IN, case.seconds);
+        let (sample, brokers) = measure(self.harness, &common, engine, topology, &load)?;
+        let [engine_cores, broker_cores] = [[sample.cpu_s, sample.jit_s], brokers]
+            .map(|[cpu, jit]| format!("{:.2} ({:.2})", cpu / sample.seconds, jit / sample.seconds));
         let commits = case.commit_ms.map_or("when idle".to_owned(), |ms| format!("{ms} ms"));
-        let (size, rate, topology, engine) = (brokers.len(), case.rate, &job.topology, case.engine());
-        let [p50, p99, max] = ms;
+        let (size, rate, ms @ [p50, p99, max]) = (self.harness.broker.pids().len(), case.rate, sample.latency_ms);
         let line = format!(
             "| {size} | {rate} | `{topology}` | {engine} | {commits} | {p50:.1} | {p99:.1} | {max:.0} | {engine_cores} | \
              {broker_cores} |"
         );
+        println!("{line} {}", sample.note);
         Ok(Measured { case, ms, line })
     }
+}
+
+/// Measures a topology that forwards each record unchanged. The long lead-in is its warm-up.
+pub(crate) fn echo(
+    harness: &mut Harness<'_>,
+    common: &Common,
+    engine: Engine,
+    rate: u32,
+    length: u64,
+) -> Result<Sample, BoxError> {
+    let (sample, _) = measure(
+        harness,
+        common,
+        engine,
+        "echo",
+        &Load::new(rate, 0, seconds(10), length),
+    )?;
+    if sample.latency_ms[2] >= TIMEOUT.as_secs_f64() * 1e3 {
+        return Err(format!("{engine} has not forwarded every record within {TIMEOUT:?}").into());
+    }
+    Ok(sample)
+}
+
+/// Also returns the CPU and JIT seconds of the brokers.
+fn measure(
+    harness: &mut Harness<'_>,
+    common: &Common,
+    engine: Engine,
+    topology: &'static str,
+    load: &Load,
+) -> Result<(Sample, [f64; 2]), BoxError> {
+    let mut workload = workload(topology, &[], 1, Output::Stream);
+    (workload.measure, workload.compression) = (Measure::Latency, "none");
+    let mut brokers = [0.0; 2];
+    let outcome = harness.run_job(common, &workload, engine, &[], |run| {
+        let mut sample = run.start()?;
+        run.process.call("resume", TIMEOUT)?;
+        brokers = apply_load(run, load, &mut sample)?;
+        sample.note = run.process.call("finish", TIMEOUT)?;
+        Ok(vec![sample])
+    });
+    let (mut samples, _) = outcome.map_err(|error| format!("{topology} on {engine}: {error}"))?;
+    Ok((samples.remove(0), brokers))
+}
+
+fn apply_load(run: &Measurement<'_>, load: &Load, sample: &mut Sample) -> Result<[f64; 2], BoxError> {
+    let client: caller::Client = run.broker.cluster.requester(&run.job.inputs[0], &run.job.output)?;
+    let client = client
+        .max_pending(usize::MAX)
+        .max_pending_bytes(1 << 30)
+        .timeout(TIMEOUT);
+    let (pid, brokers, start) = (run.process.id(), run.broker.pids(), Instant::now());
+    let usage_at = |at: Duration| -> Result<_, BoxError> {
+        thread::sleep((start + at).saturating_duration_since(Instant::now()));
+        Ok([cpu_and_jit_s(&[pid])?, cpu_and_jit_s(&brokers)?])
+    };
+    let (before, after, latencies) = thread::scope(|scope| {
+        let calls = scope.spawn(|| caller::call(&client, load, start));
+        (usage_at(load.measured.start), usage_at(load.measured.end), calls.join())
+    });
+    let (before, after, latencies) = (before?, after?, latencies.map_err(|_| "the caller has panicked")??);
+    let last = latencies.len().checked_sub(1).ok_or("no request was measured")?;
+    let [engine, brokers] = [0, 1].map(|of| [0, 1].map(|part| after[of][part] - before[of][part]));
+    [sample.cpu_s, sample.jit_s] = engine;
+    sample.latency_ms = [50, 99, 100].map(|percent| latencies[last * percent / 100].as_secs_f64() * 1e3);
+    sample.seconds = load.measured.end.saturating_sub(load.measured.start).as_secs_f64();
+    sample.peak_mib = sample.peak_mib.max(resident_mib(pid)?);
+    Ok(brokers)
 }
 
 fn cpu_and_jit_s(pids: &[u32]) -> Result<[f64; 2], BoxError> {

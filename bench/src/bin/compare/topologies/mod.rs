@@ -3,6 +3,7 @@ pub(crate) mod features;
 mod model;
 mod real;
 mod requests;
+pub(crate) mod small;
 
 use millstream::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
@@ -38,7 +39,7 @@ pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
         "two" => requests::sums(&app, 2),
         "slack" => requests::ordered_sums(&app, EventTime::ordered().slack(seconds(5))),
         "strict" => requests::ordered_sums(&app, EventTime::ordered()),
-        unknown => return Err(format!("unknown topology {unknown}").into()),
+        _ => small::build(&app)?,
     }
     Ok(app.builder.build()?)
 }

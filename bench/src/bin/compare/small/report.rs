@@ -2,33 +2,28 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use serde_json::Value;
+use crate::{
+    report::{Sample, median},
+    workloads::Measure,
+};
 
-use super::engines::Run;
-use super::workload::Measure;
-use crate::bench::statistics::median;
+type Field = fn(&Sample) -> f64;
 
 /// One engine's runs.
 struct Column {
     engine: String,
-    runs: Vec<Value>,
+    runs: Vec<Sample>,
     /// The digests of their outputs; more than one if the runs disagree.
     digests: BTreeSet<String>,
 }
 
 impl Column {
-    /// Returns the value of each run, or none if a run lacks the field.
-    fn values(&self, field: &str) -> Vec<f64> {
-        let values: Option<_> = self.runs.iter().map(|run| run[field].as_f64()).collect();
-        values.unwrap_or_default()
+    fn get(&self, field: Field) -> f64 {
+        median(self.runs.iter().map(field))
     }
 
-    fn get(&self, field: &str) -> f64 {
-        median(&self.values(field)).unwrap_or(f64::NAN)
-    }
-
-    fn range(&self, field: &str) -> String {
-        let extreme = |pick| self.values(field).into_iter().fold(f64::NAN, pick);
+    fn range(&self, field: Field) -> String {
+        let extreme = |pick| self.runs.iter().map(field).fold(f64::NAN, pick);
         let [low, high] = [f64::min, f64::max].map(extreme);
         format!("{low:.2}–{high:.2}")
     }
@@ -40,94 +35,46 @@ impl Column {
 
 /// The results of all engines for one workload and guarantee. The first engine is the baseline.
 pub(crate) struct Round {
-    workload: String,
-    mode: String,
-    measure: Measure,
+    pub(crate) title: String,
+    metrics: &'static [Metric],
     columns: Vec<Column>,
 }
 
-/// A metric in the peer's JSON output.
-struct Metric {
-    field: &'static str,
-    title: &'static str,
-    /// The label of its ratio to the baseline.
-    ratio: Option<&'static str>,
-}
+/// A value, its title, and the label of its ratio to the baseline.
+struct Metric(Field, &'static str, Option<&'static str>);
 
-const fn metric(field: &'static str, title: &'static str, ratio: &'static str) -> Metric {
-    Metric {
-        field,
-        title,
-        ratio: Some(ratio),
-    }
-}
-
-const MEMORY: Metric = metric("peak_rss_mib", "peak memory MiB", "memory_ratio");
-const STARTUP: Metric = metric("startup_ms", "start-up ms", "startup_ratio");
-
-const PROCESSING: [Metric; 5] = [
-    metric("steady_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
-    metric("steady_records_per_s", "records/s", "rate_ratio"),
-    MEMORY,
-    STARTUP,
-    Metric {
-        field: "running_to_closed_cpu_s_per_million",
-        title: "CPU s, with start and close",
-        ratio: None,
-    },
-];
-const RESTORING: [Metric; 5] = [
-    metric("restore_cpu_s_per_million", "CPU s per million", "cpu_ratio"),
-    metric("restore_records_per_s", "records/s", "rate_ratio"),
-    MEMORY,
-    STARTUP,
-    Metric {
-        field: "restored_records",
-        title: "records read back",
-        ratio: None,
-    },
-];
-const RESTARTING: [Metric; 3] = [
-    metric("startup_cpu_s", "CPU s until RUNNING", "cpu_ratio"),
-    MEMORY,
-    STARTUP,
-];
-const LATENCY: [Metric; 5] = [
-    metric("cpu_share", "cores in use", "cpu_ratio"),
-    metric("p50_ms", "p50 ms", "p50_ratio"),
-    metric("p99_ms", "p99 ms", "p99_ratio"),
-    MEMORY,
-    STARTUP,
-];
-
-impl Measure {
-    fn metrics(self) -> &'static [Metric] {
-        match self {
-            Self::Processing => &PROCESSING,
-            Self::Restoring => &RESTORING,
-            Self::Restarting => &RESTARTING,
-            Self::Latency => &LATENCY,
-        }
-    }
-}
+const CPU: Metric = Metric(Sample::cpu_us, "CPU s per million", Some("cpu_ratio"));
+const RATE: Metric = Metric(Sample::rate, "records/s", Some("rate_ratio"));
+const MEMORY: Metric = Metric(|s| s.peak_mib, "peak memory MiB", Some("memory_ratio"));
+const STARTUP: Metric = Metric(|s| s.startup_s * 1e3, "start-up ms", Some("startup_ratio"));
+const JOB_CPU: Metric = Metric(|s| s.job_cpu_s / s.records * 1e6, "CPU s, with start and close", None);
+const RESTORED: Metric = Metric(|s| s.records, "records read back", None);
+const STARTUP_CPU: Metric = Metric(|s| s.cpu_s, "CPU s until RUNNING", Some("cpu_ratio"));
+const CORES: Metric = Metric(|s| s.cpu_s / s.seconds, "cores in use", Some("cpu_ratio"));
+const P50: Metric = Metric(|s| s.latency_ms[0], "p50 ms", Some("p50_ratio"));
+const P99: Metric = Metric(|s| s.latency_ms[1], "p99 ms", Some("p99_ratio"));
 
 impl Round {
-    pub(crate) fn new(run: &Run<'_>) -> Self {
+    pub(crate) fn new(title: String, measure: Measure) -> Self {
         Self {
-            workload: run.data.name.clone(),
-            mode: run.mode.to_owned(),
-            measure: run.measure,
+            title,
+            metrics: match measure {
+                Measure::Processing => &[CPU, RATE, MEMORY, STARTUP, JOB_CPU],
+                Measure::Restoration => &[CPU, RATE, MEMORY, STARTUP, RESTORED],
+                Measure::Restart => &[STARTUP_CPU, MEMORY, STARTUP],
+                Measure::Latency => &[CORES, P50, P99, MEMORY, STARTUP],
+            },
             columns: Vec::new(),
         }
     }
 
-    pub(crate) fn add(&mut self, engine: String, metrics: Value, digest: String) {
+    pub(crate) fn add(&mut self, engine: &str, metrics: Sample, digest: String) {
         if let Some(column) = self.columns.iter_mut().find(|column| column.engine == engine) {
             column.runs.push(metrics);
             column.digests.insert(digest);
         } else {
             self.columns.push(Column {
-                engine,
+                engine: engine.to_owned(),
                 runs: vec![metrics],
                 digests: [digest].into(),
             });
@@ -151,12 +98,12 @@ impl Round {
         for column in &self.columns {
             let _ = write!(text, "{:>16}", column.engine);
         }
-        for Metric { field, title, .. } in self.measure.metrics() {
+        for (index, &Metric(field, title, _)) in self.metrics.iter().enumerate() {
             let _ = write!(text, "\n{title:<28}");
             for column in &self.columns {
                 let _ = write!(text, "{:>16.2}", column.get(field));
             }
-            if *field == self.measure.metrics()[0].field && self.columns.iter().any(|column| column.runs.len() > 1) {
+            if index == 0 && self.columns.iter().any(|column| column.runs.len() > 1) {
                 let _ = write!(text, "\n{:<28}", "  range");
                 for column in &self.columns {
                     let _ = write!(text, "{:>16}", column.range(field));
@@ -182,13 +129,13 @@ impl Round {
     }
 
     fn line(&self, theirs: &Column, ours: &Column) -> String {
-        let mut line = format!("{} {}", self.workload, self.mode);
+        let mut line = self.title.clone();
         if ours.engine != "Millstream" {
             let _ = write!(line, " ({})", ours.engine);
         }
-        for Metric { field, ratio, .. } in self.measure.metrics() {
+        for &Metric(field, _, ratio) in self.metrics {
             let Some(ratio) = ratio else { continue };
-            let digits = if *ratio == "rate_ratio" { 1 } else { 2 };
+            let digits = if ratio == "rate_ratio" { 1 } else { 2 };
             let _ = write!(line, " {ratio}={:.digits$}", ours.get(field) / theirs.get(field));
         }
         let equal = if self.equals_first(ours) { "yes" } else { "no" };
@@ -200,23 +147,23 @@ impl Round {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
-    fn metrics(cpu: f64, rate: f64, memory: f64, startup: f64) -> Value {
-        json!({"steady_cpu_s_per_million": cpu, "steady_records_per_s": rate,
-            "peak_rss_mib": memory, "startup_ms": startup})
+    fn metrics(cpu_s: f64, rate: f64, peak_mib: f64, startup_s: f64) -> Sample {
+        Sample {
+            records: 1e6,
+            seconds: 1e6 / rate,
+            cpu_s,
+            peak_mib,
+            startup_s,
+            ..Sample::default()
+        }
     }
 
     fn round(digest: &str) -> Round {
-        let mut round = Round {
-            workload: "relay".to_owned(),
-            mode: "eos".to_owned(),
-            measure: Measure::Processing,
-            columns: Vec::new(),
-        };
-        round.add("Kafka Streams".into(), metrics(2.0, 100.0, 400.0, 1000.0), "1 a".into());
-        round.add("Millstream".into(), metrics(0.82, 190.0, 20.0, 100.0), digest.into());
-        round.add("with rdkafka".into(), metrics(1.0, 100.0, 40.0, 100.0), "1 a".into());
+        let mut round = Round::new("relay eos".to_owned(), Measure::Processing);
+        round.add("Kafka Streams", metrics(2.0, 100.0, 400.0, 1000.0), "1 a".into());
+        round.add("Millstream", metrics(0.82, 190.0, 20.0, 100.0), digest.into());
+        round.add("with rdkafka", metrics(1.0, 100.0, 40.0, 100.0), "1 a".into());
         round
     }
 
@@ -231,11 +178,11 @@ mod tests {
     fn several_runs_give_medians_and_every_output_must_be_equal() {
         let mut round = round("1 a");
         for cpu in [0.5, 9.0] {
-            round.add("Millstream".into(), metrics(cpu, 190.0, 20.0, 100.0), "1 a".into());
+            round.add("Millstream", metrics(cpu, 190.0, 20.0, 100.0), "1 a".into());
         }
         assert!(round.lines().starts_with("relay eos cpu_ratio=0.41 "));
         assert!(round.table().contains("0.50–9.00") && round.is_equal());
-        round.add("Millstream".into(), metrics(1.0, 190.0, 20.0, 100.0), "1 b".into());
+        round.add("Millstream", metrics(1.0, 190.0, 20.0, 100.0), "1 b".into());
         assert!(!round.is_equal() && round.table().contains("Millstream differs: 1 a or 1 b"));
     }
 

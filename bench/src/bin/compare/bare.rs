@@ -1,0 +1,158 @@
+//! Plain loops over a Kafka client, which show the overhead of the runtime and the cost of each client.
+use std::{
+    sync::{Arc, mpsc::Receiver},
+    thread,
+    time::Instant,
+};
+
+use millstream::{
+    cluster::{
+        Cluster, ConsumerConfig, Fetched, GroupIdentity, Isolation, OffsetToCommit, Producer, ProducerConfig,
+        ProducerRecord, RecordBatch, Sent, StartOffset, Step, TopicPartition,
+    },
+    prelude::*,
+};
+
+use crate::{
+    broker::{TIMEOUT, Unpark},
+    engine::Job,
+    topologies::small::{passes, triple},
+};
+
+/// The number of records that a task takes per batch.
+const BATCH: usize = 1000;
+
+/// Follows the commands in [`crate::engine`], and does all its work in `finish`.
+pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxError> {
+    let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &[])?;
+    let config = ProducerConfig {
+        client_id: job.id.clone(),
+        transactional_id: job.exactly_once.then(|| job.id.clone()),
+        transaction_timeout: TIMEOUT,
+    };
+    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(Unpark::current())));
+    let mut producer = producer.transpose()?;
+    if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
+        until_done(|| producer.poll_init_transactions())?;
+    }
+    println!("ok");
+    for command in commands {
+        match (command.as_str(), &mut producer) {
+            ("finish", None) => println!("ok {:016x}", checksum(job, &cluster)?),
+            ("finish", Some(producer)) => relay(job, &cluster, producer.as_mut()).map(|()| println!("ok"))?,
+            _ => println!("ok"),
+        }
+    }
+    Ok(())
+}
+
+/// Reads the input to its end.
+fn read(
+    job: &Job,
+    cluster: &KafkaCluster,
+    mut each: impl FnMut(&TopicPartition, &dyn RecordBatch) -> Result<(), BoxError>,
+) -> Result<(), BoxError> {
+    let (client_id, isolation) = (job.id.clone(), Isolation::ReadCommitted);
+    let mut admin = cluster.admin(&client_id)?;
+    let partitions = admin.partitions(&job.inputs, TIMEOUT)?;
+    let bounds = admin.offsets(&partitions, isolation, TIMEOUT)?;
+    let mut unread = usize::try_from(bounds.iter().map(|(start, end)| end - start).sum::<i64>())?;
+    let mut consumer = cluster.consumer(&ConsumerConfig { client_id, isolation }, Arc::new(Unpark::current()))?;
+    for partition in &partitions {
+        consumer.assign(partition, StartOffset::Earliest)?;
+    }
+    while unread > 0 {
+        let before = unread;
+        for partition in &partitions {
+            if let Fetched::Records(batch) = consumer.fetch(partition, BATCH)? {
+                each(partition, batch.as_ref())?;
+                unread -= batch.len();
+            }
+        }
+        consumer.serve()?;
+        if unread == before {
+            thread::park_timeout(millis(10));
+        }
+    }
+    Ok(())
+}
+
+/// Reads too little of each record to add to the cost. The result does not depend on the order of partitions.
+fn checksum(job: &Job, cluster: &KafkaCluster) -> Result<u64, BoxError> {
+    let mut sum = 0_u64;
+    read(job, cluster, |_, batch| {
+        for record in (0..batch.len()).map(|index| batch.get(index)) {
+            let length = |part: Option<&[u8]>| part.map_or(1, |part| part.len() as u64 + 2);
+            let last = record.value.and_then(<[u8]>::last).copied().unwrap_or_default();
+            let one =
+                length(record.key) ^ length(record.value) << 8 ^ (record.timestamp as u64) << 20 ^ u64::from(last);
+            sum = sum.wrapping_add(one.wrapping_mul(record.offset as u64 | 1));
+        }
+        Ok(())
+    })?;
+    Ok(sum)
+}
+
+fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Result<(), BoxError> {
+    let topic = producer.topic(&job.output)?;
+    let partitions = producer.partition_count(topic)?;
+    let (mut offsets, mut committed) = (Vec::<OffsetToCommit>::new(), Instant::now());
+    read(job, cluster, |partition, batch| {
+        if job.exactly_once && !offsets.is_empty() && committed.elapsed() >= millis(job.commit_ms) {
+            commit(job, producer, &std::mem::take(&mut offsets))?;
+            committed = Instant::now();
+        }
+        if job.exactly_once && offsets.is_empty() {
+            producer.begin_transaction()?;
+        }
+        for record in (0..batch.len()).map(|index| batch.get(index)) {
+            let value = std::str::from_utf8(record.value.unwrap_or_default())?;
+            if !passes(value) {
+                continue;
+            }
+            let value = triple(value);
+            let record = ProducerRecord {
+                topic,
+                partition: millstream::partition_of(record.key.unwrap_or_default(), partitions),
+                key: record.key,
+                value: Some(value.as_bytes()),
+                timestamp: Some(record.timestamp),
+                headers: None,
+            };
+            while let Sent::Full = producer.send(&record)? {
+                producer.serve()?;
+                thread::sleep(millis(1));
+            }
+        }
+        offsets.retain(|offset| offset.partition != *partition);
+        offsets.push(OffsetToCommit {
+            partition: partition.clone(),
+            offset: batch.get(batch.len() - 1).offset + 1,
+            metadata: String::new(),
+        });
+        Ok(producer.serve()?)
+    })?;
+    if job.exactly_once {
+        commit(job, producer, &offsets)
+    } else {
+        until_done(|| producer.poll_flush())
+    }
+}
+
+/// Commits without joining the group, which has no other members.
+fn commit(job: &Job, producer: &mut dyn Producer, offsets: &[OffsetToCommit]) -> Result<(), BoxError> {
+    let group = GroupIdentity {
+        group_id: job.id.clone(),
+        member_id: String::new(),
+        member_epoch: -1,
+    };
+    until_done(|| producer.poll_commit(offsets, &group))
+}
+
+/// The parent process enforces the timeout.
+fn until_done<E: Into<BoxError>>(mut step: impl FnMut() -> Result<Step<()>, E>) -> Result<(), BoxError> {
+    while let Step::Pending = step().map_err(Into::into)? {
+        thread::park_timeout(millis(1));
+    }
+    Ok(())
+}

@@ -1,0 +1,164 @@
+//! Measures a job from outside, in the same way for all engines.
+use std::time::{Duration, Instant};
+
+use millstream_bench::{
+    BoxError,
+    usage::{Usage, allocated_bytes, resident_mib},
+};
+
+use crate::{
+    broker::{Broker, Input},
+    engine::{Engine, Job, Process},
+    input::Data,
+    options::Options,
+    report::Sample,
+    workloads::{Measure, Workload},
+};
+
+const POLL: Duration = Duration::from_millis(40);
+
+pub(crate) struct Measurement<'a> {
+    pub(crate) broker: &'a mut Broker,
+    pub(crate) process: &'a mut Process,
+    pub(crate) job: &'a Job,
+    pub(crate) options: &'a Options,
+    pub(crate) engine: Engine,
+    pub(crate) timeout: Duration,
+}
+
+impl Measurement<'_> {
+    /// Returns a sample for each stage.
+    pub(crate) fn backlog(&mut self, workload: &Workload, inputs: &[Input]) -> Result<Vec<Sample>, BoxError> {
+        let (options, startup_s) = (self.options, self.start()?.startup_s);
+        let records = inputs.iter().map(|input| input.records).sum();
+        let restart = (workload.measure == Measure::Restart)
+            .then(|| self.restart(records / 2))
+            .transpose()?;
+        let first = self.stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?;
+        let mut samples = vec![restart.unwrap_or(Sample { startup_s, ..first })];
+        if self.engine == Engine::Millstream && !self.job.bare {
+            samples[0].note += &format!("; started in {startup_s:.1} s");
+        }
+        let second_stage = workload.second_stage.filter(|_| !options.load_only);
+        if let Some(((name, data), topic)) = second_stage.zip(self.job.inputs.last()) {
+            // The work that ticks cause is counted by the timers that they fire.
+            let (written, counted) = match data {
+                Data::Ticks => (30 * u64::from(options.partitions), records / 2),
+                _ => (records, records),
+            };
+            let input = self.broker.write(topic.clone(), data, written, workload.compression)?;
+            samples.push(self.stage(name, counted, input.bytes)?);
+        }
+        if workload.measure == Measure::Restoration {
+            samples[0] = self.restore()?;
+        } else if options.restore && self.engine == Engine::Millstream {
+            let Sample {
+                records,
+                seconds,
+                cpu_s,
+                ..
+            } = self.restore()?;
+            samples[0].note += &format!("; restored {records} records in {seconds:.1} s, {cpu_s:.1} s of CPU");
+        }
+        Ok(samples)
+    }
+
+    /// Measures until all tasks run. The records of the sample are the restored ones.
+    pub(crate) fn start(&mut self) -> Result<Sample, BoxError> {
+        let pid = self.process.id();
+        let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
+        self.process.send(&serde_json::to_string(self.job)?)?;
+        while start.elapsed() < self.timeout {
+            let reply = self.process.read_reply(POLL)?;
+            peak_mib = peak_mib.max(resident_mib(pid)?);
+            if let Some(restored) = reply {
+                let seconds = start.elapsed().as_secs_f64();
+                return Ok(Sample {
+                    records: restored.parse().unwrap_or_default(),
+                    seconds,
+                    startup_s: seconds,
+                    cpu_s: Usage::of(pid)?.cpu_s - before.cpu_s,
+                    peak_mib,
+                    ..Sample::default()
+                });
+            }
+        }
+        Err(format!("the tasks have not started after {:?}", self.timeout).into())
+    }
+
+    fn restore(&mut self) -> Result<Sample, BoxError> {
+        self.process.call("stop", self.timeout)?;
+        std::fs::remove_dir_all(&self.job.state_dir)?;
+        if self.engine == Engine::Millstream {
+            *self.process = Process::start(self.engine, self.options)?;
+        }
+        self.start()
+    }
+
+    /// Kills the engine when its lag has fallen to `lag`, and measures a new process until all tasks run.
+    fn restart(&mut self, lag: u64) -> Result<Sample, BoxError> {
+        let (mut group, resumed) = (self.broker.group(self.job)?, Instant::now());
+        self.process.call("resume", self.timeout)?;
+        while self.broker.lag(&mut group)? > lag.cast_signed() {
+            if self.process.read_reply(POLL)?.is_some() || resumed.elapsed() > self.timeout {
+                return Err("the engine has not processed half of its input".into());
+            }
+        }
+        self.process.kill();
+        let killed = Instant::now();
+        *self.process = Process::start(self.engine, self.options)?;
+        let mut sample = self.start()?;
+        (sample.startup_s, sample.cpu_s) = (killed.elapsed().as_secs_f64(), Usage::of(self.process.id())?.cpu_s);
+        Ok(sample)
+    }
+
+    /// Measures from the release of the input until all results are committed.
+    fn stage(&mut self, name: &'static str, records: u64, input_bytes: u64) -> Result<Sample, BoxError> {
+        let (pid, timeout) = (self.process.id(), self.timeout);
+        let mut group = self.broker.group(self.job)?;
+        let bytes_before = self.broker.bytes_of(self.job)?;
+        let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
+        self.process.call("resume", timeout)?;
+        let mut lag = None;
+        let note = loop {
+            if lag != Some(0) {
+                // Flink and the bare loops have no group. Their jobs end with their input.
+                lag = Some(if self.engine.is_flink() || self.job.bare {
+                    0
+                } else {
+                    self.broker.lag(&mut group)?
+                });
+                if lag == Some(0) {
+                    self.process.send("finish")?;
+                }
+            }
+            let reply = self.process.read_reply(POLL)?;
+            peak_mib = peak_mib.max(resident_mib(pid)?);
+            if let Some(note) = reply {
+                break note;
+            }
+            if start.elapsed() > timeout {
+                return Err(format!(
+                    "{name} is unfinished after {timeout:?}, at a lag of {}",
+                    lag.unwrap_or(0)
+                )
+                .into());
+            }
+        };
+        let (seconds, after) = (start.elapsed().as_secs_f64(), Usage::of(pid)?);
+        Ok(Sample {
+            name,
+            records: records as f64,
+            input_mb: input_bytes as f64 / 1e6,
+            seconds,
+            cpu_s: after.cpu_s - before.cpu_s,
+            jit_s: after.jit_s - before.jit_s,
+            peak_mib,
+            broker_mb: (self.broker.bytes_of(self.job)? as f64 - bytes_before as f64) / 1e6,
+            disk_mb: (after.disk_bytes - before.disk_bytes) / 1e6,
+            state_mb: allocated_bytes(&self.job.state_dir) as f64 / 1e6,
+            note,
+            ..Sample::default()
+        })
+    }
+}
