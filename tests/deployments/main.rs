@@ -5,6 +5,7 @@ mod guarantees;
 mod manifest_topic;
 mod partitions;
 mod removals;
+mod returns;
 mod settings;
 mod simulator;
 #[path = "../support/site.rs"]

@@ -100,7 +100,7 @@ async fn the_stored_format_is_stable() {
         r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
         r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
         r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
-        r#""delays_other_tasks":false}},"repartition_topics":[],"retired":{}}}"#,
+        r#""delays_other_tasks":false}},"repartition_topics":[],"reads_compact_offsets":true,"retired":{}}}"#,
     );
     assert_eq!(manifests(&site)[0].1, expected);
 }

@@ -35,7 +35,7 @@ impl Mark {
         Self::Inherited,
     ];
 
-    fn prefix(self) -> &'static str {
+    pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
             Self::Closed => "#C",

@@ -55,7 +55,7 @@ fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
         .collect()
 }
 
-fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
+pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usize, Vec<String>> {
     let (mut targets, mut seen) = (BTreeMap::new(), Vec::new());
     for (index, part) in parts.iter().enumerate() {
         match (&part.role, &part.rows) {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
 use super::{Subtopology, Topology, instantiate::assemble_task};
-use crate::engine::{NoOutput, ProcessError, TaskEnvironment};
+use crate::engine::{NoOutput, ProcessError, TaskEnvironment, TaskGraph};
 
 /// What the cluster shows of a task.
 pub struct CommittedTask {
@@ -27,6 +27,15 @@ impl Topology {
         replayed: &[Arc<str>],
         is_exactly_once: bool,
     ) -> Option<ProcessError> {
+        let graph = self.empty_task(subtopology)?;
+        tasks.iter().find_map(|task| {
+            graph.restore_marks(&task.entries, &task.source_times);
+            let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
+            obstacles.ok()?.into_iter().next()
+        })
+    }
+
+    pub(super) fn empty_task(&self, subtopology: &Subtopology) -> Option<TaskGraph> {
         let stores = subtopology.stores.iter().chain(self.global_stores());
         let specs = Vec::from_iter(stores.map(|store| store.spec.clone()));
         let task_id: Arc<str> = format!("{}_0", subtopology.id).into();
@@ -41,11 +50,6 @@ impl Topology {
             wall_clock_ms: 0,
         };
         // The processors are created, but never initialized.
-        let graph = assemble_task(self, subtopology.id, environment, false).ok()?;
-        tasks.iter().find_map(|task| {
-            graph.restore_marks(&task.entries, &task.source_times);
-            let obstacles = self.plan_backfill_with(&graph, replayed, Some(&task.filled), is_exactly_once);
-            obstacles.ok()?.into_iter().next()
-        })
+        assemble_task(self, subtopology.id, environment, false).ok()
     }
 }

@@ -37,6 +37,7 @@ mod optimize;
 mod ordering;
 mod origin;
 pub(crate) mod requests;
+mod returning;
 mod routes;
 mod serdes;
 mod source_errors;
@@ -75,6 +76,8 @@ pub use node::{SinkTarget, SourceTopics};
 #[doc(hidden)]
 pub use ordering::{Lane, OrderPlan, Writer};
 pub use origin::StoreOrigin;
+#[doc(hidden)]
+pub use returning::OutdatedEntries;
 #[doc(hidden)]
 pub use routes::KeyRoute;
 pub(crate) use serdes::no_serde;

@@ -7,6 +7,7 @@ mod manifests;
 mod operator;
 mod partitioning;
 mod retention;
+mod returning;
 mod review;
 mod scan;
 #[cfg(test)]
@@ -98,6 +99,7 @@ struct Record {
     awaits_tasks: bool,
     /// The changelogs of the stores that have changed.
     altered: Vec<String>,
+    corrections: Vec<returning::Correction>,
 }
 
 /// Prepares the group and the manifest for this topology.
@@ -216,6 +218,7 @@ impl Deployment {
             }
             Stage::PrepareGroup(_) => {
                 self.prepare_group(operator)?;
+                self.correct_offsets(operator)?;
                 Ok(self.after_preparation(now))
             }
             Stage::Write(writer) => match writer.step(operator.admin, now.elapsed) {

@@ -10,6 +10,7 @@ use super::{
     Attempt, Deployment, Failure, NEVER, Operator, REQUEST_LIMIT, Record,
     backfills::DryRun,
     manifests::Stored,
+    returning::{Correction, corrections},
     scan::{Ranges, Scan},
 };
 use crate::{
@@ -53,6 +54,8 @@ pub(super) struct Review {
     /// Known from the start in a streams group.
     members: Option<usize>,
     offsets: Option<Vec<OffsetToCommit>>,
+    /// Once they are known, `offsets` includes them.
+    corrections: Option<Vec<Correction>>,
     /// The scan for the current change, and hashes of the rows that it has found.
     scan: Option<(Scan, HashSet<u64>)>,
     /// The sub-topologies below this index can be back-filled.
@@ -84,6 +87,7 @@ impl Review {
             rejections: Vec::new(),
             members: (!config.group.is_classic()).then(|| group.map_or(0, |group| group.members)),
             offsets: None,
+            corrections: None,
             scan: None,
             planned: 0,
             buffered: BTreeMap::new(),
@@ -135,6 +139,7 @@ impl Review {
                 },
             ));
         }
+        self.correct_offsets(operator)?;
         if policy != TopologyChanges::Always && !self.changes.is_empty() {
             self.check_backfills(operator)?;
         }
@@ -152,6 +157,22 @@ impl Review {
             }
         }
         Ok(record)
+    }
+
+    fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
+        let adds_stores = self.new.stores.keys().any(|name| !self.old.stores.contains_key(name));
+        if self.corrections.is_some() || !adds_stores || !matches!(self.stored, Stored::Manifest(_)) {
+            return Ok(());
+        }
+        let (is_alone, mut offsets) = (self.members(operator)? == 0, self.offsets(operator)?.to_vec());
+        let found = corrections(operator, &self.topology, (&self.old, &self.new), &offsets, is_alone)?;
+        for (offset, metadata) in &found {
+            if let Ok(index) = offsets.binary_search_by(|other| other.partition.cmp(&offset.partition)) {
+                offsets[index].metadata.clone_from(metadata);
+            }
+        }
+        (self.offsets, self.corrections) = (Some(offsets), Some(found));
+        Ok(())
     }
 
     fn check_backfills(&mut self, operator: &mut Operator<'_>) -> Attempt {
@@ -287,6 +308,7 @@ impl Review {
             manifest,
             awaits_tasks,
             altered,
+            corrections: self.corrections.clone().unwrap_or_default(),
         }))
     }
 
@@ -300,7 +322,6 @@ impl Review {
 
     /// Describes the data at risk, if there is any.
     fn find(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
-        let counted = |count: usize, what: &str| (count > 0).then(|| format!("{count} {what}"));
         if risk == Risk::UnreadRecords {
             return Ok(counted(
                 self.unread_records(operator, &[name.to_owned()])?,
@@ -323,6 +344,10 @@ impl Review {
         if risk == Risk::UnstoredRows {
             return self.find_unstored_rows(operator, name);
         }
+        self.find_in_store(operator, name, risk)
+    }
+
+    fn find_in_store(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
         let retired = self.old.retired.get(name).cloned();
         let Some(store) = self
             .old
@@ -336,11 +361,14 @@ impl Review {
         let Some(topic) = store.changelog_topic() else {
             return Ok(Some("the state directories may have rows".to_owned()));
         };
-        // A store that has missed no input can return.
+        // A store that has missed no input can return, but the tasks upstream have forgotten its back-fill.
         if let Some(retired) = retired.filter(|_| matches!(risk, Risk::Rows | Risk::PendingRows))
             && retired.offsets == self.position(operator, &store)?
         {
-            return Ok(None);
+            let repeats = self.topology.aggregates_table(name) && has_rows(operator, &store)?;
+            return Ok(repeats.then(|| {
+                "it has missed no input, but a back-fill would count the rows of its table again".to_owned()
+            }));
         }
         let not_empty = || Some(format!("{topic} is not empty"));
         Ok(match risk {
@@ -536,6 +564,10 @@ fn include_group(manifest: &mut Manifest, group: Option<&GroupDescription>, appl
 /// Whether a task has committed more than its start positions.
 pub(in crate::runtime) fn has_processed(offsets: &[OffsetToCommit]) -> bool {
     (offsets.iter()).any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0)
+}
+
+fn counted(count: usize, what: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} {what}"))
 }
 
 fn has_rows(operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {

@@ -105,6 +105,10 @@ impl Clocks {
         latest
     }
 
+    pub(super) fn remove(&mut self, id: &str) {
+        self.parts.retain(|(_, hash), _| *hash != hash32(id.as_bytes()));
+    }
+
     pub(super) fn merge(&mut self, other: &Self) {
         self.stream_time = self.stream_time.max(other.stream_time);
         for (key, value) in &other.parts {

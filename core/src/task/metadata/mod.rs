@@ -21,7 +21,7 @@ use super::{
     Lineage, LogPosition, LoggedStores, MovePhase, Pending, TableMarker,
     order::{Checkpoint, HistoryPhase},
 };
-use crate::dsl::engine::TaskGraph;
+use crate::dsl::{engine::TaskGraph, topology::OutdatedEntries};
 
 /// The most bytes of unknown entries that a task commits again.
 const MAX_UNKNOWN_BYTES: usize = 1024;
@@ -97,6 +97,36 @@ impl OffsetMetadata {
     pub(super) fn lineages(&self) -> impl Iterator<Item = (&Lineage, LogPosition)> {
         let all = self.lineage.iter().chain(&self.earlier.lineages);
         all.filter_map(|lineage| Some((lineage, *lineage.logs.first()?)))
+    }
+}
+
+impl CommittedMetadata {
+    /// Returns the text without outdated entries and the positions of discarded stores, if it has any. Each store comes with its
+    /// changelog topic.
+    #[doc(hidden)]
+    pub fn without(text: &str, discarded: &[(&str, &str)], outdated: &OutdatedEntries) -> Option<String> {
+        let original = OffsetMetadata::decode(text);
+        let mut metadata = original.clone();
+        for (store, topic) in discarded {
+            let names = [LogPosition::of_store(store, None, 0).name, Lineage::hash(topic)];
+            let lineages = metadata.lineage.iter_mut().chain(&mut metadata.earlier.lineages);
+            for logs in lineages
+                .map(|lineage| &mut lineage.logs)
+                .chain([&mut metadata.changelogs])
+            {
+                logs.retain(|log| !names.contains(&log.name));
+            }
+            metadata.earlier.logged.hashes.remove(&Lineage::hash(store));
+        }
+        outdated.remove_marks(&mut metadata.operators.named);
+        outdated
+            .clocks
+            .iter()
+            .for_each(|id| metadata.operators.clocks.remove(id));
+        (metadata != original).then(|| match Self::is_compact(text) {
+            true => metadata.encode_compact(),
+            false => metadata.encode(),
+        })
     }
 }
 

@@ -262,9 +262,12 @@ impl Named<'_> {
         match self.store.tables.iter().find(|table| old.stores.contains_key(*table)) {
             Some(table) => (
                 format!("{self} is added to the table {table}"),
-                Verdict::Migrated(
-                    "it is back-filled from the rows of the table, which needs exactly-once for an aggregation",
-                ),
+                Verdict::Migrated(match self.kind() {
+                    Some(Kind::Table) => {
+                        "it is back-filled from the rows of the table, which needs exactly-once for an aggregation"
+                    }
+                    _ => "it is back-filled from the rows of the table",
+                }),
             ),
             None if self.store.converted_inputs.iter().any(was_read) => (
                 format!("{self} is added to a table for which the earlier version kept no store"),
@@ -285,7 +288,7 @@ impl Named<'_> {
         };
         let topic = self.store.changelog_topic().map_or("", String::as_str);
         let remedy = format!("give it a new name, or discard the rows by deleting the topic {topic}");
-        let verdict = rejected(risk, "its rows lack the input that was processed without it", remedy);
+        let verdict = rejected(risk, "its rows may not match the input that has been processed", remedy);
         (format!("{self} was removed earlier, and returns"), verdict)
     }
 

@@ -1,0 +1,69 @@
+//! Names the entries of offset metadata that are outdated when a removed operator returns.
+use std::collections::BTreeSet;
+
+use super::{Topology, backfill::targets, node::Role};
+use crate::engine::{
+    backfill::{DONE, TableRole},
+    marks::Mark,
+};
+
+/// Entries of offset metadata that must not be used.
+pub struct OutdatedEntries {
+    marks: BTreeSet<String>,
+    /// The IDs of clocks. Those of windows are never among them, because closed windows stay closed.
+    pub clocks: Vec<String>,
+}
+
+impl OutdatedEntries {
+    /// Removes the marks from the named entries of an offset.
+    pub fn remove_marks(&self, entries: &mut Vec<(String, i64)>) {
+        let tracks_backfills =
+            |entries: &[(String, i64)]| entries.iter().any(|(name, _)| name.starts_with(Mark::Filled.prefix()));
+        let tracked = tracks_backfills(entries);
+        entries.retain(|(name, _)| !self.marks.contains(name));
+        // Without any mark, every operator would count as filled.
+        if tracked && !tracks_backfills(entries) {
+            entries.push((Mark::Filled.name(""), DONE));
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Topology {
+    /// Returns the entries of these stores, which start empty. `with_joins` adds those of all joins and rankings of tables.
+    pub fn outdated_entries(&self, stores: &[&str], with_joins: bool) -> OutdatedEntries {
+        let rolling = self.inner.nodes.iter().filter(|node| node.role == Role::Rolling);
+        let rolling = rolling.filter(|node| node.stores.iter().any(|store| stores.contains(&&**store)));
+        let filled = self.backfilled(|role, id| {
+            (with_joins && matches!(role, TableRole::Consumer { .. }))
+                || stores.contains(&id.split('/').next().unwrap_or(id))
+        });
+        let added = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
+        OutdatedEntries {
+            marks: filled.iter().map(|id| Mark::Filled.name(id)).chain(added).collect(),
+            clocks: rolling
+                .flat_map(|node| &node.stores)
+                .map(|store| format!("{store}/0"))
+                .collect(),
+        }
+    }
+
+    /// Returns whether the store is that of an aggregation of a table, which must not be back-filled twice.
+    pub fn aggregates_table(&self, store: &str) -> bool {
+        !self
+            .backfilled(|role, id| *role == TableRole::Other && id == store)
+            .is_empty()
+    }
+
+    /// Returns the IDs of the selected operators among those that can be back-filled.
+    fn backfilled(&self, is_selected: impl Fn(&TableRole, &str) -> bool) -> Vec<String> {
+        let mut selected = Vec::new();
+        for graph in self.subtopologies().iter().filter_map(|part| self.empty_task(part)) {
+            let parts = &graph.backfill.parts;
+            for (node, ids) in targets(&self.inner, parts) {
+                selected.extend(ids.into_iter().filter(|id| is_selected(&parts[node].role, id)));
+            }
+        }
+        selected
+    }
+}

@@ -1,0 +1,95 @@
+//! Removes from the committed offsets what they still say about operators that were removed and now return.
+//!
+//! No task commits a topic that the topology does not read. Its old metadata would report a discarded changelog as lost, and a
+//! back-fill as done.
+
+use std::collections::BTreeSet;
+
+use super::{Attempt, Deployment, Failure, Operator, REQUEST_LIMIT, Stage};
+use crate::{
+    cluster::OffsetToCommit,
+    dsl::{engine::Topology, topology::manifest::Manifest},
+    error::{Error, ErrorKind},
+    task::CommittedMetadata,
+};
+
+/// A committed offset, and the metadata to commit it with.
+pub(super) type Correction = (OffsetToCommit, String);
+
+/// `offsets` must have been read before this call. A missing changelog then proves that no task of this version wrote them.
+pub(super) fn corrections(
+    operator: &mut Operator<'_>,
+    topology: &Topology,
+    (old, new): (&Manifest, &Manifest),
+    offsets: &[OffsetToCommit],
+    is_alone: bool,
+) -> Attempt<Vec<Correction>> {
+    let added = new.stores.iter().filter(|(name, _)| !old.stores.contains_key(*name));
+    let logged = added
+        .clone()
+        .filter_map(|(name, store)| Some((&**name, &**store.changelog_topic()?)));
+    let topics = Vec::from_iter(logged.clone().map(|(_, topic)| topic.to_owned()));
+    let existing = match topics.is_empty() {
+        true => Vec::new(),
+        false => operator.admin.partition_counts(&topics, REQUEST_LIMIT)?,
+    };
+    let discarded = Vec::from_iter(logged.filter(|(_, topic)| existing.iter().all(|(name, _)| name != topic)));
+    let (stores, mut returning) = (
+        Vec::from_iter(discarded.iter().map(|(store, _)| *store)),
+        BTreeSet::new(),
+    );
+    // A join of such an input has missed the updates of the inputs that were still read.
+    let was_read = |topic: &String| old.stores.values().any(|store| store.task_inputs.contains(topic));
+    for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
+        returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));
+    }
+    let outdated =
+        [false, true].map(|with_joins| topology.outdated_entries(&stores, with_joins && !returning.is_empty()));
+    let correct = |offset: &OffsetToCommit| {
+        let outdated = &outdated[usize::from(returning.contains(&*offset.partition.topic))];
+        Some((
+            offset.clone(),
+            CommittedMetadata::without(&offset.metadata, &discarded, outdated)?,
+        ))
+    };
+    Ok(offsets.iter().filter_map(correct).collect())
+}
+
+impl Deployment {
+    /// Precedes the new manifest, so that the next start repeats it after a crash.
+    pub(super) fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
+        let corrections = match &self.stage {
+            Stage::PrepareGroup(Some(record)) if !record.corrections.is_empty() => record.corrections.clone(),
+            _ => return Ok(()),
+        };
+        let (group, prepared) = (
+            &self.config.application_id,
+            std::mem::replace(&mut self.stage, Stage::Inspect),
+        );
+        let current = operator.committed(group)?;
+        let is_current = |(offset, _): &Correction| {
+            let found = current.binary_search_by(|other| other.partition.cmp(&offset.partition));
+            found.is_ok_and(|index| current[index] == *offset)
+        };
+        if !corrections.iter().all(is_current) {
+            return Err(self.concurrent_change());
+        }
+        let offsets = corrections
+            .into_iter()
+            .map(|(offset, metadata)| OffsetToCommit { metadata, ..offset });
+        // The broker rejects this commit while the group has members.
+        operator
+            .groups
+            .commit(group, &Vec::from_iter(offsets), REQUEST_LIMIT)
+            .map_err(|error| {
+                let message =
+                    format!("an operator that was removed earlier returns, and its offsets cannot be updated: {error}");
+                Failure::Retriable(
+                    Error::new(ErrorKind::TopologyChanged, message)
+                        .advised("stop all instances, then start this version"),
+                )
+            })?;
+        self.stage = prepared;
+        Ok(())
+    }
+}

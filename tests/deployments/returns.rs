@@ -1,0 +1,129 @@
+//! Operators that are removed and return. The offsets of the topics that only they read still describe their former state.
+use std::collections::BTreeMap;
+
+use millstream::prelude::*;
+
+use crate::{PROTOCOLS, site::*};
+
+type Add = fn(&StreamsBuilder, &KTable<String, i64>);
+
+fn write(table: &KTable<String, i64>) {
+    table.to_stream().map_values(|value| value.unwrap_or(-1)).to("out");
+}
+
+/// Removes an operator, doubles the table if it `misses_input`, and adds the operator again. Deletes the topics that a
+/// rejection names. Returns the last results.
+async fn returns(add: Add, protocol: GroupProtocol, is_ordered: bool, misses_input: bool) -> Vec<i64> {
+    let (site, t) = (Site::new(&["in", "other", "out"], 4), ago(HOUR));
+    let run = async |add: Add| {
+        let app = site.app().group_protocol(protocol);
+        let version = topology(|builder| {
+            if is_ordered {
+                builder.event_time(EventTime::ordered());
+            }
+            let items = builder.table_with("in", "items");
+            add(builder, &items);
+        });
+        site.run_as(app.processing_guarantee(ProcessingGuarantee::ExactlyOnce), version)
+            .await
+    };
+    site.write("other", [("food/jam", 1_000, t), ("food/tea", 2_000, t)]);
+    site.write("in", [("food/jam", 1, t), ("food/tea", 10, t)]);
+    run(add).await.unwrap();
+    if misses_input {
+        site.write(
+            "in",
+            [("food/jam", 2, t + 1), ("food/tea", 20, t + 1), ("food/nut", 0, t + 1)],
+        );
+    }
+    run(|_, _| {}).await.unwrap();
+    if let Err(error) = run(add).await {
+        assert!(error.to_string().contains("was removed earlier"), "{error}");
+        let is_named = |topic: &&String| error.to_string().contains(&format!("deleting the topic {topic}"));
+        site.cluster
+            .topics()
+            .iter()
+            .filter(is_named)
+            .for_each(|topic| site.delete(topic));
+        run(add).await.unwrap();
+    }
+    BTreeMap::from_iter(site.read("out")).into_values().collect()
+}
+
+async fn check(add: Add, unchanged: &[i64], doubled: &[i64]) {
+    for (protocol, is_ordered) in PROTOCOLS.into_iter().zip([false, true]) {
+        assert_eq!(
+            returns(add, protocol, is_ordered, false).await,
+            unchanged,
+            "{protocol:?}"
+        );
+        assert_eq!(returns(add, protocol, is_ordered, true).await, doubled, "{protocol:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_aggregation_counts_each_row_once() {
+    let add: Add = |_, items| {
+        let groups = items.group_by(|_, n| ("all".to_owned(), *n));
+        write(&groups.reduce_with(|sum, n| sum + n, |sum, n| sum - n, "sum"));
+    };
+    check(add, &[11], &[22]).await;
+}
+
+#[tokio::test]
+async fn a_ranking_has_the_current_rows() {
+    check(|_, items| ranking(items, 5), &[2], &[3]).await;
+}
+
+#[tokio::test]
+async fn a_foreign_key_join_has_the_current_rows() {
+    let add: Add = |builder, items| {
+        let other = builder.table_with::<String, i64>("other", "prices");
+        write(&items.join_on(&other, |_| "food/jam".to_owned(), |a, b| a + b));
+    };
+    check(add, &[1_001, 1_010], &[1_002, 1_000, 1_020]).await;
+}
+
+/// The marks of a task are in the offsets of its first input.
+#[tokio::test]
+async fn a_join_has_the_current_rows_if_the_first_input_returns() {
+    for protocol in PROTOCOLS {
+        let (site, t) = (Site::new(&["a", "in", "out"], 2), ago(HOUR));
+        let version = |joins: bool| {
+            topology(|builder| {
+                let prices = joins.then(|| builder.table_with::<String, i64>("a", "prices"));
+                let items = builder.table_with::<String, i64>("in", "items");
+                prices.inspect(|prices| write(&prices.join(&items, |a, b| a + b)));
+            })
+        };
+        site.write("a", [("jam", 1_000, t)]);
+        for (n, joins) in [(1, true), (2, false)] {
+            site.write("in", [("jam", n, t + n)]);
+            site.run_in(protocol, version(joins)).await;
+        }
+        site.run_in(protocol, version(true)).await;
+        assert_eq!(site.values("out", "jam").last(), Some(&1_002));
+    }
+}
+
+#[tokio::test]
+async fn discarded_rolling_features_are_incomplete() {
+    let (site, t) = (Site::new(&["in", "out", "copy"], 2), ago(HOUR));
+    let version = |has_features: bool| {
+        topology(|builder| {
+            let input = builder.stream::<String, i64>("in");
+            input.to("copy");
+            if has_features {
+                recent(&input.select_key(|_, _| "all".to_owned()), days(1), minutes(1));
+            }
+        })
+    };
+    for n in 0..3 {
+        site.write("in", [("ann", 1, t + n)]);
+        site.run(version(n != 1)).await.unwrap();
+        if n == 1 {
+            site.delete("shop-recent-changelog");
+        }
+    }
+    assert_eq!(site.values("out", "all"), [1, -1]);
+}
