@@ -4,10 +4,14 @@ use millstream::{prelude::*, testing::Simulator};
 use crate::{PROTOCOLS, site::*};
 
 fn version(size: u64, counts_all: bool) -> Topology {
+    windowed(TimeWindows::of(minutes(size)), counts_all)
+}
+
+fn windowed(windows: TimeWindows, counts_all: bool) -> Topology {
     topology(|builder| {
         let clicks = builder.stream::<String, i64>("in").group_by_key();
-        let windows = clicks.windowed_by(TimeWindows::of(minutes(size)));
-        publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), 0);
+        let windows = clicks.windowed_by(windows);
+        publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), DAY);
         if counts_all {
             let _ = clicks.count_with("totals");
         }
@@ -21,7 +25,7 @@ fn simulator(protocol: GroupProtocol, next: Topology) -> Simulator {
         .topic("in", 2)
         .topic("out", 2)
         .deploy(seconds(15), next);
-    let records = [(1, 1), (2, 2), (3, 3), (4, 17), (5, 18), (HOUR, 19)];
+    let records = [(1, 1), (2, 2), (3, 3), (4, 17), (5, 18), (HOUR, 19)].map(|(ms, second)| (DAY + ms, second));
     records.into_iter().fold(simulator, |simulator, (timestamp, second)| {
         simulator
             .timed_records("in", StringSerde, I64Serde, [("ann".to_owned(), 1_i64, timestamp)])
@@ -47,5 +51,16 @@ fn a_rejected_deployment_is_a_failure_with_the_error() {
         let simulator = simulator(protocol, version(2, false)).faults(millstream::testing::Faults::none());
         let failure = simulator.run(0).err().unwrap().to_string();
         assert!(failure.contains("was 60000 ms and is 120000 ms"), "{failure}");
+    }
+}
+
+/// The retention decides in which segment a row is stored.
+#[test]
+fn a_much_longer_grace_period_keeps_the_open_window() {
+    let next = windowed(TimeWindows::of(minutes(1)).grace(minutes(10)), false);
+    let simulator = simulator(GroupProtocol::Streams, next);
+    for seed in 0..10 {
+        let results = simulator.run(seed).unwrap().read("out", StringSerde, I64Serde);
+        assert_eq!(results.unwrap(), [("ann@0".to_owned(), 5)], "seed {seed}");
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::layout::{Change, Layout};
 use super::memory::{Changes, MemoryDatabase};
 use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow};
 use crate::{Result, StateError, StoreSpec};
@@ -38,6 +39,7 @@ struct Files {
     corrupt: bool,
     /// The name of the store in each family.
     stores: Vec<Arc<str>>,
+    layouts: Vec<Layout>,
     rows: MemoryDatabase,
     flushed: MemoryDatabase,
     /// Batches since the last flush, in order.
@@ -147,10 +149,22 @@ impl MemoryDisk {
         self.lock()
             .tasks
             .retain(|name, files| name != task || files.stores.starts_with(&stores));
-        let database = self.open(task, stores.len())?;
+        let mut database = self.open(task, stores.len())?;
         if let Some(files) = self.lock().tasks.get_mut(task).filter(|files| files.stores.is_empty()) {
             files.stores = stores;
         }
+        let wanted = Vec::from_iter(specs.iter().map(Layout::of_store));
+        let found = database.with(|files| Ok(files.layouts.clone()))?;
+        for (family, (wanted, found)) in wanted.iter().zip(&found).enumerate() {
+            if wanted.differs_from(found, true) != Change::None {
+                database.wipe(family)?;
+            }
+        }
+        let unopened = found.into_iter().skip(wanted.len());
+        database.with(|files| {
+            files.layouts = wanted.into_iter().chain(unopened).collect();
+            Ok(())
+        })?;
         Ok(database)
     }
 
@@ -159,6 +173,7 @@ impl MemoryDisk {
         let files = inner.tasks.entry(task.to_owned()).or_insert_with(|| Files {
             corrupt: false,
             stores: Vec::new(),
+            layouts: Vec::new(),
             rows: MemoryDatabase::new(families),
             flushed: MemoryDatabase::new(families),
             log: Vec::new(),

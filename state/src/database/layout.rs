@@ -89,6 +89,7 @@ impl Layout {
     }
 
     /// Parses the output of `Display`.
+    #[cfg(any(feature = "rocksdb", test))]
     pub(crate) fn read(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let parts = || {

@@ -4,7 +4,6 @@ pub(crate) mod counting;
 pub(crate) mod disk;
 #[cfg(any(feature = "rocksdb", test))]
 mod failure;
-#[cfg(any(feature = "rocksdb", test))]
 pub(crate) mod layout;
 pub(crate) mod memory;
 #[cfg(feature = "rocksdb")]
