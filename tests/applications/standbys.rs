@@ -23,10 +23,12 @@ use millstream::{
 
 const CHANGELOG: &str = "word-count-counts-changelog";
 
-fn cluster() -> MemoryCluster {
+fn cluster(protocol: GroupProtocol) -> MemoryCluster {
     support::logging();
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 200,
+        // If the first instance had all tasks, it would keep only the stateless ones, and the second would replicate nothing.
+        initial_rebalance_delay_ms: if protocol == GroupProtocol::Streams { 5_000 } else { 0 },
         ..MemoryClusterConfig::default()
     };
     let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
@@ -66,7 +68,7 @@ async fn taken_over_in(protocol: GroupProtocol) {
     // The minimum that brokers allow. With less, a busy machine evicts an instance, and the other gets all tasks.
     let session = Duration::from_secs(6);
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
-    let cluster = cluster();
+    let cluster = cluster(protocol);
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let first = app(dirs[0].path())
         .start_on(cluster.clone(), word_count())
