@@ -19,6 +19,7 @@ pub(crate) mod history;
 mod horizon;
 pub(crate) mod identity;
 pub(crate) mod link;
+mod lookups;
 pub(crate) mod output_topics;
 pub(crate) mod pace;
 pub(crate) mod patterns;

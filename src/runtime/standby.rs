@@ -11,6 +11,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Next,
+    lookups::Lookups,
     source_tables::in_source,
     staleness::Staleness,
     updater::{UpdaterParts, close, sooner, wipe},
@@ -240,7 +241,9 @@ fn follow(
                     .position,
             )
         };
-        if let Some(at_ms) = staleness.complete_at_ms(position) {
+        if !replica.is_buffering()
+            && let Some(at_ms) = staleness.complete_at_ms(position)
+        {
             parts.views.standby_is_complete(task, at_ms);
         }
         Ok(progress)
@@ -314,7 +317,7 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
     };
     let tables = parts.source_tables(subtopology, task, &committed)?;
     parts.count_inputs(subtopology)?;
-    let changelogs = parts.changelogs(subtopology, task, None, &tables)?;
+    let changelogs = parts.changelogs(subtopology, task, None, &tables, &mut Lookups::default())?;
     let name = task_name(task);
     let mut database = parts.open_database(subtopology, &name)?;
     parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;

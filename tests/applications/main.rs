@@ -25,6 +25,7 @@ mod json_errors;
 mod keyed_operators;
 mod log_identity;
 mod long_work;
+mod many_tasks;
 mod memory_cluster;
 mod metrics;
 mod missing_topics;

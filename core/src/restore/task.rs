@@ -60,6 +60,8 @@ struct StoreProgress {
     reloads: bool,
     /// The log start offset.
     first: i64,
+    /// The log end offset when the restoration began.
+    initial_end: i64,
     restored: u64,
     done: bool,
     /// Whether the last fetch reached the end of the log.
@@ -92,22 +94,8 @@ pub enum Purpose {
     StandBy,
 }
 
-impl Purpose {
-    /// Applies records. Writes are deferred for an active task, whose rows are not read before it runs, but not for a
-    /// standby, which can be queried at any time.
-    fn restore(
-        self,
-        database: &mut TaskDatabase,
-        store: StoreIndex,
-        records: &[ChangelogRecord<'_>],
-        next_offset: i64,
-    ) -> std::result::Result<(), StateError> {
-        match self {
-            Self::Run => database.restore_later(store, records, next_offset),
-            Self::StandBy => database.restore(store, records, next_offset),
-        }
-    }
-}
+/// [`TaskDatabase::restore`], or [`TaskDatabase::restore_later`] while no rows are read.
+type Write = fn(&mut TaskDatabase, StoreIndex, &[ChangelogRecord<'_>], i64) -> std::result::Result<(), StateError>;
 
 /// The restoration progress of a store, for metrics and queries.
 pub struct StoreStanding<'a> {
@@ -133,6 +121,7 @@ pub struct RestoringTask {
     restored: u64,
     /// Whether the last step reached the end of a changelog.
     reached_end: bool,
+    is_buffering: bool,
 }
 
 impl RestoringTask {
@@ -186,6 +175,7 @@ impl RestoringTask {
                 keys: None,
                 reloads: !plan.wipe && spec.is_some_and(|spec| Rekeying::has_duplicates(&spec.kind)),
                 first: bounds.first,
+                initial_end: bounds.end,
                 restored: 0,
                 done,
                 at_end: false,
@@ -198,6 +188,7 @@ impl RestoringTask {
             purpose,
             restored: 0,
             reached_end: false,
+            is_buffering: true,
         })
     }
 
@@ -259,12 +250,22 @@ impl RestoringTask {
             fail_point("restore.done");
             return Ok(Progress::Done);
         }
+        let position = |s: &StoreProgress| self.database.offset(s.store).unwrap_or(s.first);
+        let has_caught_up = |s: &StoreProgress| s.done || s.at_end || position(s) >= s.initial_end;
+        if follows && self.is_buffering && self.stores.iter().all(has_caught_up) {
+            self.database.settle().map_err(|e| state_error(&self.task, e))?;
+            self.is_buffering = false;
+        }
         Ok(if moved { Progress::Moved } else { Progress::Waiting })
     }
 
     fn step_store(&mut self, index: usize, consumer: &mut dyn Consumer, max_records: usize) -> Result<bool> {
         let Some(store) = self.stores.get_mut(index).filter(|s| !s.done) else {
             return Ok(false);
+        };
+        let write: Write = match self.is_buffering {
+            true => TaskDatabase::restore_later,
+            false => TaskDatabase::restore,
         };
         let position = match consumer.fetch(&store.partition, max_records) {
             Ok(Fetched::Nothing) => return Ok(false),
@@ -280,10 +281,9 @@ impl RestoringTask {
                     (_, _, Some(keys)) => with_current_keys(keys, records)?,
                     _ => records,
                 };
-                let (applied, position) =
-                    apply(&mut self.database, store, self.purpose, records.as_ref()).map_err(|e| {
-                        state_error(&self.task, e).at(store.partition.topic.clone(), store.partition.partition)
-                    })?;
+                let (applied, position) = apply(&mut self.database, store, write, records.as_ref()).map_err(|e| {
+                    state_error(&self.task, e).at(store.partition.topic.clone(), store.partition.partition)
+                })?;
                 self.restored += applied;
                 store.restored += applied;
                 fail_point("restore.batch");
@@ -295,9 +295,7 @@ impl RestoringTask {
                 let position = store.limit.map_or(position, |l| l.min(position));
                 // Checkpoint past trailing control records, so that the next start does not read them again.
                 if self.database.offset(store.store).is_none_or(|o| o < position) {
-                    self.purpose
-                        .restore(&mut self.database, store.store, &[], position)
-                        .map_err(|e| state_error(&self.task, e))?;
+                    write(&mut self.database, store.store, &[], position).map_err(|e| state_error(&self.task, e))?;
                 } else if position < store.target {
                     return Ok(false);
                 }
@@ -338,6 +336,12 @@ impl RestoringTask {
         }
         let noted = self.database.set_whole_at_ms(now_ms);
         noted.map(|()| true).map_err(|e| state_error(&self.task, e))
+    }
+
+    /// Returns whether rows are buffered for a bulk load, so that the positions are ahead of the readable rows. A standby replica
+    /// buffers until it has first caught up.
+    pub fn is_buffering(&self) -> bool {
+        self.is_buffering
     }
 
     /// Returns a view of the rows restored so far, for queries.
@@ -401,7 +405,7 @@ impl RestoringTask {
 fn apply(
     database: &mut TaskDatabase,
     store: &StoreProgress,
-    purpose: Purpose,
+    write: Write,
     records: &dyn RecordBatch,
 ) -> std::result::Result<(u64, i64), StateError> {
     let (mut position, mut clocks) = (0, None);
@@ -437,7 +441,7 @@ fn apply(
     } else {
         position
     };
-    purpose.restore(database, store.store, &batch, checkpoint)?;
+    write(database, store.store, &batch, checkpoint)?;
     Ok((batch.len() as u64, checkpoint))
 }
 

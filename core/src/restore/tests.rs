@@ -39,10 +39,14 @@ fn database() -> TaskDatabase {
 }
 
 fn opened(logged_headers: LoggedHeaders) -> TaskDatabase {
+    opened_with(StoreBackend::InMemory, logged_headers)
+}
+
+fn opened_with(backend: StoreBackend, logged_headers: LoggedHeaders) -> TaskDatabase {
     let spec = StoreSpec {
         name: "store".into(),
         kind: StoreKind::KeyValue { timestamped: false },
-        backend: StoreBackend::InMemory,
+        backend,
         caching: false,
         logging: true,
         logged_headers,
@@ -326,4 +330,33 @@ fn rows_without_an_offset_are_not_trusted() {
     assert_eq!(left_behind.offset(STORE), None);
     let (database, _) = restore(&cluster, left_behind, None);
     assert_eq!(rows(database, &["a", "b"]), [None, some("2")]);
+}
+
+#[test]
+fn standby_buffers_its_backlog_and_then_applies_each_batch() {
+    for has_open_transaction in [false, true] {
+        let cluster = cluster();
+        let (mut producer, mut consumer) = (producer(&cluster), consumer(&cluster));
+        transaction(producer.as_mut(), &["a", "b", "c"].map(|key| (key, Some("1"))), true);
+        let mut changelog = changelog(&cluster, None);
+        changelog.bounds.end += 10 * i64::from(has_open_transaction);
+        let database = opened_with(StoreBackend::Persistent, LoggedHeaders::Never);
+        let mut task = RestoringTask::begin(
+            "0_0".into(),
+            database,
+            vec![changelog],
+            Purpose::StandBy,
+            consumer.as_mut(),
+        )
+        .unwrap();
+        let mut readable_after = |is_reached: fn(&RestoringTask) -> bool| {
+            let mut steps = (0..100).map(|_| task.step(consumer.as_mut(), 1).is_ok() && is_reached(&task));
+            assert!(steps.any(|is_reached| is_reached));
+            task.database().rows(STORE).unwrap().len()
+        };
+        assert_eq!(readable_after(|task| task.restored() == 2), 0);
+        assert_eq!(readable_after(|task| !task.is_buffering()), 3);
+        transaction(producer.as_mut(), &["d", "e"].map(|key| (key, Some("1"))), true);
+        assert_eq!(readable_after(|task| task.restored() == 4), 4);
+    }
 }

@@ -5,9 +5,12 @@ mod stores;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::updater::{OpenRequest, UpdaterParts, soft};
+use super::{
+    lookups::Lookups,
+    updater::{OpenRequest, UpdaterParts, soft},
+};
 use crate::{
-    cluster::{Admin, Isolation, OffsetToCommit, TopicPartition},
+    cluster::{Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition},
     dsl::engine::{Subtopology, TopicRef, Topology},
     error::{Error, ErrorKind, Result},
     restore::Changelog,
@@ -26,12 +29,19 @@ pub(super) fn has_state(topology: &Topology) -> bool {
 pub(crate) struct TopicIds(BTreeMap<String, Option<LogId>>);
 
 impl TopicIds {
-    pub(crate) fn fetch(admin: &mut dyn Admin, mut topics: Vec<String>, timeout: Duration) -> Result<Self> {
+    pub(crate) fn fetch(admin: &mut dyn Admin, topics: Vec<String>, timeout: Duration) -> Result<Self> {
+        Self::fetch_with(topics, |topics| admin.topic_ids(topics, timeout))
+    }
+
+    fn fetch_with(
+        mut topics: Vec<String>,
+        request: impl FnOnce(&[String]) -> std::result::Result<Vec<Option<TopicId>>, ClusterError>,
+    ) -> Result<Self> {
         topics.sort();
         topics.dedup();
         let ids = match topics.is_empty() {
             true => Vec::new(),
-            false => admin.topic_ids(&topics, timeout).map_err(soft)?,
+            false => request(&topics).map_err(soft)?,
         };
         Ok(Self(
             topics
@@ -82,6 +92,7 @@ impl<'a> Survey<'a> {
         subtopology: &'a Subtopology,
         inputs: &[CommittedInput],
         changelogs: &[Changelog],
+        lookups: &mut Lookups,
     ) -> Result<Self> {
         let admin = parts.admin.as_mut();
         let cluster = match parts.cluster_hash {
@@ -92,10 +103,7 @@ impl<'a> Survey<'a> {
         let missing = inputs.iter().filter(|i| i.committed.is_none());
         let missing: Vec<_> = missing.map(|i| i.partition.clone()).collect();
         let isolation = parts.config.isolation();
-        let bounds = match missing.is_empty() {
-            true => Vec::new(),
-            false => admin.offsets(&missing, isolation, REQUEST_LIMIT).map_err(soft)?,
-        };
+        let bounds = lookups.offsets(admin, &missing, isolation).map_err(soft)?;
         let partitions = inputs
             .iter()
             .map(|i| &i.partition)
@@ -114,7 +122,9 @@ impl<'a> Survey<'a> {
                 Some(_) => ordered_ends(admin, subtopology, inputs, cluster)?,
                 None => BTreeMap::new(),
             },
-            ids: TopicIds::fetch(admin, partitions.map(|p| p.topic.to_string()).collect(), REQUEST_LIMIT)?,
+            ids: TopicIds::fetch_with(partitions.map(|p| p.topic.to_string()).collect(), |topics| {
+                lookups.topic_ids(admin, topics)
+            })?,
             committed: inputs.iter().filter_map(lineage).collect(),
             bounds: missing.into_iter().zip(bounds).collect(),
         };

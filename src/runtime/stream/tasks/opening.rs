@@ -81,9 +81,9 @@ impl TaskManager {
             return Ok(());
         };
         let tasks = self.offset_fetch.take().map(|(_, tasks)| tasks).unwrap_or_default();
-        let committed = match response {
-            Ok(GroupResponse::FetchOffsets(committed)) => committed,
-            Ok(_) => Vec::new(),
+        let committed: Arc<[_]> = match response {
+            Ok(GroupResponse::FetchOffsets(committed)) => committed.into(),
+            Ok(_) => Arc::default(),
             Err(e) if e.class == ErrorClass::Fatal => return Err(e.into()),
             // Retry after unstable offsets, a coordinator change or a new member epoch.
             Err(e) => {

@@ -3,6 +3,8 @@
 //! Opening and closing share one queue, so a task that moves between threads of the process is closed before it is
 //! reopened.
 
+mod opening;
+
 use std::{
     sync::{
         Arc,
@@ -15,9 +17,9 @@ use std::{
 use super::{
     Next,
     globals::Globals,
-    history::HistoryInputs,
     horizon::{HorizonTracker, SharedHorizon},
-    identity::{Identified, Survey},
+    identity::Identified,
+    lookups::Lookups,
     patterns::Patterns,
     positions::Positions,
     source_tables::{SourceTable, in_source},
@@ -29,11 +31,11 @@ use super::{
     upkeep::{Processed, Upkeep},
 };
 use crate::{
-    clock::{Now, before},
+    clock::Now,
     cluster::{Admin, ClusterError, Consumer, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition, Waker},
     config::StreamsConfig,
     dsl::engine::repeats,
-    dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, Topology},
+    dsl::engine::{ExpiredResults, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     hosting::views::Views,
     metrics::counters::{Metrics, add},
@@ -48,7 +50,7 @@ pub(crate) struct OpenRequest {
     /// Distinguishes this attempt from earlier ones for the same task.
     pub(crate) ticket: u64,
     pub(crate) task: TaskId,
-    pub(crate) committed: Vec<OffsetToCommit>,
+    pub(crate) committed: Arc<[OffsetToCommit]>,
     /// The input partitions, if the group protocol assigns them.
     pub(crate) inputs: Vec<TopicPartition>,
     /// The source partitions of the application that have had a committed offset.
@@ -184,9 +186,6 @@ pub(crate) struct StateUpdater {
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
-/// watermark yet.
-const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
 
 impl StateUpdater {
     /// `cleanup_delay` is how long the state of unassigned tasks is kept.
@@ -244,8 +243,15 @@ impl StateUpdater {
             next = sooner(next, horizon.step(parts.admin.as_mut(), now));
         }
         next = sooner(next, parts.upkeep.step(parts.admin.as_mut(), self.opened, now.elapsed));
-        let tasks = std::mem::take(&mut self.tasks);
-        for (request, stage) in tasks {
+        let mut due = Vec::new();
+        for (request, stage) in std::mem::take(&mut self.tasks) {
+            if let Stage::Opening { retry_at, deadline } = stage
+                && retry_at <= now.elapsed
+            {
+                due.push((request, deadline));
+                next = Next::Again;
+                continue;
+            }
             let (stage, wake) = self.advance(&request, stage, now);
             next = sooner(next, wake);
             match stage {
@@ -254,6 +260,7 @@ impl StateUpdater {
                 Err(e) => respond(&request, Err(e.task(task_name(request.task)))),
             }
         }
+        self.open_all(due, now);
         next
     }
 
@@ -268,24 +275,7 @@ impl StateUpdater {
     /// Advances one request. Returns no stage once the response has been sent.
     fn advance(&mut self, request: &OpenRequest, stage: Stage, now: Now) -> (Result<Option<Stage>>, Next) {
         match stage {
-            Stage::Opening { retry_at, deadline } if now.elapsed < retry_at => (
-                Ok(Some(Stage::Opening { retry_at, deadline })),
-                Next::WaitUntil(retry_at),
-            ),
-            Stage::Opening { deadline, .. } => match self.open(request, now.wall_ms) {
-                Ok((restoring, prepared)) => (Ok(Some(Stage::Restoring(Box::new(restoring), prepared))), Next::Again),
-                Err(e) if should_retry(&e, now.elapsed, deadline) => {
-                    tracing::debug!(task = task_name(request.task), error = %e, "could not open the task; retrying");
-                    let waited = (now.elapsed + OPEN_TIMEOUT).saturating_sub(deadline);
-                    self.parts.metrics.registry.read_failures.lookup_failed(&e, waited);
-                    let retry_at = now.elapsed + BACKOFF;
-                    (
-                        Ok(Some(Stage::Opening { retry_at, deadline })),
-                        Next::WaitUntil(retry_at),
-                    )
-                }
-                Err(e) => (Err(e), Next::Again),
-            },
+            Stage::Opening { retry_at, .. } => (Ok(Some(stage)), Next::WaitUntil(retry_at)),
             Stage::Restoring(mut task, prepared) => {
                 let span = prepared.span.clone();
                 let _within = span.enter();
@@ -380,129 +370,6 @@ impl StateUpdater {
             }
         }
     }
-
-    fn open(&mut self, request: &OpenRequest, wall_ms: i64) -> Result<(RestoringTask, Prepared)> {
-        let topology = self.parts.topology.clone();
-        let task = request.task;
-        let Some(subtopology) = topology.subtopologies().iter().find(|s| s.id == task.subtopology) else {
-            return Err(Error::new(
-                ErrorKind::Topology,
-                "the group assigned a task this topology does not have",
-            ));
-        };
-        let mut inputs = self.inputs(subtopology, request, wall_ms)?;
-        let history = HistoryInputs::add(&mut self.parts, request, &mut inputs, wall_ms)?;
-        let mut tables = self.parts.source_tables(subtopology, task, &request.committed)?;
-        let mut changelogs = self.parts.changelogs(subtopology, task, Some(&inputs), &tables)?;
-        let survey = Survey::take(&mut self.parts, request, subtopology, &inputs, &changelogs)?;
-        let name = task_name(task);
-        let mut standby = None;
-        let mut database = match self.standbys.take(task, &mut self.parts) {
-            Some(mut kept) => {
-                self.parts
-                    .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
-                standby = Some(checkpoints(&kept, &changelogs));
-                if is_injected(Mutant::CopyIsNotUsed) {
-                    for changelog in &changelogs {
-                        kept.wipe(changelog.store)
-                            .map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
-                    }
-                }
-                kept
-            }
-            None => {
-                let mut opened = self.parts.open_database(subtopology, &name)?;
-                self.parts
-                    .discard_foreign_rows(&name, &mut opened, &changelogs, &tables)?;
-                self.parts.wipe_outdated(&name, &mut opened, &changelogs, wall_ms)?;
-                opened
-            }
-        };
-        if retain(&mut database, &request.retained, &changelogs)? {
-            standby = None;
-        }
-        let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
-        history.apply(&mut inputs);
-        identified.history_ends = history.ends;
-        for table in &mut tables {
-            // No record of a recreated topic has been processed.
-            let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
-            table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
-        }
-        let restoring = self.parts.restore(name, database, changelogs, &tables, Purpose::Run)?;
-        let prepared = Prepared {
-            tables,
-            inputs,
-            standby: standby.filter(|_| !identified.is_wiped),
-            identified,
-            since_ms: wall_ms,
-            span: tracing::info_span!("restore", task = task_name(task)),
-        };
-        Ok((restoring, prepared))
-    }
-
-    /// Returns the task's input partitions with their committed offsets. A source topic with too few partitions is
-    /// skipped.
-    fn inputs(
-        &mut self,
-        subtopology: &Subtopology,
-        request: &OpenRequest,
-        wall_ms: i64,
-    ) -> Result<Vec<CommittedInput>> {
-        let sources = (0..).map(SourceIndex).zip(&subtopology.sources);
-        let by_name = sources.filter(|(_, topic)| !topic.is_pattern());
-        let (sources, names): (Vec<SourceIndex>, Vec<String>) = by_name
-            .map(|(source, topic)| (source, topic.full_name(&self.parts.application_id)))
-            .unzip();
-        let counts = self.parts.admin.partition_counts(&names, REQUEST_LIMIT).map_err(soft)?;
-        self.parts.views.learn_counts(&counts);
-        let mut partitions = Vec::new();
-        for (source, name) in sources.into_iter().zip(&names) {
-            let Some((_, count)) = counts.iter().find(|(n, _)| n == name) else {
-                return Err(Error::new(
-                    ErrorKind::Retry,
-                    format!("the topic {name} does not exist yet"),
-                ));
-            };
-            if request.task.partition < *count {
-                let partition = TopicPartition {
-                    topic: name.as_str().into(),
-                    partition: request.task.partition,
-                };
-                partitions.push((source, partition));
-            }
-        }
-        for partition in &request.inputs {
-            if let Some((_, source)) = self.parts.patterns.reader(&partition.topic) {
-                partitions.push((source, partition.clone()));
-            }
-        }
-        let input = |(source, partition): (SourceIndex, TopicPartition)| {
-            let committed = request.committed.iter().find(|o| o.partition == partition);
-            let reset = subtopology.resets.get(source.0 as usize).copied().flatten();
-            let reset = reset.unwrap_or(OffsetReset::Earliest);
-            Ok(CommittedInput {
-                source,
-                committed: committed.map(|o| (o.offset, o.metadata.clone())),
-                since: self.since(&partition, reset, wall_ms)?,
-                reset,
-                partition,
-            })
-        };
-        partitions.into_iter().map(input).collect()
-    }
-
-    /// Returns the target offset of a reset by duration. It is needed even with a committed offset, which may be out of
-    /// range.
-    fn since(&mut self, partition: &TopicPartition, reset: OffsetReset, wall_ms: i64) -> Result<Option<i64>> {
-        let OffsetReset::ByDuration(age) = reset else {
-            return Ok(None);
-        };
-        let since_ms = before(wall_ms, age);
-        let partition = std::slice::from_ref(partition);
-        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_LIMIT);
-        Ok(found.map_err(soft)?.first().copied().flatten())
-    }
 }
 
 impl UpdaterParts {
@@ -530,6 +397,7 @@ impl UpdaterParts {
         task: TaskId,
         inputs: Option<&[CommittedInput]>,
         tables: &[SourceTable],
+        lookups: &mut Lookups,
     ) -> Result<Vec<Changelog>> {
         let with_records = inputs.map(LoggedStores::of).unwrap_or_default();
         let mut wanted = Vec::new();
@@ -547,13 +415,9 @@ impl UpdaterParts {
             let logged = limit.is_none() && with_records.contains(&store.spec.name);
             wanted.push((StoreIndex(index as u32), partition, limit, logged));
         }
-        if wanted.is_empty() {
-            return Ok(Vec::new());
-        }
         let partitions: Vec<TopicPartition> = wanted.iter().map(|(_, p, ..)| p.clone()).collect();
-        let bounds = self
-            .admin
-            .offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT)
+        let bounds = lookups
+            .offsets(self.admin.as_mut(), &partitions, Isolation::ReadUncommitted)
             .map_err(soft)?;
         let with_bounds = wanted.into_iter().zip(bounds);
         Ok(with_bounds
@@ -591,15 +455,6 @@ impl UpdaterParts {
     pub(super) fn open_database(&self, subtopology: &Subtopology, name: &str) -> Result<TaskDatabase> {
         let specs: Vec<StoreSpec> = subtopology.stores.iter().map(|s| s.spec.clone()).collect();
         open_database(&self.engine, name, &specs)
-    }
-}
-
-/// Returns whether to retry opening a task: after a retriable error, and briefly to confirm a lost changelog.
-fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
-    match error.kind() {
-        ErrorKind::Retry => now < deadline,
-        ErrorKind::ChangelogLost => now + OPEN_TIMEOUT < deadline + CHANGELOG_LOSS_DELAY,
-        _ => false,
     }
 }
 
@@ -669,12 +524,6 @@ fn respond(request: &OpenRequest, result: Result<OpenedTask>) {
     request.waker.wake();
 }
 
-/// Returns the checkpoint of each store of a standby replica.
-fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
-    let of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
-    changelogs.iter().map(of).collect()
-}
-
 /// Returns how many offsets the database has advanced beyond `checkpoints`.
 fn gained(database: &TaskDatabase, checkpoints: &[(StoreIndex, i64)]) -> u64 {
     let of = |(store, checkpoint): &(StoreIndex, i64)| {
@@ -688,21 +537,4 @@ pub(super) fn sooner(a: Next, b: Next) -> Next {
         (Next::WaitUntil(a), Next::WaitUntil(b)) => Next::WaitUntil(a.min(b)),
         _ => Next::Again,
     }
-}
-
-/// Extends the retention of stores, and empties those that have to be restored with it. Returns whether there was one.
-fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
-    let mut is_wiped = false;
-    for results in retained {
-        let store = database.extend_retention(&results.store, results.retention_ms);
-        if let Some(changelog) = changelogs
-            .iter()
-            .find(|c| results.are_deleted && Some(c.store) == store)
-        {
-            let failed = |e| Error::new(ErrorKind::State, "the state cannot be restored").caused_by(e);
-            database.wipe(changelog.store).map_err(failed)?;
-            is_wiped = true;
-        }
-    }
-    Ok(is_wiped)
 }

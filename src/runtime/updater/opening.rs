@@ -1,0 +1,292 @@
+//! Opens tasks in batches, which share their requests and open their databases in parallel.
+
+use std::{thread, time::Duration};
+
+use super::{BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_LIMIT, Stage, StateUpdater, respond, soft};
+use crate::{
+    clock::{Now, before},
+    cluster::TopicPartition,
+    dsl::engine::{ExpiredResults, OffsetReset, SourceIndex, Subtopology, TopicRef},
+    error::{Error, ErrorKind, Result},
+    mutants::{Mutant, is_injected},
+    restore::{Changelog, Purpose},
+    runtime::{history::HistoryInputs, identity::Survey, lookups::Lookups, source_tables::SourceTable},
+    state::{StoreIndex, StoreSpec, TaskDatabase},
+    task::{CommittedInput, task_name},
+};
+
+const BATCH_TASKS: usize = 64;
+/// Opening RocksDB mostly waits for the disk.
+const OPENING_THREADS: usize = 4;
+/// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
+/// watermark yet.
+const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
+
+/// What the brokers have reported about a task.
+struct Planned<'a> {
+    request: &'a OpenRequest,
+    subtopology: &'a Subtopology,
+    inputs: Vec<CommittedInput>,
+    history: HistoryInputs,
+    tables: Vec<SourceTable>,
+    changelogs: Vec<Changelog>,
+    survey: Survey<'a>,
+    database: Option<TaskDatabase>,
+}
+
+impl StateUpdater {
+    /// Opens these tasks, each of which comes with its deadline.
+    pub(super) fn open_all(&mut self, mut due: Vec<(OpenRequest, Duration)>, now: Now) {
+        // A task that has failed before is opened alone, so that it cannot delay a shared request again.
+        let is_new = |deadline: &Duration| *deadline == now.elapsed + OPEN_TIMEOUT;
+        due.sort_by_key(|(request, deadline)| (!is_new(deadline), request.task.subtopology));
+        let groups = due.chunk_by(|(a, _), (b, deadline)| is_new(deadline) && a.task.subtopology == b.task.subtopology);
+        let batches = groups.flat_map(|group| group.chunks(BATCH_TASKS));
+        let stages: Vec<_> = batches.flat_map(|batch| self.open_batch(batch, now.wall_ms)).collect();
+        for ((request, deadline), stage) in due.into_iter().zip(stages) {
+            match stage {
+                Ok(stage) => self.tasks.push((request, stage)),
+                Err(e) if should_retry(&e, now.elapsed, deadline) => {
+                    tracing::debug!(task = task_name(request.task), error = %e, "could not open the task; retrying");
+                    let waited = (now.elapsed + OPEN_TIMEOUT).saturating_sub(deadline);
+                    self.parts.metrics.registry.read_failures.lookup_failed(&e, waited);
+                    let retry_at = now.elapsed + BACKOFF;
+                    self.tasks.push((request, Stage::Opening { retry_at, deadline }));
+                }
+                Err(e) => respond(&request, Err(e.task(task_name(request.task)))),
+            }
+        }
+    }
+
+    fn open_batch(&mut self, batch: &[(OpenRequest, Duration)], wall_ms: i64) -> Vec<Result<Stage>> {
+        let (topology, requests) = (self.parts.topology.clone(), batch.iter().map(|(request, _)| request));
+        let is_theirs = |s: &&Subtopology| requests.clone().all(|request| request.task.subtopology == s.id);
+        let Some(subtopology) = topology.subtopologies().iter().find(is_theirs) else {
+            let unknown = "the group assigned a task this topology does not have";
+            return requests
+                .map(|_| Err(Error::new(ErrorKind::Topology, unknown)))
+                .collect();
+        };
+        // The partition counts of the topics that match a pattern are not known here.
+        let mut lookups = match subtopology.sources.iter().any(TopicRef::is_pattern) {
+            true => Lookups::default(),
+            false => Lookups::of_batch(requests.clone().map(|request| request.task.partition).collect()),
+        };
+        let mut plans: Vec<_> = requests
+            .map(|request| self.plan(subtopology, request, &mut lookups, wall_ms))
+            .collect();
+        self.open_databases(subtopology, &mut plans);
+        plans.into_iter().map(|plan| self.open(plan?, wall_ms)).collect()
+    }
+
+    fn plan<'a>(
+        &mut self,
+        subtopology: &'a Subtopology,
+        request: &'a OpenRequest,
+        lookups: &mut Lookups,
+        wall_ms: i64,
+    ) -> Result<Planned<'a>> {
+        let mut inputs = self.inputs(subtopology, request, lookups, wall_ms)?;
+        let (parts, task) = (&mut self.parts, request.task);
+        let history = HistoryInputs::add(parts, request, &mut inputs, wall_ms)?;
+        let tables = parts.source_tables(subtopology, task, &request.committed)?;
+        let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;
+        let survey = Survey::take(parts, request, subtopology, &inputs, &changelogs, lookups)?;
+        Ok(Planned {
+            request,
+            subtopology,
+            inputs,
+            history,
+            tables,
+            changelogs,
+            survey,
+            database: None,
+        })
+    }
+
+    /// Errors are ignored, because `open` tries again and handles them. The database of a standby replica is locked.
+    fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
+        let specs: Vec<StoreSpec> = subtopology.stores.iter().map(|store| store.spec.clone()).collect();
+        let engine = &self.parts.engine;
+        let mut tasks: Vec<_> = plans
+            .iter_mut()
+            .flatten()
+            .map(|plan| (task_name(plan.request.task), &mut plan.database))
+            .collect();
+        tasks.retain(|(name, _)| engine.task_dir(name).is_some());
+        if specs.is_empty() || tasks.len() < 2 {
+            return;
+        }
+        let per_thread = tasks.len().div_ceil(OPENING_THREADS);
+        thread::scope(|scope| {
+            for tasks in tasks.chunks_mut(per_thread) {
+                let open = || {
+                    tasks
+                        .iter_mut()
+                        .for_each(|(name, database)| **database = engine.open_task(name, &specs).ok())
+                };
+                drop(
+                    thread::Builder::new()
+                        .name("state-opener".into())
+                        .spawn_scoped(scope, open),
+                );
+            }
+        });
+    }
+
+    fn open(&mut self, plan: Planned<'_>, wall_ms: i64) -> Result<Stage> {
+        let Planned {
+            request,
+            subtopology,
+            mut inputs,
+            history,
+            mut tables,
+            mut changelogs,
+            survey,
+            database,
+        } = plan;
+        let task = request.task;
+        let name = task_name(task);
+        let mut standby = None;
+        let mut database = match self.standbys.take(task, &mut self.parts) {
+            Some(mut kept) => {
+                self.parts
+                    .discard_foreign_rows(&name, &mut kept, &changelogs, &tables)?;
+                standby = Some(checkpoints(&kept, &changelogs));
+                if is_injected(Mutant::CopyIsNotUsed) {
+                    for changelog in &changelogs {
+                        kept.wipe(changelog.store)
+                            .map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
+                    }
+                }
+                kept
+            }
+            None => {
+                let mut opened = database.map_or_else(|| self.parts.open_database(subtopology, &name), Ok)?;
+                self.parts
+                    .discard_foreign_rows(&name, &mut opened, &changelogs, &tables)?;
+                self.parts.wipe_outdated(&name, &mut opened, &changelogs, wall_ms)?;
+                opened
+            }
+        };
+        if retain(&mut database, &request.retained, &changelogs)? {
+            standby = None;
+        }
+        let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+        history.apply(&mut inputs);
+        identified.history_ends = history.ends;
+        for table in &mut tables {
+            // No record of a recreated topic has been processed.
+            let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
+            table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
+        }
+        let restoring = self.parts.restore(name, database, changelogs, &tables, Purpose::Run)?;
+        let prepared = Prepared {
+            tables,
+            inputs,
+            standby: standby.filter(|_| !identified.is_wiped),
+            identified,
+            since_ms: wall_ms,
+            span: tracing::info_span!("restore", task = task_name(task)),
+        };
+        Ok(Stage::Restoring(Box::new(restoring), prepared))
+    }
+
+    /// Returns the task's input partitions with their committed offsets. A source topic with too few partitions is
+    /// skipped.
+    fn inputs(
+        &mut self,
+        subtopology: &Subtopology,
+        request: &OpenRequest,
+        lookups: &mut Lookups,
+        wall_ms: i64,
+    ) -> Result<Vec<CommittedInput>> {
+        let sources = (0..).map(SourceIndex).zip(&subtopology.sources);
+        let by_name = sources.filter(|(_, topic)| !topic.is_pattern());
+        let (sources, names): (Vec<SourceIndex>, Vec<String>) = by_name
+            .map(|(source, topic)| (source, topic.full_name(&self.parts.application_id)))
+            .unzip();
+        let counts = lookups
+            .partition_counts(self.parts.admin.as_mut(), &names)
+            .map_err(soft)?;
+        self.parts.views.learn_counts(&counts);
+        let mut partitions = Vec::new();
+        for (source, name) in sources.into_iter().zip(&names) {
+            let Some((_, count)) = counts.iter().find(|(n, _)| n == name) else {
+                return Err(Error::new(
+                    ErrorKind::Retry,
+                    format!("the topic {name} does not exist yet"),
+                ));
+            };
+            if request.task.partition < *count {
+                let partition = TopicPartition {
+                    topic: name.as_str().into(),
+                    partition: request.task.partition,
+                };
+                partitions.push((source, partition));
+            }
+        }
+        for partition in &request.inputs {
+            if let Some((_, source)) = self.parts.patterns.reader(&partition.topic) {
+                partitions.push((source, partition.clone()));
+            }
+        }
+        let input = |(source, partition): (SourceIndex, TopicPartition)| {
+            let committed = request.committed.iter().find(|o| o.partition == partition);
+            let reset = subtopology.resets.get(source.0 as usize).copied().flatten();
+            let reset = reset.unwrap_or(OffsetReset::Earliest);
+            Ok(CommittedInput {
+                source,
+                committed: committed.map(|o| (o.offset, o.metadata.clone())),
+                since: self.since(&partition, reset, wall_ms)?,
+                reset,
+                partition,
+            })
+        };
+        partitions.into_iter().map(input).collect()
+    }
+
+    /// Returns the target offset of a reset by duration. It is needed even with a committed offset, which may be out of
+    /// range.
+    fn since(&mut self, partition: &TopicPartition, reset: OffsetReset, wall_ms: i64) -> Result<Option<i64>> {
+        let OffsetReset::ByDuration(age) = reset else {
+            return Ok(None);
+        };
+        let since_ms = before(wall_ms, age);
+        let partition = std::slice::from_ref(partition);
+        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_LIMIT);
+        Ok(found.map_err(soft)?.first().copied().flatten())
+    }
+}
+
+/// Returns whether to retry opening a task: after a retriable error, and briefly to confirm a lost changelog.
+fn should_retry(error: &Error, now: Duration, deadline: Duration) -> bool {
+    match error.kind() {
+        ErrorKind::Retry => now < deadline,
+        ErrorKind::ChangelogLost => now + OPEN_TIMEOUT < deadline + CHANGELOG_LOSS_DELAY,
+        _ => false,
+    }
+}
+
+/// Returns the checkpoint of each store of a standby replica.
+fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIndex, i64)> {
+    let of = |c: &Changelog| (c.store, standby.offset(c.store).unwrap_or(c.bounds.first));
+    changelogs.iter().map(of).collect()
+}
+
+/// Extends the retention of stores, and empties those that have to be restored with it. Returns whether there was one.
+fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
+    let mut is_wiped = false;
+    for results in retained {
+        let store = database.extend_retention(&results.store, results.retention_ms);
+        if let Some(changelog) = changelogs
+            .iter()
+            .find(|c| results.are_deleted && Some(c.store) == store)
+        {
+            let failed = |e| Error::new(ErrorKind::State, "the state cannot be restored").caused_by(e);
+            database.wipe(changelog.store).map_err(failed)?;
+            is_wiped = true;
+        }
+    }
+    Ok(is_wiped)
+}
