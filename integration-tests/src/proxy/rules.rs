@@ -64,6 +64,7 @@ pub struct Rule {
     side: Side,
     action: Action,
     client: String,
+    spares_start_up: bool,
     broker: Option<usize>,
     commits: Option<bool>,
     skip: u64,
@@ -78,6 +79,7 @@ impl Rule {
             side,
             action,
             client: String::new(),
+            spares_start_up: false,
             broker: None,
             commits: None,
             skip: 0,
@@ -98,6 +100,13 @@ impl Rule {
     #[must_use]
     pub fn client(mut self, prefix: &str) -> Self {
         prefix.clone_into(&mut self.client);
+        self
+    }
+
+    /// Spares the clients of the start-up checks, which read the manifest before anything else.
+    #[must_use]
+    pub fn after_start_up(mut self) -> Self {
+        self.spares_start_up = true;
         self
     }
 
@@ -134,6 +143,7 @@ impl Rule {
             && self.api_key.is_none_or(|key| key == head.api_key)
             && self.broker.is_none_or(|b| b == broker)
             && head.client_id.starts_with(&self.client)
+            && !(self.spares_start_up && head.client_id.ends_with("-start"))
             && self.commits.is_none_or(|c| head.commits == Some(c))
     }
 }

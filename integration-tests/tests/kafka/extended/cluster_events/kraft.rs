@@ -94,8 +94,11 @@ impl Kafka {
 
     /// Fails every Fetch with this error code until the value is dropped.
     pub(crate) fn fail_fetches(&self, code: i16) -> Armed {
-        self.proxy
-            .arm(Rule::new(api::FETCH, Side::Response, Action::Rewrite(code)).times(u64::MAX))
+        self.proxy.arm(
+            Rule::new(api::FETCH, Side::Response, Action::Rewrite(code))
+                .after_start_up()
+                .times(u64::MAX),
+        )
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
 pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
     let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let rule = Rule::new(api::LIST_OFFSETS, Side::Response, Action::Rewrite(5));
-    let _leaderless = kafka.proxy.arm(rule.client(LISTING).times(u64::MAX));
+    let _leaderless = kafka.proxy.arm(rule.client(LISTING).after_start_up().times(u64::MAX));
     let started = [LISTING, FETCHING, GLOBAL].map(|id| {
         let (app, topology) = application(kafka, id, input, state.path());
         (app.handle(), runtime.spawn(app.start(topology)))

@@ -225,9 +225,11 @@ fn sigterm_during_start_up_is_an_orderly_stop() {
     let observer = set.server.observer().unwrap();
     observer.create_topic("global", 1).unwrap();
     observer.produce("global", &[NewRecord::new("k", "v")]).unwrap();
-    let stalled = set
-        .proxy
-        .arm(Rule::new(api::FETCH, Side::Response, Action::Drop).times(u64::MAX));
+    let stalled = set.proxy.arm(
+        Rule::new(api::FETCH, Side::Response, Action::Drop)
+            .after_start_up()
+            .times(u64::MAX),
+    );
     set.pods[0].start(4);
     set.until("it loads the global table", |_, _| stalled.matched() > 0);
     set.scale_to_zero();
