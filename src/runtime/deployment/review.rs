@@ -127,7 +127,7 @@ impl Review {
         if let Some((name, _)) = self.rejections.first() {
             let message = format!(
                 "the deployment is rejected: {}",
-                listed(self.rejections.iter().map(|(_, why)| why))
+                Vec::from_iter(self.rejections.iter().map(|(_, why)| why.as_str())).join("; ")
             );
             let error = Error::new(ErrorKind::TopologyChanged, message).advised(
                 "apply the remedy, or accept the loss with topology_changes(TopologyChanges::Always) for one deployment",
