@@ -293,7 +293,7 @@ async fn bad_records_are_rejected_before_anything_is_sent(broker: &mut Classic) 
 async fn reads_continue_while_a_large_batch_is_unacknowledged(broker: &mut Classic) {
     broker.0.publish("many", (0..3000).map(|n| n.to_string()).collect());
     let mut reader = open(&broker.queue("many"), None).await;
-    let mut count = 0;
+    let (mut count, mut unacknowledged) = (0, 0);
     while count < 3000 {
         let batch = reader
             .read(Limit::new(1000, 1 << 20, Duration::from_secs(10)))
@@ -301,10 +301,14 @@ async fn reads_continue_while_a_large_batch_is_unacknowledged(broker: &mut Class
             .unwrap();
         assert!(!batch.messages.is_empty() && !batch.caught_up, "stalled after {count}");
         count += batch.messages.len();
+        // As in the runtime, a read overlaps with the commit of only one batch.
+        if std::mem::replace(&mut unacknowledged, batch.messages.len()) > 0 {
+            reader.acknowledge().await.unwrap();
+        }
     }
     drop(reader);
     let mut reader = open(&broker.queue("many"), None).await;
-    assert_eq!(read_all(&mut *reader).await.unwrap().len(), 3000);
+    assert_eq!(read_all(&mut *reader).await.unwrap().len(), unacknowledged);
 }
 
 async fn a_stopped_broker_is_unavailable(broker: &mut Classic) {
