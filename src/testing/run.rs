@@ -483,18 +483,20 @@ impl<'a> Simulation<'a> {
             Ok(Stepped::Failed(error)) | Err(error) => Some(error),
         };
         if let Some(error) = error {
-            if let Some(errors) = &mut self.script_errors {
-                // A script runs long enough for an outage to outlast `startup_timeout`.
-                let is_outage = matches!(
+            // Scripts and deployments run long enough for an outage to outlast `startup_timeout`.
+            let is_outage = !was_up
+                && matches!(
                     error.kind(),
                     crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
                 );
-                if was_up || !is_outage {
+            let is_tolerated = is_outage && self.rejections.is_some();
+            if let Some(errors) = &mut self.script_errors {
+                if !is_outage {
                     errors.push((index, error.clone()));
                 }
             } else if let (Some(errors), crate::ErrorKind::TopologyChanged) = (&mut self.rejections, error.kind()) {
                 errors.push(error.clone());
-            } else if !restarts_after(&self.plan, &error, world.has_just_been_denied(index)) {
+            } else if !is_tolerated && !restarts_after(&self.plan, &error, world.has_just_been_denied(index)) {
                 return Err(format!("instance {index} stopped because of an error: {error}"));
             }
             world.note(&name, "failed", || error.to_string());
