@@ -194,9 +194,6 @@ pub(crate) fn echo(
         "echo",
         &Load::new(rate, 0, seconds(10), length),
     )?;
-    if sample.latency_ms[2] >= TIMEOUT.as_secs_f64() * 1e3 {
-        return Err(format!("{engine} has not forwarded every record within {TIMEOUT:?}").into());
-    }
     Ok(sample)
 }
 
@@ -223,18 +220,26 @@ fn measure(
 }
 
 fn apply_load(run: &Measurement<'_>, load: &Load, sample: &mut Sample) -> Result<[f64; 2], BoxError> {
-    let client: caller::Client = run.broker.cluster.requester(&run.job.inputs[0], &run.job.output)?;
-    let client = client
-        .max_pending(usize::MAX)
-        .max_pending_bytes(1 << 30)
-        .timeout(TIMEOUT);
+    let (cluster, job) = (&run.broker.cluster, run.job);
+    let client: Option<caller::Client> = (load.sums > 0)
+        .then(|| cluster.requester(&job.inputs[0], &job.output))
+        .transpose()?;
+    let client = client.map(|client| {
+        client
+            .max_pending(usize::MAX)
+            .max_pending_bytes(1 << 30)
+            .timeout(TIMEOUT)
+    });
     let (pid, brokers, start) = (run.process.id(), run.broker.pids(), Instant::now());
     let usage_at = |at: Duration| -> Result<_, BoxError> {
         thread::sleep((start + at).saturating_duration_since(Instant::now()));
         Ok([cpu_and_jit_s(&[pid])?, cpu_and_jit_s(&brokers)?])
     };
     let (before, after, latencies) = thread::scope(|scope| {
-        let calls = scope.spawn(|| caller::call(&client, load, start));
+        let calls = scope.spawn(|| match &client {
+            Some(client) => caller::call(client, load, start),
+            None => caller::echo(cluster, job, load, start),
+        });
         (usage_at(load.measured.start), usage_at(load.measured.end), calls.join())
     });
     let (before, after, latencies) = (before?, after?, latencies.map_err(|_| "the caller has panicked")??);
