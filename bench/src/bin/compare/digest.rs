@@ -34,9 +34,9 @@ impl PartialEq for Digest {
 impl Digest {
     pub(crate) fn read(cluster: &impl Cluster, topic: &str, output: Output) -> Result<Self, BoxError> {
         let (mut digest, mut rows) = (Self::default(), HashMap::new());
-        let mut reader = cluster.reader::<Vec<u8>, Option<Vec<u8>>>(
+        let mut reader = cluster.reader::<Option<Vec<u8>>, Option<Vec<u8>>>(
             topic,
-            BytesSerde,
+            <Option<Vec<u8>>>::default_serde(),
             <Option<Vec<u8>>>::default_serde(),
             StartOffset::Earliest,
         )?;
