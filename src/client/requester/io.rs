@@ -25,6 +25,8 @@ use crate::{
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The pause before a failed client is replaced, between searches for new reply partitions, and their timeout.
 const BACKOFF: Duration = Duration::from_secs(1);
+/// The minimum time between flushes, which bounds the rate of produce requests.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 const BATCH: usize = 500;
 
 struct Sender {
@@ -32,6 +34,8 @@ struct Sender {
     topic: TopicHandle,
     /// Since when each partition owes an acknowledgement.
     owes_since: BTreeMap<i32, Instant>,
+    next_flush: Instant,
+    has_unflushed: bool,
 }
 
 impl Sender {
@@ -55,6 +59,8 @@ impl Sender {
             producer,
             topic,
             owes_since: BTreeMap::new(),
+            next_flush: Instant::now(),
+            has_unflushed: false,
         };
         Ok((sender, partitions))
     }
@@ -92,6 +98,7 @@ impl Sender {
             match self.send(partition, request, &pending.correlation_id(number), now_ms) {
                 Ok(Sent::Queued) => {
                     self.owes_since.entry(partition).or_insert(now);
+                    self.has_unflushed = true;
                     table.mark_sent(number, print);
                 }
                 Ok(Sent::Full) => break,
@@ -102,8 +109,15 @@ impl Sender {
             }
             table.unsent.remove(&(partition, number));
         }
+        if now < self.next_flush {
+            return Ok(());
+        }
+        let has_unflushed = std::mem::take(&mut self.has_unflushed);
+        if has_unflushed {
+            self.next_flush = now + FLUSH_INTERVAL;
+        }
         // Ends the linger. A batch that the broker has recognized as a duplicate is acknowledged only here, without an offset.
-        if !self.owes_since.is_empty() && matches!(self.producer.poll_flush()?, Step::Done(())) {
+        if (has_unflushed || !self.owes_since.is_empty()) && matches!(self.producer.poll_flush()?, Step::Done(())) {
             self.owes_since.clear();
         }
         Ok(())
@@ -256,7 +270,9 @@ impl Io {
                 false
             });
             if !has_records {
-                self.pending.waker.wait(POLL_INTERVAL);
+                let sender = self.sender.as_ref().filter(|sender| sender.has_unflushed);
+                let flush_in = sender.and_then(|sender| sender.next_flush.checked_duration_since(Instant::now()));
+                self.pending.waker.wait(flush_in.unwrap_or(POLL_INTERVAL));
             }
         }
     }

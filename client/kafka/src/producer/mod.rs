@@ -308,7 +308,7 @@ impl Producer for NativeProducer {
     }
 
     fn poll_flush(&mut self) -> Result<Step<()>> {
-        self.accumulator.close_all();
+        self.accumulator.flush();
         self.step()?;
         Ok(if self.accumulator.is_empty() {
             Step::Done(())

@@ -112,6 +112,8 @@ pub(super) struct RecordAccumulator {
     identity: Option<ProducerIdentity>,
     /// Nothing is sent before this time.
     held_until: Option<Instant>,
+    /// Batches that were opened by this time do not linger.
+    flushed_at: Option<Instant>,
     /// Whether a response was lost and some records have been unacknowledged ever since.
     lost: bool,
     /// Some partition has an offset for `take_acknowledged`, which a commit calls for each task.
@@ -137,6 +139,7 @@ impl RecordAccumulator {
             waiting_bytes: 0,
             identity: None,
             held_until: None,
+            flushed_at: None,
             lost: false,
             has_acknowledged: false,
             round: 0,
@@ -253,6 +256,12 @@ impl RecordAccumulator {
         true
     }
 
+    /// Ends the linger of all open batches. They still take records until a request is possible, or else a caller that flushes
+    /// faster than the broker responds would queue one request per record.
+    pub(super) fn flush(&mut self) {
+        self.flushed_at = Some(self.now);
+    }
+
     /// Closes all open batches, so that they are sent without lingering.
     pub(super) fn close_all(&mut self) {
         if self.open_bytes > 0 {
@@ -343,7 +352,9 @@ impl RecordAccumulator {
                 continue;
             }
             if slot.next_length().is_none() {
-                let waited = |(_, since): &(Builder, Instant)| now >= *since + self.limits.linger;
+                let waited = |(_, since): &(Builder, Instant)| {
+                    now >= *since + self.limits.linger || Some(*since) <= self.flushed_at
+                };
                 if !slot.open.as_ref().is_some_and(waited) || !self.close(topic, partition) {
                     continue;
                 }

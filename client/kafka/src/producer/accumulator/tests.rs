@@ -256,7 +256,7 @@ impl World {
             if self.accumulator.failure().is_some() || self.accumulator.is_empty() {
                 return;
             }
-            self.accumulator.close_all();
+            self.accumulator.flush();
             self.step();
         }
         panic!("records are stuck: {:?}", self.accumulator.wake_at(self.now));
@@ -372,6 +372,24 @@ fn full_buffer_rejects_records_and_skips_the_linger() {
         sent += request.batches.len();
     }
     assert!(sent > 0);
+}
+
+#[test]
+fn flushed_records_share_a_batch_until_a_request_is_possible() {
+    let mut world = World::new(5);
+    for number in 0..5 {
+        world.push(number);
+        world.accumulator.flush();
+        assert!(
+            world
+                .accumulator
+                .next_request(world.now, false, &mut |_| false)
+                .is_none()
+        );
+    }
+    let request = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
+    let count = |(_, mut batch): (_, Bytes)| RecordBatchDecoder::decode(&mut batch).unwrap().records.len();
+    assert_eq!(request.batches.into_iter().map(count).sum::<usize>(), 5);
 }
 
 #[test]
