@@ -70,3 +70,24 @@ async fn a_restart_with_the_same_n_emits_nothing() {
     site.run(version()).await.unwrap();
     assert_eq!(site.read("out"), before);
 }
+
+/// The new version has no lag, and more groups than it ranks in one step.
+#[tokio::test]
+async fn an_application_has_caught_up_only_after_it_has_ranked_again() {
+    const GROUPS: i64 = 3_000;
+    let site = Site::new(&["in", "out"], 2);
+    let version = |n| topology(|builder| ranking(&builder.table_with("in", "sold"), n));
+    site.write(
+        "in",
+        (0..2 * GROUPS).map(|n| (format!("group {}/{n}", n / 2), n, ago(HOUR))),
+    );
+    for n in [1, 2, 1] {
+        site.run(version(n)).await.unwrap();
+        let lengths = BTreeMap::from_iter(site.read("out")).into_values();
+        assert_eq!(
+            lengths.filter(|length| *length == n as i64).count() as i64,
+            GROUPS,
+            "n = {n}"
+        );
+    }
+}

@@ -52,8 +52,12 @@ impl Mark {
     }
 }
 
+type Condition = Box<dyn Fn(&Marks) -> bool>;
+
 #[derive(Default)]
 pub(crate) struct Marks {
+    /// For each part of a `top_n`, whether it has lists for another N.
+    pub(crate) rerankings: RefCell<Vec<Condition>>,
     values: RefCell<BTreeMap<String, i64>>,
     /// The highest timestamp that each source had delivered when the task was opened.
     pub(crate) source_times: RefCell<Vec<i64>>,
@@ -94,6 +98,12 @@ impl TaskGraph {
     /// committed again.
     pub fn is_mark(name: &str) -> bool {
         Mark::ALL.iter().any(|mark| name.starts_with(mark.prefix()))
+    }
+
+    /// Whether a `top_n` has yet to adapt lists to a changed N, which it does between records.
+    pub fn is_reranking(&self) -> bool {
+        let marks = &self.context.marks;
+        marks.rerankings.borrow().iter().any(|is_pending| is_pending(marks))
     }
 
     /// Whether the tasks that have committed these entries have completed the same migrations.

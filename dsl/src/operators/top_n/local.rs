@@ -116,6 +116,10 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
         let punctuation = cx.schedule(&self.node, 1, PunctuationType::WallClock, Rc::new(step));
         self.resizing.replace(Some((Vec::new(), punctuation)));
+        let this = Rc::downgrade(self);
+        cx.marks.rerankings.borrow_mut().push(Box::new(move |_| {
+            this.upgrade().is_some_and(|this| this.resizing.borrow().is_some())
+        }));
         Ok(())
     }
 

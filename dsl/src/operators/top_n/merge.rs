@@ -87,6 +87,11 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
         let punctuation = cx.schedule(&self.plan.store, 1, PunctuationType::WallClock, Rc::new(step));
         self.resizing.replace(Some((Vec::new(), punctuation)));
+        let (store, n) = (self.plan.store.clone(), self.n as i64);
+        cx.marks
+            .rerankings
+            .borrow_mut()
+            .push(Box::new(move |marks| marks.get(Mark::MergedFor, &store) != Some(n)));
         Ok(())
     }
 

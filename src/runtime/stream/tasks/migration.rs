@@ -29,6 +29,8 @@ enum Opening {
     Retaining(Vec<ExpiredResults>),
     /// Only to send the rows of its tables to new operators.
     Backfilling,
+    /// Like `Plain`, but its `top_n` lists are not current yet.
+    Reranking,
 }
 
 #[derive(Default)]
@@ -58,8 +60,9 @@ impl Migrations {
         self.0.get(&id).is_some_and(Migration::blocks_input)
     }
 
-    pub(super) fn blocks_any(&self) -> bool {
-        self.0.values().any(Migration::blocks_input)
+    /// Whether a task owes results that its committed offsets do not reveal.
+    pub(super) fn owes_results(&self) -> bool {
+        (self.0.values()).any(|migration| migration.blocks_input() || matches!(migration.opening, Opening::Reranking))
     }
 
     pub(super) fn cancel(&mut self, id: TaskId) {
@@ -132,7 +135,11 @@ impl TaskManager {
             _ if needs_backfill => Some(Opening::Backfilling),
             _ if has_expired => Some(Opening::Retaining(expired)),
             Opening::Retaining(_) => None,
-            Opening::Plain => return Ok(()),
+            _ if task.graph().is_reranking() => {
+                opening = Opening::Reranking;
+                None
+            }
+            Opening::Plain | Opening::Reranking => return Ok(()),
         };
         task.require_commit();
         self.migrations.0.insert(id, Migration { opening, next });
@@ -156,6 +163,7 @@ impl TaskManager {
                     more |= unfinished;
                     !unfinished
                 }
+                Opening::Reranking => !task.graph().is_reranking(),
                 Opening::Plain => true,
             };
             if is_done && task.is_dirty() {

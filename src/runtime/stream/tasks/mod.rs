@@ -149,7 +149,7 @@ impl TaskManager {
 
     /// Returns whether every task has been restored and migrated.
     pub(super) fn are_all_running(&self) -> bool {
-        self.slots.values().all(Slot::is_running) && self.key_migrations.is_empty() && !self.migrations.blocks_any()
+        self.slots.values().all(Slot::is_running) && self.key_migrations.is_empty() && !self.migrations.owes_results()
     }
 
     /// Returns whether a task waits for a commit of its own: of its start positions, a migration or a back-fill.
