@@ -489,7 +489,7 @@ impl<'a> Simulation<'a> {
                     error.kind(),
                     crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
                 );
-            let is_tolerated = is_outage && self.rejections.is_some();
+            let is_tolerated = is_outage && self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected);
             if let Some(errors) = &mut self.script_errors {
                 if !is_outage {
                     errors.push((index, error.clone()));

@@ -3,6 +3,7 @@
 
 mod guarantees;
 mod manifest_topic;
+mod overlap;
 mod partitions;
 mod removals;
 mod returns;

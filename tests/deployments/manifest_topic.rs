@@ -197,3 +197,28 @@ async fn of_two_conflicting_versions_that_start_at_once_only_one_runs() {
         .await;
     site.run(version(advance)).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_new_application_does_not_start_during_an_outage_of_its_manifest() {
+    let site = Site::new(&["in", "out"], 1);
+    let fail = |client| match client {
+        Client::Producer => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
+        Client::Consumer => Ok(()),
+    };
+    let cluster = Hooked(site.cluster.clone(), Arc::new(fail));
+    let start = || {
+        site.app()
+            .startup_timeout(seconds(1))
+            .start_on(cluster.clone(), windowed("clicks", 1, 0))
+    };
+    let error = start().await.err().unwrap().to_string();
+    assert!(
+        error.contains(MANIFEST) && error.contains("NOT_ENOUGH_REPLICAS"),
+        "{error}"
+    );
+    // One that has run without a manifest continues to do so.
+    site.write("in", [("ann", 1, ago(HOUR))]);
+    site.run(windowed("clicks", 1, 0)).await.unwrap();
+    site.delete(MANIFEST);
+    start().await.unwrap().until_running(site.left()).await.unwrap();
+}

@@ -24,7 +24,7 @@ pub(crate) struct NodeClock {
 /// By node. An operator without an entry keeps the time rules of an unordered topology.
 pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
 
-fn is_window_suppression(node: &Node) -> bool {
+pub(super) fn is_window_suppression(node: &Node) -> bool {
     timing(node).is_some_and(|timing| timing.span_ms.is_none())
 }
 

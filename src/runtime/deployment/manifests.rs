@@ -95,7 +95,7 @@ fn is_forbidden(error: &Error) -> bool {
     cause.is_some_and(|cause| FORBIDDEN.contains(&cause.code))
 }
 
-/// Appends a manifest, or warns that it could not.
+/// Appends a manifest. It retries during an outage, and warns if the cluster rejects the write permanently.
 pub(crate) struct ManifestWriter {
     cluster: Arc<dyn Cluster>,
     config: Arc<StreamsConfig>,
@@ -104,6 +104,10 @@ pub(crate) struct ManifestWriter {
     producer: Option<Box<dyn Producer>>,
     is_sent: bool,
     began: Option<Duration>,
+    /// Why the write is not complete.
+    obstacle: String,
+    /// It gives up after [`WRITE_LIMIT`], so that an upgrade from a release without manifests cannot fail here.
+    pub(super) is_optional: bool,
     pub(super) is_written: bool,
 }
 
@@ -126,6 +130,8 @@ impl ManifestWriter {
             producer: None,
             is_sent: false,
             began: None,
+            obstacle: "no acknowledgement".to_owned(),
+            is_optional: manifest.generation == 1,
             is_written: false,
         }
     }
@@ -134,27 +140,44 @@ impl ManifestWriter {
     pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
         let topic = manifest::topic(&self.config.application_id);
         let in_time = now < *self.began.get_or_insert(now) + WRITE_LIMIT;
-        let error = match self.write(admin, &topic) {
+        let pause = match self.write(admin, &topic) {
             Ok(Step::Done(())) => {
                 tracing::info!(topic, "recorded the settings of the stateful operators");
                 self.is_written = true;
                 return None;
             }
-            Ok(Step::Pending) if in_time => return Some(POLL),
-            Ok(Step::Pending) => format!("no acknowledgement within {WRITE_LIMIT:?}"),
-            Err(error) if in_time && is_temporary(&error) => {
-                (self.producer, self.is_sent) = (None, false);
-                return Some(BACKOFF);
+            Ok(Step::Pending) => Some(POLL),
+            Err(error) => {
+                let pause = is_temporary(&error).then_some(BACKOFF);
+                (self.producer, self.is_sent, self.obstacle) = (None, false, error.message);
+                pause
             }
-            Err(error) => error.message,
         };
+        if pause.is_some() && (in_time || !self.is_optional) {
+            if !in_time {
+                tracing::warn!(
+                    topic,
+                    error = self.obstacle,
+                    "no task starts until the manifest is recorded"
+                );
+                self.began = Some(now);
+            }
+            return pause;
+        }
         tracing::warn!(
             topic,
-            error,
+            error = self.obstacle,
             "could not record the manifest, so the next deployment cannot be compared with this one; check the topic and \
              the ACLs CREATE, READ and WRITE on it"
         );
         None
+    }
+
+    pub(super) fn error(&self) -> Error {
+        let message = format!("could not record the manifest: {}", self.obstacle);
+        Error::new(ErrorKind::Retry, message)
+            .at(manifest::topic(&self.config.application_id), 0)
+            .advised("check the leader and the in-sync replicas of this partition, and start again")
     }
 
     fn write(&mut self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Step<()>> {

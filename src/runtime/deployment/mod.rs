@@ -97,6 +97,8 @@ struct Record {
     manifest: Manifest,
     /// The leader of a classic group may yet reject this instance, and the running version must then be able to restart.
     awaits_tasks: bool,
+    /// The application has run without a manifest so far.
+    is_adopted: bool,
     /// The changelogs of the stores that have changed.
     altered: Vec<String>,
     corrections: Vec<returning::Correction>,
@@ -125,6 +127,8 @@ pub(crate) struct Deployment {
     /// A source topic that is read from its earliest offset.
     source: Option<Arc<str>>,
     began: Option<Duration>,
+    /// When a failure first led back to the inspection. The stages in between succeed, and so reset `began`.
+    repeats_since: Option<Duration>,
     /// Whether the group's configuration has been applied.
     configured: bool,
     /// Members with another topology were found in the group.
@@ -149,6 +153,7 @@ impl Deployment {
             config: config.clone(),
             source: read_from_its_beginning(topology),
             began: None,
+            repeats_since: None,
             configured: false,
             met_previous_version: false,
         }
@@ -172,8 +177,14 @@ impl Deployment {
     /// Returns `None` once the application may join its group, or else the backoff before the next step.
     pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
         while !self.description.subtopologies.is_empty() && !matches!(self.stage, Stage::Done) {
-            let in_time = now.elapsed < *self.began.get_or_insert(now.elapsed) + self.config.startup_timeout;
-            match self.attempt(&mut operator, now) {
+            let mut began = *self.began.get_or_insert(now.elapsed);
+            let was_inspecting = matches!(self.stage, Stage::Inspect);
+            let outcome = self.attempt(&mut operator, now);
+            if !was_inspecting && matches!((&outcome, &self.stage), (Err(Failure::Retriable(_)), Stage::Inspect)) {
+                began = *self.repeats_since.get_or_insert(now.elapsed);
+            }
+            let in_time = now.elapsed < began + self.config.startup_timeout;
+            match outcome {
                 Ok(next) => (self.stage, self.began) = (next, None),
                 Err(Failure::Unfinished(pause)) => {
                     self.began = None;
@@ -202,6 +213,9 @@ impl Deployment {
                     Err(Failure::Fatal(error)) if error.kind() == ErrorKind::TopologyChanged => {
                         return Ok(Stage::Reject(ManifestReader::default(), review.generation(), error));
                     }
+                    Err(Failure::Retriable(error)) if error.kind() == ErrorKind::TopologyChanged => {
+                        return Err(self.await_previous_version(error));
+                    }
                     record => record?,
                 };
                 if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited, true) {
@@ -222,7 +236,9 @@ impl Deployment {
                 Ok(self.after_preparation(now))
             }
             Stage::Write(writer) => match writer.step(operator.admin, now.elapsed) {
-                Some(pause) => Err(Failure::Unfinished(pause)),
+                Some(pause) if writer.is_optional => Err(Failure::Unfinished(pause)),
+                Some(POLL) => Err(Failure::Pending(writer.error())),
+                Some(_) => Err(Failure::Retriable(writer.error())),
                 None if writer.is_written => Ok(Stage::Confirm(ManifestReader::default())),
                 None => Ok(Stage::Done),
             },
@@ -245,7 +261,8 @@ impl Deployment {
         match std::mem::replace(&mut self.stage, Stage::Done) {
             Stage::PrepareGroup(Some(record)) if record.awaits_tasks => self.unrecorded = Some(record.manifest),
             Stage::PrepareGroup(Some(record)) => {
-                let writer = ManifestWriter::new(&self.cluster, &self.config, &record.manifest, now.wall_ms);
+                let mut writer = ManifestWriter::new(&self.cluster, &self.config, &record.manifest, now.wall_ms);
+                writer.is_optional = record.is_adopted;
                 return Stage::Write(writer);
             }
             _ => {}
@@ -287,16 +304,20 @@ impl Deployment {
                 "{members} threads of the previous version are still members of the group, or were killed less than a \
                  minute ago; stop them all, then start this version"
             );
-            let error = self.topology_error(&why, &changes);
-            if !std::mem::replace(&mut self.met_previous_version, true) {
-                tracing::warn!("waiting up to {:?}: {}", self.config.startup_timeout, error.message());
-            }
-            return Err(Failure::Retriable(error));
+            return Err(self.await_previous_version(self.topology_error(&why, &changes)));
         }
         match self.config.topology_changes {
             TopologyChanges::Never => Err(Failure::Fatal(self.topology_error(NEVER, &changes))),
             _ => Ok(()),
         }
+    }
+
+    fn await_previous_version(&mut self, error: Error) -> Failure {
+        if !std::mem::replace(&mut self.met_previous_version, true) {
+            tracing::warn!("waiting up to {:?}: {}", self.config.startup_timeout, error.message());
+        }
+        self.stage = Stage::Inspect;
+        Failure::Retriable(error)
     }
 
     fn changes_since(&self, group: GroupDescription) -> Option<Changes> {

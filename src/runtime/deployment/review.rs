@@ -111,6 +111,11 @@ impl Review {
                 format!("{NEVER}: {all}"),
             )));
         }
+        // Members are counted first, because one that leaves during the review may have written more.
+        let overlap = match self.unrollable().cloned() {
+            Some(change) if self.members(operator)? > 0 => Some(change),
+            _ => None,
+        };
         self.check_removed_history(operator)?;
         while let Some(change) = self.changes.get(self.examined).cloned() {
             if let Verdict::Rejected { risk, loss, remedy } = &change.verdict {
@@ -139,16 +144,53 @@ impl Review {
                 },
             ));
         }
+        if let Some(change) = overlap {
+            let message = format!(
+                "{}: the previous version is running or was killed less than a minute ago, and its results could be lost",
+                change.what
+            );
+            let error = Error::new(ErrorKind::TopologyChanged, message);
+            return Err(Failure::Retriable(
+                error.advised("stop all its instances, then start this version"),
+            ));
+        }
         self.correct_offsets(operator)?;
         if policy != TopologyChanges::Always && !self.changes.is_empty() {
             self.check_backfills(operator)?;
         }
         let record = self.record(operator, has_other_topics)?;
+        self.log_changes(has_other_topics);
+        Ok(record)
+    }
+
+    /// Returns a change that is safe only if the previous version writes nothing more, and takes no task back.
+    fn unrollable(&self) -> Option<&Change> {
+        if self.config.topology_changes == TopologyChanges::Always || !matches!(self.stored, Stored::Manifest(_)) {
+            return None;
+        }
+        let mut rollback = compare(&self.new, &self.old);
+        rollback.retain(|change| {
+            matches!(
+                change.verdict,
+                Verdict::Rejected {
+                    risk: Risk::OpenWindows,
+                    ..
+                }
+            ) && self.old.stores.contains_key(&change.name)
+        });
+        self.changes.iter().find(|change| match change.verdict {
+            // `find_history` knows when members matter.
+            Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
+            _ => rollback.iter().any(|back| back.name == change.name),
+        })
+    }
+
+    fn log_changes(&self, has_other_topics: bool) {
         // Without a manifest, most differences are only details that the group does not know.
         let is_informative =
             matches!(self.stored, Stored::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
         for change in self.changes.iter().filter(|_| is_informative) {
-            match (&change.verdict, policy) {
+            match (&change.verdict, self.config.topology_changes) {
                 (Verdict::Rejected { .. }, TopologyChanges::Always) => {
                     tracing::warn!("accepted because topology_changes is Always: {change}");
                 }
@@ -156,7 +198,6 @@ impl Review {
                 (verdict, _) => tracing::info!(verdict = verdict.name(), "{change}"),
             }
         }
-        Ok(record)
     }
 
     fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
@@ -266,7 +307,8 @@ impl Review {
             self.new.internal_topics().is_empty() && self.new.stores.is_empty() && self.new.history.is_empty();
         let may_be_rejected = match &self.stored {
             Stored::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
-            Stored::Manifest(_) => has_other_topics,
+            // Otherwise the next instance of this version would wait for this one to leave.
+            Stored::Manifest(_) => has_other_topics && self.unrollable().is_none(),
             _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
             Stored::Nothing => self.members(operator)? > 0,
             Stored::Forbidden => {
@@ -307,6 +349,7 @@ impl Review {
         Ok(Some(Record {
             manifest,
             awaits_tasks,
+            is_adopted: self.generation() == 0 && (may_be_rejected || has_processed(self.offsets(operator)?)),
             altered,
             corrections: self.corrections.clone().unwrap_or_default(),
         }))

@@ -316,23 +316,20 @@ impl Named<'_> {
             (Some(old), Some(new)) => {
                 for (setting, was, is) in differences(old, new) {
                     let (name, effect) = setting.rule();
-                    let shifts_other_tasks = matches!(setting, Setting::Grace | Setting::Delay)
-                        && before.delays_other_tasks
-                        && self.store.delays_other_tasks;
-                    let verdict = match effect {
-                        _ if shifts_other_tasks && new.ms(setting) < old.ms(setting) => rejected(
-                            Risk::OpenWindows,
-                            "the results that it holds would be late for the operators after a repartition topic",
-                            format!("keep the value, rebuild the state with `millstream reset`, or {FINISH}"),
-                        ),
-                        _ if shifts_other_tasks && is_ordered => in_flight(),
-                        Effect::None => Verdict::Compatible,
-                        Effect::Migration(how) => Verdict::Migrated(how),
-                        Effect::Conflict => self.conflict(before),
+                    let mut verdicts = match setting {
+                        Setting::Grace | Setting::Delay => {
+                            self.shifted_clocks(before, new.ms(setting) < old.ms(setting), is_ordered)
+                        }
+                        _ => Vec::new(),
                     };
-                    let needs_both = shifts_other_tasks && is_ordered && verdict != in_flight();
-                    found.push((sentence(name, was, is), verdict));
-                    found.extend(needs_both.then(|| (sentence(name, was, is), in_flight())));
+                    if verdicts.is_empty() {
+                        verdicts.push(match effect {
+                            Effect::None => Verdict::Compatible,
+                            Effect::Migration(how) => Verdict::Migrated(how),
+                            Effect::Conflict => self.conflict(before),
+                        });
+                    }
+                    found.extend(verdicts.into_iter().map(|verdict| (sentence(name, was, is), verdict)));
                     // The remedy would be the same, and a new size of tumbling windows is also a new advance.
                     if matches!(effect, Effect::Conflict) {
                         break;
@@ -351,6 +348,22 @@ impl Named<'_> {
         }
         found.extend(self.rerouted(before));
         found
+    }
+
+    /// Returns the rejections of another grace period or delay that are due to the clocks downstream.
+    fn shifted_clocks(&self, before: &Store, is_shorter: bool, is_ordered: bool) -> Vec<Verdict> {
+        let in_other_tasks = before.delays_other_tasks && self.store.delays_other_tasks;
+        let in_own_task = before.delays_own_task && self.store.delays_own_task;
+        let late = (is_shorter && (in_other_tasks || in_own_task)).then(|| {
+            rejected(
+                Risk::OpenWindows,
+                "the results that it holds would be late or out of order for the operators downstream",
+                format!("keep the value, rebuild the state with `millstream reset`, or {FINISH}"),
+            )
+        });
+        late.into_iter()
+            .chain((in_other_tasks && is_ordered).then(in_flight))
+            .collect()
     }
 
     fn rerouted(&self, before: &Store) -> Option<(String, Verdict)> {

@@ -6,6 +6,7 @@ use millstream_state::StoreKind;
 use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
+    clocks::is_window_suppression,
     deadlines::sites,
     holding::beyond,
     node::{Node, Role, parents, users},
@@ -116,6 +117,7 @@ fn entry(
             .collect(),
         converted_inputs: names(&converted, id),
         delays_other_tasks: times.delays_other_tasks(nodes, part, index),
+        delays_own_task: times.delays_own_task(nodes, index),
         hold_ms: times.hold_ms(nodes, index, &in_task),
     }
 }
@@ -141,6 +143,14 @@ impl Times {
         let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
         let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);
         holds.max().filter(|_| self.has_clock[index])
+    }
+
+    fn delays_own_task(&self, nodes: &[Node], index: usize) -> bool {
+        let below = |n: usize| reachable(n, |n| nodes[n].children.clone()).into_iter();
+        let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
+        let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
+        let holders = below(index).filter(suppresses).chain(parts(nodes, index).filter(holds));
+        holders.flat_map(below).any(|n| self.has_clock[n])
     }
 
     fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {

@@ -67,6 +67,9 @@ pub struct Store {
     pub converted_inputs: BTreeSet<String>,
     /// Whether its grace period or delay decides how far an operator of another task stays behind.
     delays_other_tasks: bool,
+    /// The same for an operator of its own task.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    delays_own_task: bool,
     /// If it has a clock, for how long the operators of other tasks hold its input back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold_ms: Option<i64>,
@@ -165,6 +168,7 @@ impl Manifest {
             converted_inputs: BTreeSet::new(),
             hold_ms: None,
             delays_other_tasks: false,
+            delays_own_task: false,
         };
         let entry = self.stores.entry(name.to_owned());
         entry.or_insert_with(|| known.unwrap_or_else(unknown));

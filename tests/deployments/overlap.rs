@@ -1,0 +1,71 @@
+//! Changes that are safe only once the previous version has stopped or finished.
+use std::time::Duration;
+
+use millstream::{ErrorKind, prelude::*};
+
+use crate::{PROTOCOLS, site::*, windowed};
+
+const CLASSIC: GroupProtocol = GroupProtocol::Classic;
+
+/// Starts `new` beside `old`, and again after `old` has stopped.
+async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
+    let (site, other_host) = (Site::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
+    let app = site.app().group_protocol(CLASSIC).state_dir(other_host.path());
+    let app = app.start_on(site.cluster.clone(), old).await.unwrap();
+    app.until_running(site.left()).await.unwrap();
+    let next = site.app().group_protocol(CLASSIC).startup_timeout(seconds(1));
+    let error = next.start_on(site.cluster.clone(), new.clone()).await.err().unwrap();
+    assert_eq!(error.kind(), ErrorKind::TopologyChanged);
+    for part in [change, "stop all its instances"] {
+        assert!(error.to_string().contains(part), "{error}");
+    }
+    site.close(app).await.unwrap();
+    site.run_in(CLASSIC, new).await;
+}
+
+#[tokio::test]
+async fn an_empty_store_is_not_renamed_while_the_previous_version_can_write_it() {
+    needs_a_full_stop(windowed("clicks", 1, 0), windowed("visits", 1, 0), "clicks is removed").await;
+}
+
+/// Counts the results of a left join in the same task.
+fn joined(grace: Duration, origin: i64) -> Topology {
+    topology(|builder| {
+        let [payments, refunds] = ["in", "refunds"].map(|topic| builder.stream::<String, i64>(topic));
+        let results = payments.left_join_stream(
+            &refunds,
+            |amount: &i64, _: Option<&i64>| *amount,
+            JoinWindows::of(seconds(1)).grace(grace),
+        );
+        let windows = TimeWindows::of(minutes(1)).grace(grace + minutes(1));
+        publish(
+            &results.group_by_key().windowed_by(windows).count_with("counts"),
+            origin,
+        );
+    })
+}
+
+/// A task that moved back to the previous version would get a shorter one.
+#[tokio::test]
+async fn a_longer_hold_before_a_window_is_not_rolled_out() {
+    needs_a_full_stop(joined(minutes(1), 0), joined(hours(1), 0), "stream join").await;
+}
+
+#[tokio::test]
+async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
+    for protocol in PROTOCOLS {
+        let (site, t) = (Site::new(&["in", "refunds", "out"], 1), ago(6 * HOUR));
+        // The match of bob advances the window while ann is held.
+        site.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
+        site.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
+        site.run_in(protocol, joined(hours(1), t)).await;
+        let parts = ["grace period", "would be late", "KafkaStreams::finish"];
+        site.rejects(protocol, joined(minutes(1), t), &parts).await;
+        let app = site.app().group_protocol(protocol);
+        let app = app.start_on(site.cluster.clone(), joined(hours(1), t)).await.unwrap();
+        app.finish(site.left()).await.unwrap();
+        site.close(app).await.unwrap();
+        site.run_in(protocol, joined(minutes(1), t)).await;
+        assert_eq!(site.values("out", "ann@0"), [1]);
+    }
+}
