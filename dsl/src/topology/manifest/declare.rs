@@ -117,7 +117,7 @@ fn entry(
             .collect(),
         converted_inputs: names(&converted, id),
         delays_other_tasks: times.delays_other_tasks(nodes, part, index),
-        delays_own_task: times.delays_own_task(nodes, index),
+        delays_own_task: times.delays_own_task(nodes, index, store),
         hold_ms: times.hold_ms(nodes, index, &in_task),
     }
 }
@@ -145,11 +145,13 @@ impl Times {
         holds.max().filter(|_| self.has_clock[index])
     }
 
-    fn delays_own_task(&self, nodes: &[Node], index: usize) -> bool {
+    fn delays_own_task(&self, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
         let below = |n: usize| reachable(n, |n| nodes[n].children.clone()).into_iter();
         let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
         let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
-        let holders = below(index).filter(suppresses).chain(parts(nodes, index).filter(holds));
+        // The owner of a join's store only writes it. The other side holds the results.
+        let own = users(nodes, &store.spec.name).filter(|n| *n == index || store.settings.kind != Kind::Table);
+        let holders = below(index).filter(suppresses).chain(own.filter(holds));
         holders.flat_map(below).any(|n| self.has_clock[n])
     }
 
