@@ -34,6 +34,9 @@ pub type Punctuator = Rc<dyn Fn(&TaskContext, i64) -> ProcessResult>;
 pub(super) struct Punctuations {
     stream_time: PunctuationQueue,
     wall_clock: PunctuationQueue,
+    steps: PunctuationQueue,
+    /// The time of `steps`, which counts the changes of the wall clock, and the wall-clock time of the last one.
+    ticks: Cell<(i64, i64)>,
     /// The wrappers of operators, which also apply to their punctuations.
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,
 }
@@ -64,6 +67,15 @@ impl TaskContext {
             }
         }
     }
+    /// Runs `f` whenever the wall clock has changed. Unlike a punctuation, it does not wait for a clock that was set back.
+    pub(crate) fn schedule_steps(&self, node: &Arc<str>, f: Punctuator) -> Cancellable {
+        self.punctuations.steps.schedule(node, self.tick() + 1, 1, f)
+    }
+    fn tick(&self) -> i64 {
+        let (ticks, now) = (&self.punctuations.ticks, self.wall_clock_ms.get());
+        ticks.update(|(count, last)| (count + i64::from(last != now), now));
+        ticks.get().0
+    }
     pub(crate) fn punctuate_stream_time(&self) -> Result<bool, Box<ProcessError>> {
         match self.stream_time() {
             ..0 => Ok(false),
@@ -71,7 +83,7 @@ impl TaskContext {
         }
     }
     pub(crate) fn punctuate_wall_clock(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
-        let fired = self.fire_by_wall_clock(has_time)?;
+        let fired = self.fire_by_wall_clock(has_time)? | self.punctuations.steps.run(self, self.tick(), has_time)?;
         Ok(self
             .punctuations
             .wall_clock
@@ -87,6 +99,12 @@ impl TaskContext {
             .wall_clock
             .next_due()
             .into_iter()
+            .chain(
+                self.punctuations
+                    .steps
+                    .next_due()
+                    .map(|_| self.punctuations.ticks.get().1.saturating_add(1)),
+            )
             .chain(self.deadlines.next_by_wall_clock())
             .min()
     }

@@ -17,9 +17,8 @@ use super::{
 };
 use crate::{
     engine::{
-        Cancellable, Change, Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult,
-        PunctuationType, Record, TableReceiver, TaskContext, backfill::TableRole, factory::factory,
-        mutants::is_injected, table_port,
+        Cancellable, Change, Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Record,
+        TableReceiver, TaskContext, backfill::TableRole, factory::factory, mutants::is_injected, table_port,
     },
     operators::{FeatureError, number::sealed::Number},
     serde::{SharedSerde, write_key},
@@ -114,7 +113,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         }
         let this = Rc::downgrade(self);
         let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
-        let punctuation = cx.schedule(&self.node, 1, PunctuationType::WallClock, Rc::new(step));
+        let punctuation = cx.schedule_steps(&self.node, Rc::new(step));
         self.resizing.replace(Some((Vec::new(), punctuation)));
         let this = Rc::downgrade(self);
         cx.marks.rerankings.borrow_mut().push(Box::new(move |_| {

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     engine::{
-        Cancellable, Change, NodeFactory, ProcessError, ProcessResult, PunctuationType, Receiver, Record, TaskContext,
-        factory::factory, marks::Mark, port,
+        Cancellable, Change, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, factory::factory,
+        marks::Mark, port,
     },
     serde::{
         framing::{Malformed, Reader, put_field},
@@ -85,7 +85,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         }
         let this = Rc::downgrade(self);
         let step = move |cx: &TaskContext, _: i64| this.upgrade().map_or(Ok(()), |this| this.resize(cx));
-        let punctuation = cx.schedule(&self.plan.store, 1, PunctuationType::WallClock, Rc::new(step));
+        let punctuation = cx.schedule_steps(&self.plan.store, Rc::new(step));
         self.resizing.replace(Some((Vec::new(), punctuation)));
         let (store, n) = (self.plan.store.clone(), self.n as i64);
         cx.marks
