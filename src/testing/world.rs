@@ -159,7 +159,14 @@ impl World {
 
     /// Whether a produce request has yet to reach its broker.
     pub(super) fn has_writes_in_flight(&self) -> bool {
-        self.parcels.values().any(Parcel::is_write_in_flight)
+        // The producer retries a lost request.
+        let is_open = |parcel: &Parcel| {
+            parcel
+                .legs
+                .iter()
+                .any(|(_, leg)| matches!(leg, Leg::Arrive | Leg::Lose(_)))
+        };
+        (self.parcels.values()).any(|parcel| parcel.message.kind() == RequestKind::Produce && is_open(parcel))
     }
 
     /// Loses the produce requests of an instance that have not reached their broker.

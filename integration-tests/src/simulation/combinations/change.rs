@@ -4,11 +4,13 @@
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
 use super::model::{self, Results};
-use super::plan::{Emit, Join, Node, Op, Plan, Promise, Window, Windows};
+use super::plan::{Defined, Emit, Join, Node, Op, Plan, Promise, Window, Windows};
 use super::{build, draw};
 
 /// Longer than any input.
 const LONG_TTL: i64 = 1_000_000;
+/// The longest grace period that an unordered plan draws for the disorder of its input.
+const DISORDER: i64 = 70;
 
 #[derive(Clone, Debug)]
 pub(super) enum Edit {
@@ -101,8 +103,23 @@ fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
         }
         Some(op)
     })?;
+    if !plan.ordered && !covers_holds(plan, &draw::with_op(plan, n, op)?) {
+        return None;
+    }
     let shifts_clocks = plan.ordered && op.span() != plan.nodes[n].op.span();
     (!shifts_clocks || tolerates_transition(plan, n)).then_some(Edit::Setting(n, op))
+}
+
+/// Without ordering, a grace period must cover what upstream operators hold, in every version.
+fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
+    plan.nodes.iter().zip(&edited.nodes).all(|(old, new)| {
+        let is_in_order = new.inputs.iter().all(|n| edited.nodes[*n].defined == Defined::Sequence);
+        match new.op {
+            _ if is_in_order || new.hold == old.hold => true,
+            Op::Window(Window { grace, .. }) | Op::Join(Join { grace, .. }) => grace >= new.hold + DISORDER,
+            _ => true,
+        }
+    })
 }
 
 /// Tasks adopt another hold at different event times, so a repartition topic can interleave their results differently.
