@@ -351,13 +351,15 @@ impl RecordAccumulator {
             if other || !slot.may_send(now) || added_only && !slot.added || is_full(&self.in_flight, leader) {
                 continue;
             }
-            if slot.next_length().is_none() {
-                let waited = |(_, since): &(Builder, Instant)| {
-                    now >= *since + self.limits.linger || Some(*since) <= self.flushed_at
-                };
-                if !slot.open.as_ref().is_some_and(waited) || !self.close(topic, partition) {
-                    continue;
-                }
+            let waited =
+                |(_, since): &(Builder, Instant)| now >= *since + self.limits.linger || Some(*since) <= self.flushed_at;
+            let has_closed = slot.next_length().is_some();
+            let is_ready = has_closed || slot.open.as_ref().is_some_and(waited);
+            if !is_ready || (request.is_none() && !reachable(leader)) {
+                continue;
+            }
+            if !has_closed {
+                self.close(topic, partition);
             }
             self.split_oversized(topic, partition);
             let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
@@ -365,9 +367,6 @@ impl RecordAccumulator {
             };
             let length = slot.next_length().unwrap_or(0);
             if total > 0 && total + length > self.limits.combined_bytes() {
-                continue;
-            }
-            if request.is_none() && !reachable(leader) {
                 continue;
             }
             let Some((bytes, sequence, first)) = slot.send(identity, self.transactional) else {
