@@ -41,10 +41,7 @@ use crate::{
     clock::Now,
     cluster::{Cluster, Consumer, ConsumerConfig, ProducerConfig, TopologyDescription, Waker},
     config::StreamsConfig,
-    dsl::{
-        engine::{Topology, calls::CallRuntime},
-        topology::manifest::Manifest,
-    },
+    dsl::engine::{Topology, calls::CallRuntime},
     error::{Error, ErrorKind, Result},
     hosting::{owners::PartitionOwners, views::Views},
     membership::{MemberConfig, Timing},
@@ -69,7 +66,7 @@ pub(crate) struct Blueprint {
     /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
     /// The manifest to record once the instance has a task.
-    pub(crate) unrecorded: Option<Manifest>,
+    pub(crate) unrecorded: Option<super::deployment::Unrecorded>,
     pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,

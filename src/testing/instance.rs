@@ -14,12 +14,9 @@ use crate::{
     clock::Now,
     cluster::TaskId,
     cluster::{Admin, Cluster, TopologyDescription, memory::MemoryCluster},
-    dsl::{
-        engine::{
-            Topology,
-            calls::{CallRuntime, Spawn},
-        },
-        topology::manifest::Manifest,
+    dsl::engine::{
+        Topology,
+        calls::{CallRuntime, Spawn},
     },
     error::{Error, Result},
     hosting::views::Role,
@@ -29,7 +26,7 @@ use crate::{
         State,
         assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
         connect::{Connectors, Runner, Setup},
-        deployment::{Deployment, Operator},
+        deployment::{Deployment, Operator, Unrecorded},
         globals::GlobalRunner,
         history::WarmStart,
         patterns::Patterns,
@@ -287,7 +284,7 @@ impl Instance {
         now_us: u64,
         plan: &Plan,
         description: Arc<TopologyDescription>,
-        unrecorded: Option<Manifest>,
+        unrecorded: Option<Unrecorded>,
         compact_offsets: bool,
     ) -> Result<Machines> {
         let threads = self.config.stream_threads;

@@ -1,5 +1,8 @@
 //! The topic of the manifests: missing, unreadable, forbidden, or written by two versions at once.
-use std::sync::{Arc, Barrier};
+use std::sync::{
+    Arc, Barrier,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use millstream::{
     cluster::{
@@ -198,27 +201,44 @@ async fn of_two_conflicting_versions_that_start_at_once_only_one_runs() {
     site.run(version(advance)).await.unwrap();
 }
 
-#[tokio::test]
-async fn a_new_application_does_not_start_during_an_outage_of_its_manifest() {
-    let site = Site::new(&["in", "out"], 1);
-    let fail = |client| match client {
-        Client::Producer => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
-        Client::Consumer => Ok(()),
+/// Manifests cannot be written while the flag is set.
+fn with_outage(site: &Site) -> (Hooked, Arc<AtomicBool>) {
+    let is_down = Arc::new(AtomicBool::new(true));
+    let flag = is_down.clone();
+    let fail = move |client| match client == Client::Producer && flag.load(Relaxed) {
+        true => Err(ClusterError::new(ErrorClass::Retry, 19, "NOT_ENOUGH_REPLICAS")),
+        false => Ok(()),
     };
-    let cluster = Hooked(site.cluster.clone(), Arc::new(fail));
-    let start = || {
+    (Hooked(site.cluster.clone(), Arc::new(fail)), is_down)
+}
+
+#[tokio::test]
+async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
+    let site = Site::new(&["in", "out"], 1);
+    let (cluster, is_down) = with_outage(&site);
+    let app = site.app().start_on(cluster, windowed("clicks", 1, 0)).await.unwrap();
+    app.until_running(seconds(1)).await.unwrap_err();
+    is_down.store(false, Relaxed);
+    app.until_running(site.left()).await.unwrap();
+    assert_eq!(manifests(&site).len(), 1);
+}
+
+#[tokio::test]
+async fn an_outage_of_the_manifest_stops_a_change_but_not_an_adoption() {
+    let (site, t) = started(GroupProtocol::Streams).await;
+    let (cluster, _) = with_outage(&site);
+    let start = |version| {
         site.app()
             .startup_timeout(seconds(1))
-            .start_on(cluster.clone(), windowed("clicks", 1, 0))
+            .start_on(cluster.clone(), version)
     };
-    let error = start().await.err().unwrap().to_string();
+    let stateless = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+    let error = start(stateless).await.err().unwrap().to_string();
     assert!(
         error.contains(MANIFEST) && error.contains("NOT_ENOUGH_REPLICAS"),
         "{error}"
     );
-    // One that has run without a manifest continues to do so.
-    site.write("in", [("ann", 1, ago(HOUR))]);
-    site.run(windowed("clicks", 1, 0)).await.unwrap();
     site.delete(MANIFEST);
-    start().await.unwrap().until_running(site.left()).await.unwrap();
+    let app = start(windowed("clicks", 1, t)).await.unwrap();
+    app.until_running(site.left()).await.unwrap();
 }

@@ -95,6 +95,14 @@ fn is_forbidden(error: &Error) -> bool {
     cause.is_some_and(|cause| FORBIDDEN.contains(&cause.code))
 }
 
+/// A manifest that must be written before any task runs.
+#[derive(Clone)]
+pub(crate) struct Unrecorded {
+    pub(super) manifest: Manifest,
+    /// The application has run without a manifest. Its upgrade must not fail here, so the write ends after [`WRITE_LIMIT`].
+    pub(super) is_adopted: bool,
+}
+
 /// Appends a manifest. It retries during an outage, and warns if the cluster rejects the write permanently.
 pub(crate) struct ManifestWriter {
     cluster: Arc<dyn Cluster>,
@@ -106,8 +114,9 @@ pub(crate) struct ManifestWriter {
     began: Option<Duration>,
     /// Why the write is not complete.
     obstacle: String,
-    /// It gives up after [`WRITE_LIMIT`], so that an upgrade from a release without manifests cannot fail here.
-    pub(super) is_optional: bool,
+    is_optional: bool,
+    /// It has taken longer than [`WRITE_LIMIT`].
+    pub(super) is_overdue: bool,
     pub(super) is_written: bool,
 }
 
@@ -116,7 +125,7 @@ impl ManifestWriter {
     pub(crate) fn new(
         cluster: &Arc<dyn Cluster>,
         config: &Arc<StreamsConfig>,
-        manifest: &Manifest,
+        Unrecorded { manifest, is_adopted }: &Unrecorded,
         nonce: i64,
     ) -> Self {
         let value = manifest.encode();
@@ -131,7 +140,8 @@ impl ManifestWriter {
             is_sent: false,
             began: None,
             obstacle: "no acknowledgement".to_owned(),
-            is_optional: manifest.generation == 1,
+            is_optional: *is_adopted,
+            is_overdue: false,
             is_written: false,
         }
     }
@@ -160,7 +170,7 @@ impl ManifestWriter {
                     error = self.obstacle,
                     "no task starts until the manifest is recorded"
                 );
-                self.began = Some(now);
+                (self.began, self.is_overdue) = (Some(now), true);
             }
             return pause;
         }

@@ -16,8 +16,8 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use backfills::backfill_error;
-pub(crate) use manifests::ManifestWriter;
 pub(super) use manifests::{ManifestReader, Stored, create_topic};
+pub(crate) use manifests::{ManifestWriter, Unrecorded};
 pub(crate) use operator::Operator;
 pub(super) use operator::REQUEST_LIMIT;
 use review::Review;
@@ -94,11 +94,9 @@ enum Stage {
 
 /// A manifest that has passed its review.
 struct Record {
-    manifest: Manifest,
+    unrecorded: Unrecorded,
     /// The leader of a classic group may yet reject this instance, and the running version must then be able to restart.
     awaits_tasks: bool,
-    /// The application has run without a manifest so far.
-    is_adopted: bool,
     /// The changelogs of the stores that have changed.
     altered: Vec<String>,
     corrections: Vec<returning::Correction>,
@@ -117,7 +115,7 @@ pub(crate) struct Deployment {
     is_partitioned: bool,
     /// Whether a version that started at the same time has had the time to join.
     has_waited: bool,
-    unrecorded: Option<Manifest>,
+    unrecorded: Option<Unrecorded>,
     /// As in the stored manifest.
     reads_compact_offsets: bool,
     /// The description of the topology.
@@ -165,7 +163,7 @@ impl Deployment {
     }
 
     /// Returns the manifest that the instance must record once the group has given it a task.
-    pub(crate) fn unrecorded(&self) -> Option<Manifest> {
+    pub(crate) fn unrecorded(&self) -> Option<Unrecorded> {
         self.unrecorded.clone()
     }
 
@@ -235,13 +233,20 @@ impl Deployment {
                 self.correct_offsets(operator)?;
                 Ok(self.after_preparation(now))
             }
-            Stage::Write(writer) => match writer.step(operator.admin, now.elapsed) {
-                Some(pause) if writer.is_optional => Err(Failure::Unfinished(pause)),
-                Some(POLL) => Err(Failure::Pending(writer.error())),
-                Some(_) => Err(Failure::Retriable(writer.error())),
-                None if writer.is_written => Ok(Stage::Confirm(ManifestReader::default())),
-                None => Ok(Stage::Done),
-            },
+            Stage::Write(writer) => {
+                let is_first = self.unrecorded.as_ref().is_some_and(|own| own.manifest.generation == 1);
+                let next = match writer.step(operator.admin, now.elapsed) {
+                    // As with any other internal topic that cannot be created yet, the instance starts and its tasks wait.
+                    Some(_) if is_first && writer.is_overdue => return Ok(Stage::Done),
+                    Some(pause) if is_first => return Err(Failure::Unfinished(pause)),
+                    Some(POLL) => return Err(Failure::Pending(writer.error())),
+                    Some(_) => return Err(Failure::Retriable(writer.error())),
+                    None if writer.is_written => Stage::Confirm(ManifestReader::default()),
+                    None => Stage::Done,
+                };
+                self.unrecorded = None;
+                Ok(next)
+            }
             Stage::Confirm(reader) => match reader.read(&*cluster, operator, &config.application_id)? {
                 Stored::Manifest(first) if !first.agrees_with(&self.manifest) => {
                     (self.stage, self.has_waited) = (Stage::Inspect, false);
@@ -258,16 +263,19 @@ impl Deployment {
     }
 
     fn after_preparation(&mut self, now: Now) -> Stage {
-        match std::mem::replace(&mut self.stage, Stage::Done) {
-            Stage::PrepareGroup(Some(record)) if record.awaits_tasks => self.unrecorded = Some(record.manifest),
-            Stage::PrepareGroup(Some(record)) => {
-                let mut writer = ManifestWriter::new(&self.cluster, &self.config, &record.manifest, now.wall_ms);
-                writer.is_optional = record.is_adopted;
-                return Stage::Write(writer);
-            }
-            _ => {}
+        let Stage::PrepareGroup(Some(record)) = std::mem::replace(&mut self.stage, Stage::Done) else {
+            return Stage::Done;
+        };
+        let unrecorded = self.unrecorded.insert(record.unrecorded);
+        match record.awaits_tasks {
+            true => Stage::Done,
+            false => Stage::Write(ManifestWriter::new(
+                &self.cluster,
+                &self.config,
+                unrecorded,
+                now.wall_ms,
+            )),
         }
-        Stage::Done
     }
 
     fn inspect(&mut self, operator: &mut Operator<'_>) -> Attempt {

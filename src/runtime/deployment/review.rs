@@ -9,7 +9,7 @@ use std::{
 use super::{
     Attempt, Deployment, Failure, NEVER, Operator, REQUEST_LIMIT, Record,
     backfills::DryRun,
-    manifests::Stored,
+    manifests::{Stored, Unrecorded},
     returning::{Correction, corrections},
     scan::{Ranges, Scan},
 };
@@ -346,10 +346,10 @@ impl Review {
             .iter()
             .filter_map(|change| self.old.stores.get(&change.name));
         let altered = altered.filter_map(Store::changelog_topic).cloned().collect();
+        let is_adopted = self.generation() == 0 && has_processed(self.offsets(operator)?);
         Ok(Some(Record {
-            manifest,
+            unrecorded: Unrecorded { manifest, is_adopted },
             awaits_tasks,
-            is_adopted: self.generation() == 0 && (may_be_rejected || has_processed(self.offsets(operator)?)),
             altered,
             corrections: self.corrections.clone().unwrap_or_default(),
         }))
