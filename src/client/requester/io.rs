@@ -270,10 +270,18 @@ impl Io {
                 false
             });
             if !has_records {
-                let sender = self.sender.as_ref().filter(|sender| sender.has_unflushed);
-                let flush_in = sender.and_then(|sender| sender.next_flush.checked_duration_since(Instant::now()));
-                self.pending.waker.wait(flush_in.unwrap_or(POLL_INTERVAL));
+                self.pending.waker.wait(self.idle_timeout());
             }
+        }
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        match (&self.sender, &self.listener) {
+            // Never zero: a flush stays due while the producer returns a retriable error.
+            (Some(sender), Some(_)) if sender.has_unflushed => {
+                (sender.next_flush.saturating_duration_since(Instant::now())).max(FLUSH_INTERVAL / 4)
+            }
+            _ => POLL_INTERVAL,
         }
     }
 
