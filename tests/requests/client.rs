@@ -18,6 +18,7 @@ use millstream::{
             transport::{Connection, Delivery, Message, Network},
         },
     },
+    dsl::serde::SerdeError,
     prelude::*,
 };
 
@@ -256,14 +257,15 @@ async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_at_once()
 async fn a_request_in_another_partition_than_its_key_is_reported() {
     super::log::keep();
     let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
-    cluster.create_topics(&["growing"], 1).unwrap();
+    cluster.create_topics(&["growing"], 3).unwrap();
     let requester = || cluster.requester::<String, i64, i64>("growing", REPLIES).unwrap();
-    let outdated = requester();
-    cluster.add_partitions("growing", 3).unwrap();
+    let foreign = cluster
+        .requester_with("growing", REPLIES, OnePartition, I64Serde, I64Serde)
+        .unwrap();
     builder.requests::<String, i64>("growing", REPLIES).reply();
     let app = application(&dir).start_on(cluster.clone(), builder.build().unwrap());
     let app = app.await.unwrap();
-    for (client, is_reported) in [(requester(), false), (outdated, true)] {
+    for (client, is_reported) in [(requester(), false), (foreign, true)] {
         for card in 0..10 {
             assert_eq!(client.request(card.to_string(), 5).await, Ok(5));
         }
@@ -271,4 +273,18 @@ async fn a_request_in_another_partition_than_its_key_is_reported() {
         assert_eq!(super::log::kept().contains(warning), is_reported);
     }
     app.close(CloseOptions::default()).await.unwrap();
+}
+
+struct OnePartition;
+
+impl Serde<String> for OnePartition {
+    fn serialize(&self, key: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        StringSerde.serialize(key, out)
+    }
+    fn deserialize(&self, bytes: &[u8]) -> Result<String, SerdeError> {
+        StringSerde.deserialize(bytes)
+    }
+    fn partition_bytes<'a>(&self, _: &'a [u8]) -> Option<&'a [u8]> {
+        Some(&[])
+    }
 }

@@ -1,7 +1,7 @@
 //! The thread of a requester: it produces requests, consumes replies, and replaces a client that has failed.
 use std::{
     collections::BTreeMap,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
@@ -23,10 +23,10 @@ use crate::{
 /// A partition that acknowledges nothing for this long gets no further requests. They can then fail as not sent, and
 /// are not processed long after their callers have stopped waiting.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
-/// The pause before a failed client is replaced, between searches for new reply partitions, and their timeout.
+/// The pause before a failed client is replaced, between searches for new partitions, and their timeout.
 const BACKOFF: Duration = Duration::from_secs(1);
-/// The minimum time between flushes, which bounds the rate of produce requests.
-const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
+/// The minimum time between flushes, which bounds the rate of produce requests and of the fetches that they complete.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
 const BATCH: usize = 500;
 
 struct Sender {
@@ -39,8 +39,7 @@ struct Sender {
 }
 
 impl Sender {
-    /// Also returns the partition count.
-    fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<(Self, i32)> {
+    fn open(cluster: &dyn Cluster, name: &str, pending: &Pending) -> Result<Self> {
         let config = ProducerConfig {
             client_id: format!("millstream-requester-{name}"),
             transactional_id: None,
@@ -55,14 +54,14 @@ impl Sender {
             true => no_topic(name).caused_by(e),
             false => e.into(),
         })?;
-        let sender = Self {
+        pending.partitions.store(partitions, Relaxed);
+        Ok(Self {
             producer,
             topic,
             owes_since: BTreeMap::new(),
             next_flush: Instant::now(),
             has_unflushed: false,
-        };
-        Ok((sender, partitions))
+        })
     }
 
     fn step(&mut self, pending: &Pending) -> Polled<()> {
@@ -142,7 +141,6 @@ struct Listener {
     admin: Box<dyn Admin>,
     topic: [String; 1],
     partitions: Vec<TopicPartition>,
-    examined_at: Instant,
 }
 
 impl Listener {
@@ -167,7 +165,6 @@ impl Listener {
             admin,
             topic,
             partitions,
-            examined_at: Instant::now(),
         })
     }
 
@@ -185,21 +182,19 @@ impl Listener {
                 deliver(pending, record.value, &headers);
             }
         }
-        if self.examined_at.elapsed() > BACKOFF && std::mem::take(&mut pending.table().has_missed) {
-            self.follow_new_partitions()?;
-        }
         Ok(has_records)
     }
 
-    fn follow_new_partitions(&mut self) -> Polled<()> {
-        // Without a response, the next missed reply leads here again.
-        let all = self.admin.partitions(&self.topic, BACKOFF / 10).unwrap_or_default();
-        self.examined_at = Instant::now();
-        for partition in all.into_iter().skip(self.partitions.len()) {
+    /// Returns the partition count of the request topic, or 0 without a response.
+    fn follow_new_partitions(&mut self, requests: &str) -> Polled<usize> {
+        let topics = [self.topic[0].clone(), requests.to_owned()];
+        let all = self.admin.partitions(&topics, BACKOFF / 10).unwrap_or_default();
+        let (requests, replies): (Vec<_>, Vec<_>) = all.into_iter().partition(|p| *p.topic == *requests);
+        for partition in replies.into_iter().skip(self.partitions.len()) {
             self.consumer.assign(&partition, StartOffset::Earliest)?;
             self.partitions.push(partition);
         }
-        Ok(())
+        Ok(requests.len())
     }
 }
 
@@ -214,7 +209,7 @@ fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
         None => Ok(Message::new(None, value, headers)),
     };
     let mut table = pending.table();
-    table.last_error = None;
+    (table.last_error, table.has_replies) = (None, true);
     table.complete(number, outcome);
 }
 
@@ -227,15 +222,16 @@ struct Io {
     listener: Option<Listener>,
     /// No client is replaced before this time.
     open_at: Instant,
+    examined_at: Instant,
 }
 
-/// Connects, starts the thread, and returns the partition count of the request topic.
+/// Connects, and starts the thread.
 pub(super) fn start(
     cluster: Box<dyn Cluster>,
     (requests, replies): (Arc<str>, Arc<str>),
     pending: Arc<Pending>,
-) -> Result<i32> {
-    let (sender, partitions) = Sender::open(&*cluster, &requests, &pending)?;
+) -> Result<()> {
+    let sender = Sender::open(&*cluster, &requests, &pending)?;
     let io = Io {
         listener: Some(Listener::open(&*cluster, &replies, &pending)?),
         sender: Some(sender),
@@ -244,10 +240,11 @@ pub(super) fn start(
         requests,
         replies,
         open_at: Instant::now(),
+        examined_at: Instant::now(),
     };
     let thread = std::thread::Builder::new().name("millstream-requester".into());
     match thread.spawn(move || io.run()) {
-        Ok(_) => Ok(partitions),
+        Ok(_) => Ok(()),
         Err(error) => Err(Error::new(ErrorKind::Fatal, "cannot start the thread of a requester").caused_by(error)),
     }
 }
@@ -285,6 +282,28 @@ impl Io {
         }
     }
 
+    /// Looks for added partitions. That blocks, so it is skipped while all requests get their replies: an application must stop
+    /// before its state can move.
+    fn examine_topics(&mut self) -> Result<()> {
+        self.examined_at = Instant::now();
+        let mut table = self.pending.table();
+        let [has_replies, has_missed] = [
+            std::mem::take(&mut table.has_replies),
+            std::mem::take(&mut table.has_missed),
+        ];
+        drop(table);
+        if has_missed || !has_replies {
+            let count = use_or_drop(&mut self.listener, |listener| {
+                listener.follow_new_partitions(&self.requests)
+            })?;
+            if count as i32 > self.pending.partitions.load(Relaxed) {
+                // A new producer has the new count.
+                self.sender = None;
+            }
+        }
+        Ok(())
+    }
+
     fn step(&mut self) -> Result<bool> {
         let may_open = Instant::now() >= self.open_at;
         if self.listener.is_none() && may_open {
@@ -295,8 +314,11 @@ impl Io {
             return Ok(false);
         }
         let has_records = use_or_drop(&mut self.listener, |listener| listener.step(&self.pending))?;
+        if self.examined_at.elapsed() > BACKOFF {
+            self.examine_topics()?;
+        }
         if self.sender.is_none() && may_open {
-            self.sender = Some(Sender::open(&*self.cluster, &self.requests, &self.pending)?.0);
+            self.sender = Some(Sender::open(&*self.cluster, &self.requests, &self.pending)?);
         }
         use_or_drop(&mut self.sender, |sender| sender.step(&self.pending))?;
         Ok(has_records)

@@ -56,7 +56,6 @@ struct Inner<K, V, R> {
     requests: Arc<str>,
     replies: Arc<str>,
     /// Of the request topic. It stays fixed, so that a retry follows its first attempt.
-    partitions: i32,
     serdes: Serdes<K, V, R>,
 }
 
@@ -90,12 +89,11 @@ impl<K, V, R> Requester<K, V, R> {
         serdes: Serdes<K, V, R>,
     ) -> Result<Self> {
         let (pending, requests, replies) = (Arc::new(Pending::new()), Arc::from(requests), Arc::from(replies));
-        let partitions = io::start(cluster, (Arc::clone(&requests), Arc::clone(&replies)), pending.clone())?;
+        io::start(cluster, (Arc::clone(&requests), Arc::clone(&replies)), pending.clone())?;
         let inner = Arc::new(Inner {
             pending,
             requests,
             replies,
-            partitions,
             serdes,
         });
         let limits = Limits {
@@ -182,10 +180,11 @@ impl<K, V, R> Request<K, V, R> {
             self.message.map_err(text).map_err(RequestError::Rejected)?,
         );
         let (keys, _, replies) = &inner.serdes;
+        let count = inner.pending.partitions.load(std::sync::atomic::Ordering::Relaxed);
         let partition = match (&message.key, &self.id) {
-            (Some(key), _) => partition_of(keys.partition_bytes(key).unwrap_or(key), inner.partitions),
-            (None, Some(id)) => partition_of(id, inner.partitions),
-            (None, None) => partition_of(uuid::Uuid::new_v4().as_bytes(), inner.partitions),
+            (Some(key), _) => partition_of(keys.partition_bytes(key).unwrap_or(key), count),
+            (None, Some(id)) => partition_of(id, count),
+            (None, None) => partition_of(uuid::Uuid::new_v4().as_bytes(), count),
         };
         (message.headers).extend(self.id.map(|id| (REQUEST_ID.to_owned(), Some(id))));
         let reply = inner.pending.call(partition, message, self.client.limits).await?;

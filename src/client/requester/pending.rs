@@ -3,7 +3,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI32, Ordering},
     },
     time::Duration,
 };
@@ -74,8 +74,9 @@ pub(super) struct Table {
     pub(super) unsent: BTreeMap<(i32, u64), Message>,
     /// The last error of the producer or the consumer, until a reply arrives.
     pub(super) last_error: Option<String>,
-    /// Whether a reply was missed since the reply topic was last examined.
+    /// Whether a reply was missed since the topics were last examined, and whether one has arrived.
     pub(super) has_missed: bool,
+    pub(super) has_replies: bool,
     /// Whether the producer has failed because a broker rejected a request.
     pub(super) has_rejected: bool,
 }
@@ -115,6 +116,8 @@ pub(super) struct Pending {
     client: [u8; 16],
     table: Mutex<Table>,
     pub(super) waker: Arc<ThreadWaker>,
+    /// The partition count of the request topic.
+    pub(super) partitions: AtomicI32,
     is_closed: AtomicBool,
 }
 
@@ -124,6 +127,7 @@ impl Pending {
             client: uuid::Uuid::new_v4().into_bytes(),
             table: Mutex::default(),
             waker: Arc::default(),
+            partitions: AtomicI32::new(1),
             is_closed: AtomicBool::new(false),
         }
     }
