@@ -2,10 +2,10 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod crash;
-mod operators;
 mod rejections;
 mod results;
 mod resumption;
+mod scenario;
 #[path = "../support/site.rs"]
 mod site;
 
@@ -15,9 +15,8 @@ use millstream::{
     cluster::{Cluster, Isolation},
     prelude::*,
 };
+use scenario::INPUTS;
 use site::{HOUR, Site, ago, topology};
-
-const INPUTS: [&str; 3] = ["in", "other", "table"];
 
 static ORIGIN: LazyLock<i64> = LazyLock::new(|| ago(HOUR));
 

@@ -226,9 +226,11 @@ impl Sink for Nowhere {
 }
 
 #[tokio::test]
-async fn requests_sinks_history_and_other_topologies_cannot_move() {
+async fn sinks_history_and_other_topologies_cannot_move() {
     let requests = topology(|builder| builder.requests::<String, i64>("other", "out").reply());
-    let site = rejected_after(2, requests, |_| {}, "replies of requests").await;
+    let site = site(2);
+    site.run(requests).await.unwrap();
+    site.grow(6);
     rejected(&site, site.moved(), counts(), "the topology differs").await;
     rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
     rejected(&site, site.moved().sink("out", Nowhere), counts(), "sources and sinks").await;

@@ -1,62 +1,21 @@
 //! A moved application has the results of one that never moved.
-use std::{collections::BTreeMap, ops::Range};
-
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
     cluster::memory::RequestKind,
-    dsl::engine::{murmur2, partition_of_hash},
     prelude::*,
 };
 
-use crate::{INPUTS, operators, site, site::*};
+use crate::{
+    scenario::{self, Results, keys},
+    site,
+    site::*,
+};
 
-fn partition(key: &str, count: i32) -> i32 {
-    partition_of_hash(murmur2(key.as_bytes()), count)
-}
-
-/// Returns a key for each of 12 partitions, so that every old partition has one for each of its successors.
-fn keys() -> Vec<String> {
-    let key = |wanted| (0..).map(|n| format!("k{n}")).find(|key| partition(key, 12) == wanted);
-    (0..12).filter_map(key).collect()
-}
-
-/// A round takes 10 s. One old partition is 30 s behind at the move, and half of `other` ends there.
-fn write(site: &Site, origin: i64, rounds: Range<i64>) {
-    for (topic, t) in INPUTS.into_iter().zip(0..) {
-        let all = rounds
-            .clone()
-            .flat_map(|round| keys().into_iter().zip(0..).map(move |(key, n)| (round, key, n)));
-        let is_quiet = |round: i64, n: i64| {
-            let has_ended = topic == "other" && round >= 5 && n % 2 == 1;
-            has_ended || (round < 8 && (round + n + t) % (4 - t) == 0) || ((2..5).contains(&round) && n % 4 == 0)
-        };
-        let records = all.filter(|(round, _, n)| !is_quiet(*round, *n));
-        site.write(
-            topic,
-            records.map(|(round, key, n)| (key, round * 13 + n, origin + round * 10 * SECOND + n * 10 + t)),
-        );
-    }
-}
-
-async fn results(
-    old: i32,
-    guarantee: ProcessingGuarantee,
-    is_ordered: bool,
-    (origin, moves): (i64, bool),
-) -> BTreeMap<String, Vec<String>> {
-    let topology = topology(|builder| {
-        if is_ordered {
-            builder.event_time(EventTime::ordered().max_delay(millis(50)));
-        }
-        operators::define(builder);
-    });
-    let tuned = |app: KafkaStreamsBuilder| {
-        app.processing_guarantee(guarantee)
-            .record_cache_bytes(0)
-            .commit_interval(millis(100))
-    };
+async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (origin, moves): (i64, bool)) -> Results {
+    let topology = scenario::topology(is_ordered);
+    let tuned = |app: KafkaStreamsBuilder| scenario::tuned(app).processing_guarantee(guarantee);
     let (site, mut before) = (site(old), Vec::new());
-    write(&site, origin, 0..5);
+    scenario::write(&site.cluster, origin, scenario::BEFORE);
     if moves {
         site.run_as(tuned(site.app()), topology.clone()).await.unwrap();
         before = site.traces_of("shop");
@@ -70,24 +29,13 @@ async fn results(
             steps += 1;
         }
     }
-    write(&site, origin, 5..8);
-    write(&site, origin, 10..11);
+    scenario::write(&site.cluster, origin, scenario::AFTER);
     let app = tuned(if moves { site.moved() } else { site.app() });
     let app = app.start_on(site.cluster.clone(), topology).await.unwrap();
     app.finish(site.left()).await.unwrap();
     site.close(app).await.unwrap();
     assert!(!moves || site.traces_of("shop") == before);
-    let mut results: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (key, value) in site.cluster.read("out", StringSerde, StringSerde).unwrap() {
-        let values = results.entry(key.clone()).or_default();
-        values.retain(|_| !key.starts_with(operators::CONVERGING));
-        values.push(value);
-    }
-    if !is_ordered {
-        // The records of other keys decide when an unmatched record leaves.
-        results.values_mut().for_each(|values| values.sort());
-    }
-    results
+    Results::read(&site.cluster, is_ordered)
 }
 
 async fn compare(old: i32, is_ordered: bool) {
@@ -97,18 +45,8 @@ async fn compare(old: i32, is_ordered: bool) {
         results(old, ExactlyOnce, is_ordered, (origin, true)),
         results(old, AtLeastOnce, is_ordered, (origin, true)),
     );
-    let mut names: Vec<_> = expected.keys().map(|key| key.split('/').next()).collect();
-    names.dedup();
-    assert_eq!(names.len(), 15, "{names:?}");
-    for (guarantee, moved) in [(ExactlyOnce, first), (AtLeastOnce, second)] {
-        let keys = expected
-            .keys()
-            .chain(moved.keys())
-            .filter(|key| moved.get(*key) != expected.get(*key));
-        let wrong =
-            BTreeMap::from_iter(keys.map(|key| (key, format!("{:?}, not {:?}", moved.get(key), expected.get(key)))));
-        assert!(wrong.is_empty(), "{guarantee:?}: {wrong:#?}");
-    }
+    first.assert_equals(&expected);
+    second.assert_equals(&expected);
 }
 
 #[tokio::test]
@@ -259,4 +197,46 @@ async fn a_repartition_topic_grows_while_its_source_has_a_backlog() {
         .await
         .unwrap();
     site.assert_counts(30, 2);
+}
+
+#[tokio::test]
+async fn a_retry_after_the_move_gets_the_reply_from_before() {
+    for repartitions in [false, true] {
+        let (site, keys) = (site(4), keys());
+        let topology = topology(|builder| {
+            let requests = builder.requests::<String, i64>("in", "out");
+            let requests = if repartitions { requests.repartition() } else { requests };
+            requests.group_by_key().reduce(|a, b| a + b).to_stream().reply();
+        });
+        let client = site.cluster.requester::<String, i64, i64>("in", "out").unwrap();
+        let sums = async |app: KafkaStreamsBuilder, ids: &[&str]| {
+            let app = app
+                .commit_when_idle(true)
+                .start_on(site.cluster.clone(), topology.clone())
+                .await
+                .unwrap();
+            let mut sums = Vec::new();
+            for (key, id) in keys.iter().flat_map(|key| ids.iter().map(move |id| (key, *id))) {
+                sums.push(
+                    client
+                        .request(key.clone(), 5)
+                        .id(id)
+                        .timeout(site.left())
+                        .await
+                        .unwrap(),
+                );
+            }
+            app.until_caught_up(site.left()).await.unwrap();
+            site.close(app).await.unwrap();
+            sums
+        };
+        assert_eq!(sums(site.app(), &["first"]).await, [5; 12]);
+        site.grow(6);
+        // An idle client looks for new partitions each second.
+        tokio::time::sleep(seconds(3)).await;
+        assert_eq!(
+            sums(site.moved(), &["second", "first", "third"]).await,
+            [10, 5, 15].repeat(12)
+        );
+    }
 }

@@ -229,33 +229,30 @@ impl Topology {
             }
             None => store.settings.kind() == Kind::Processor,
         };
-        Err(if users(nodes, &spec.name).any(|n| nodes[n].role == Role::Requests) {
-            Obstacle(
-                "the IDs and replies of requests cannot move",
-                "keep the partition count, or rebuild the state from the input",
-            )
-        } else if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
-            Obstacle(
-                "it has no changelog, so its rows would be lost",
-                "accept the loss with topology_changes(TopologyChanges::Always) for the move",
-            )
-        } else if !growth.rehashes {
-            return Ok(());
-        } else if store.source_changelog.is_some() {
-            Obstacle(
-                "it is restored from its source topic, whose records stay in the old partitions",
-                "first run the old application without reuse_table_source_topics, which fills a changelog",
-            )
-        } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
-            Obstacle::CUSTOM_PARTITIONER
-        } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
-            Obstacle(
-                "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
-                "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
-            )
-        } else {
-            return Ok(());
-        })
+        Err(
+            if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
+                Obstacle(
+                    "it has no changelog, so its rows would be lost",
+                    "accept the loss with topology_changes(TopologyChanges::Always) for the move",
+                )
+            } else if !growth.rehashes {
+                return Ok(());
+            } else if store.source_changelog.is_some() {
+                Obstacle(
+                    "it is restored from its source topic, whose records stay in the old partitions",
+                    "first run the old application without reuse_table_source_topics, which fills a changelog",
+                )
+            } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
+                Obstacle::CUSTOM_PARTITIONER
+            } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
+                Obstacle(
+                    "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
+                    "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
+                )
+            } else {
+                return Ok(());
+            },
+        )
     }
 
     /// Returns the topics whose records reach an operator with a store in a sub-topology.

@@ -9,6 +9,7 @@
 //!
 //! If the user's operators leave the task or wait for calls, both edges to `repeat` go through repartition topics.
 mod format;
+mod growth;
 #[doc(hidden)]
 pub mod headers;
 mod nodes;
@@ -144,7 +145,8 @@ impl StreamsBuilder {
         if replies.topics.contains(&topic) {
             builder.violation(&input.name, format!("replies cannot go to the request topic {topic}"));
         }
-        let ids = store(builder, format!("{topic}-request-ids"), BytesSerde, replies.retention);
+        let mut ids = store(builder, format!("{topic}-request-ids"), BytesSerde, replies.retention);
+        ids.mover = Some(growth::ids(key.clone()));
         let ttl = replies.retention.saturating_add(REPLY_MARGIN);
         let source = RequestSource {
             admit: format!("{topic}-requests").into(),
@@ -262,7 +264,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 
 fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
     let mut inputs = [source.retries.clone(), source.respond.clone()];
-    if !writer.replies_at_once(source) {
+    let mut store = source.replies.clone();
+    if writer.replies_at_once(source) {
+        store.mover = Some(growth::local_replies());
+    } else {
         inputs = inputs.map(|parent| {
             let (key, value) = (Arc::new(BytesSerde), Arc::new(OutcomeSerde));
             // The names derive from that of the parent, so the builder's counter is not needed.
@@ -273,6 +278,6 @@ fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
     let name = &source.replies.spec.name;
     writer.add_processor(name, &inputs, nodes::repeat(source.reply_topics.clone()));
     writer.set_role(name, Role::Requests);
-    writer.add_store(source.replies.clone(), std::slice::from_ref(name));
+    writer.add_store(store, std::slice::from_ref(name));
     outbox::add_sinks(writer, name, &source.reply_topics, None);
 }

@@ -1,0 +1,87 @@
+//! The topology, input and comparison of a move with every kind of store. It also runs on a real broker.
+mod operators;
+
+use std::collections::BTreeMap;
+
+use millstream::{cluster::Cluster, partition_of, prelude::*};
+
+pub(crate) const INPUTS: [&str; 3] = ["in", "other", "table"];
+/// The rounds of input before and after the move.
+pub(crate) const BEFORE: &[i64] = &[0, 1, 2, 3, 4];
+pub(crate) const AFTER: &[i64] = &[5, 6, 7, 10];
+
+pub(crate) fn topology(is_ordered: bool) -> Topology {
+    let builder = StreamsBuilder::new();
+    if is_ordered {
+        builder.event_time(EventTime::ordered().max_delay(millis(50)));
+    }
+    operators::define(&builder);
+    builder.build().unwrap()
+}
+
+pub(crate) fn tuned(app: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
+    app.record_cache_bytes(0).commit_interval(millis(100))
+}
+
+/// Returns a key for each of 12 partitions, so that every old partition has one for each of its successors.
+pub(crate) fn keys() -> Vec<String> {
+    let key = |wanted| {
+        (0..)
+            .map(|n| format!("k{n}"))
+            .find(|key| partition_of(key.as_bytes(), 12) == wanted)
+    };
+    (0..12).filter_map(key).collect()
+}
+
+/// A round takes 10 s. One old partition is 30 s behind at the move, and half of `other` ends there.
+pub(crate) fn write(cluster: &impl Cluster, origin: i64, rounds: &[i64]) {
+    for (topic, t) in INPUTS.into_iter().zip(0..) {
+        let all = rounds
+            .iter()
+            .flat_map(|round| keys().into_iter().zip(0..).map(move |(key, n)| (*round, key, n)));
+        let is_quiet = |round: i64, n: i64| {
+            let has_ended = topic == "other" && round >= 5 && n % 2 == 1;
+            has_ended || (round < 8 && (round + n + t) % (4 - t) == 0) || ((2..5).contains(&round) && n % 4 == 0)
+        };
+        let mut writer = cluster.writer(topic, StringSerde, I64Serde).unwrap();
+        for (round, key, n) in all.filter(|(round, _, n)| !is_quiet(*round, *n)) {
+            writer
+                .send_at(key, round * 13 + n, origin + round * 10_000 + n * 10 + t)
+                .unwrap();
+        }
+        writer.flush().unwrap();
+    }
+}
+
+/// The values of each key of `out`, as far as they are defined.
+pub(crate) struct Results(BTreeMap<String, Vec<String>>);
+
+impl Results {
+    pub(crate) fn read(cluster: &impl Cluster, is_ordered: bool) -> Self {
+        let mut results: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (key, value) in cluster.read("out", StringSerde, StringSerde).unwrap() {
+            let values = results.entry(key.clone()).or_default();
+            values.retain(|_| !key.starts_with(operators::CONVERGING));
+            values.push(value);
+        }
+        if !is_ordered {
+            // The records of other keys decide when an unmatched record leaves.
+            results.values_mut().for_each(|values| values.sort());
+        }
+        Self(results)
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_equals(&self, Self(expected): &Self) {
+        let mut names: Vec<_> = expected.keys().map(|key| key.split('/').next()).collect();
+        names.dedup();
+        assert_eq!(names.len(), 15, "{names:?}");
+        let keys = expected
+            .keys()
+            .chain(self.0.keys())
+            .filter(|key| self.0.get(*key) != expected.get(*key));
+        let wrong =
+            BTreeMap::from_iter(keys.map(|key| (key, format!("{:?}, not {:?}", self.0.get(key), expected.get(key)))));
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+}
