@@ -327,7 +327,7 @@ fn a_value_that_grows_in_the_cache_fills_it() {
 /// Each batch exceeds the memory for a load, and replaces and deletes rows of earlier ones.
 #[cfg(feature = "rocksdb")]
 #[test]
-fn a_restoration_beyond_its_memory_survives_crashes_and_a_lost_scratch_file() {
+fn a_restoration_beyond_its_memory_survives_crashes_a_full_disk_and_a_lost_scratch_file() {
     const BATCH: i64 = 200;
     const END: i64 = 600 * BATCH;
     let row = |offset: i64| {
@@ -367,6 +367,25 @@ fn a_restoration_beyond_its_memory_survives_crashes_and_a_lost_scratch_file() {
     std::fs::remove_file(&scratch).unwrap();
     assert!(database.settle().is_err());
     assert_eq!(database.offset(STORE), Some(merged));
+
+    #[cfg(target_os = "linux")]
+    {
+        restore(&mut database, END / 2);
+        let on_full_disk =
+            std::fs::remove_file(&scratch).and_then(|()| std::os::unix::fs::symlink("/dev/full", &scratch));
+        on_full_disk.unwrap();
+        let record = ChangelogRecord {
+            key: b"key",
+            value: None,
+            timestamp: 0,
+            offset: END / 2,
+            headers: None,
+        };
+        database.restore_later(STORE, &[record], END / 2 + 1).unwrap();
+        let error = database.settle().unwrap_err().to_string();
+        assert!(error.contains("No space left") && error.contains("0_0"), "{error}");
+        assert_eq!(database.offset(STORE), Some(merged));
+    }
 
     restore(&mut database, END);
     database.settle().unwrap();
