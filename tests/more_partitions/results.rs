@@ -232,8 +232,6 @@ async fn a_retry_after_the_move_gets_the_reply_from_before() {
         };
         assert_eq!(sums(site.app(), &["first"]).await, [5; 12]);
         site.grow(6);
-        // An idle client looks for new partitions each second.
-        tokio::time::sleep(seconds(3)).await;
         assert_eq!(
             sums(site.moved(), &["second", "first", "third"]).await,
             [10, 5, 15].repeat(12)

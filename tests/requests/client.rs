@@ -177,7 +177,7 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&[REQUESTS], 3).unwrap();
     cluster.create_topics(&[REPLIES], 1).unwrap();
-    let clients = [client(&cluster), client(&cluster)];
+    let client = client(&cluster);
     cluster.add_partitions(REPLIES, 3).unwrap();
     let topology = totals(0, EventTime::default(), REPLIES);
     let app = application(&dir).start_on(cluster.clone(), topology).await.unwrap();
@@ -185,13 +185,7 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
     let card = cards
         .find(|card| millstream::partition_of(card.as_bytes(), 3) == 2)
         .unwrap();
-    let missed = clients[0].request(&card, 5).id("a").timeout(millis(300)).await;
-    assert!(matches!(missed, Err(RequestError::Unknown(_))), "{missed:?}");
-    let with_own_timeout = tokio::time::timeout(millis(100), clients[1].request(&card, 5).id("a"));
-    assert!(with_own_timeout.await.is_err());
-    for client in clients {
-        assert_eq!(client.request(&card, 5).id("a").await, Ok(5));
-    }
+    assert_eq!(client.request(&card, 5).await, Ok(5));
     app.close(CloseOptions::default()).await.unwrap();
 }
 

@@ -209,6 +209,10 @@ impl Topology {
         }))
     }
 
+    pub fn has_requests(&self) -> bool {
+        self.inner.nodes.iter().any(|node| node.role == Role::Requests)
+    }
+
     fn router(&self, node: usize, application_id: &str, growths: &[Growth]) -> Router {
         let part = self.subtopologies().iter().position(|part| part.nodes.contains(&node));
         let upstream = self.ancestors(node).into_iter();

@@ -1,18 +1,18 @@
 //! The thread of a requester: it produces requests, consumes replies, and replaces a client that has failed.
 use std::{
     collections::BTreeMap,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::Arc,
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
 use super::{
-    RequestError,
+    RequestError, metadata,
     pending::{Message, Pending},
 };
 use crate::{
     client::{POLL_INTERVAL, TIMEOUT, no_topic},
     cluster::{
-        Admin, Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
+        Cluster, Consumer, ConsumerConfig, ErrorClass, Fetched, Headers, Isolation, Producer, ProducerConfig,
         ProducerRecord, RecordPrint, Result as Polled, Sent, StartOffset, Step, TopicHandle, TopicPartition,
     },
     dsl::operators::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
@@ -23,7 +23,7 @@ use crate::{
 /// A partition that acknowledges nothing for this long gets no further requests. They can then fail as not sent, and
 /// are not processed long after their callers have stopped waiting.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
-/// The pause before a failed client is replaced, between searches for new partitions, and their timeout.
+/// The pause before a failed client is replaced.
 const BACKOFF: Duration = Duration::from_secs(1);
 /// The minimum time between flushes, which bounds the rate of produce requests and of the fetches that they complete.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
@@ -32,6 +32,8 @@ const BATCH: usize = 500;
 struct Sender {
     producer: Box<dyn Producer>,
     topic: TopicHandle,
+    /// The count that the producer knows.
+    partitions: i32,
     /// Since when each partition owes an acknowledgement.
     owes_since: BTreeMap<i32, Instant>,
     next_flush: Instant,
@@ -54,10 +56,11 @@ impl Sender {
             true => no_topic(name).caused_by(e),
             false => e.into(),
         })?;
-        pending.partitions.store(partitions, Relaxed);
+        pending.request_partitions.raise(partitions);
         Ok(Self {
             producer,
             topic,
+            partitions,
             owes_since: BTreeMap::new(),
             next_flush: Instant::now(),
             has_unflushed: false,
@@ -89,6 +92,11 @@ impl Sender {
             let Some((&(partition, number), request)) = table.unsent.range((from, 0)..).next() else {
                 break;
             };
+            if partition >= self.partitions {
+                drop(table);
+                self.partitions = self.producer.partition_count_now(self.topic)?;
+                break;
+            }
             if (self.owes_since.get(&partition)).is_some_and(|since| now > *since + STALLED_AFTER) {
                 from = partition + 1;
                 continue;
@@ -138,8 +146,7 @@ impl Sender {
 
 struct Listener {
     consumer: Box<dyn Consumer>,
-    admin: Box<dyn Admin>,
-    topic: [String; 1],
+    topic: Arc<str>,
     partitions: Vec<TopicPartition>,
 }
 
@@ -162,14 +169,18 @@ impl Listener {
         }
         Ok(Self {
             consumer,
-            admin,
-            topic,
+            topic: name.into(),
             partitions,
         })
     }
 
     /// Returns whether records have arrived.
     fn step(&mut self, pending: &Pending) -> Polled<bool> {
+        for added in self.partitions.len() as i32..pending.reply_partitions.get() {
+            let partition = TopicPartition::new(self.topic.clone(), added);
+            self.consumer.assign(&partition, StartOffset::Earliest)?;
+            self.partitions.push(partition);
+        }
         self.consumer.serve()?;
         let (headers, mut has_records) = (Headers::new(), false);
         for partition in &self.partitions {
@@ -184,18 +195,6 @@ impl Listener {
         }
         Ok(has_records)
     }
-
-    /// Returns the partition count of the request topic, or 0 without a response.
-    fn follow_new_partitions(&mut self, requests: &str) -> Polled<usize> {
-        let topics = [self.topic[0].clone(), requests.to_owned()];
-        let all = self.admin.partitions(&topics, BACKOFF / 10).unwrap_or_default();
-        let (requests, replies): (Vec<_>, Vec<_>) = all.into_iter().partition(|p| *p.topic == *requests);
-        for partition in replies.into_iter().skip(self.partitions.len()) {
-            self.consumer.assign(&partition, StartOffset::Earliest)?;
-            self.partitions.push(partition);
-        }
-        Ok(requests.len())
-    }
 }
 
 fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
@@ -209,7 +208,7 @@ fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
         None => Ok(Message::new(None, value, headers)),
     };
     let mut table = pending.table();
-    (table.last_error, table.has_replies) = (None, true);
+    table.last_error = None;
     table.complete(number, outcome);
 }
 
@@ -222,10 +221,9 @@ struct Io {
     listener: Option<Listener>,
     /// No client is replaced before this time.
     open_at: Instant,
-    examined_at: Instant,
 }
 
-/// Connects, and starts the thread.
+/// Connects, and starts the threads.
 pub(super) fn start(
     cluster: Box<dyn Cluster>,
     (requests, replies): (Arc<str>, Arc<str>),
@@ -240,10 +238,19 @@ pub(super) fn start(
         requests,
         replies,
         open_at: Instant::now(),
-        examined_at: Instant::now(),
     };
-    let thread = std::thread::Builder::new().name("millstream-requester".into());
-    match thread.spawn(move || io.run()) {
+    let (topics, pending) = ([io.requests.clone(), io.replies.clone()], io.pending.clone());
+    let admin = io.cluster.admin(&format!("millstream-requester-{}", io.requests))?;
+    spawn("millstream-requester", move || io.run())?;
+    let follower = pending.clone();
+    spawn("millstream-metadata", move || {
+        metadata::follow(admin, topics, &follower)
+    })
+    .inspect_err(|_| pending.close())
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<()> {
+    match std::thread::Builder::new().name(name.into()).spawn(work) {
         Ok(_) => Ok(()),
         Err(error) => Err(Error::new(ErrorKind::Fatal, "cannot start the thread of a requester").caused_by(error)),
     }
@@ -282,28 +289,6 @@ impl Io {
         }
     }
 
-    /// Looks for added partitions. That blocks, so it is skipped while all requests get their replies: an application must stop
-    /// before its state can move.
-    fn examine_topics(&mut self) -> Result<()> {
-        self.examined_at = Instant::now();
-        let mut table = self.pending.table();
-        let [has_replies, has_missed] = [
-            std::mem::take(&mut table.has_replies),
-            std::mem::take(&mut table.has_missed),
-        ];
-        drop(table);
-        if has_missed || !has_replies {
-            let count = use_or_drop(&mut self.listener, |listener| {
-                listener.follow_new_partitions(&self.requests)
-            })?;
-            if count as i32 > self.pending.partitions.load(Relaxed) {
-                // A new producer has the new count.
-                self.sender = None;
-            }
-        }
-        Ok(())
-    }
-
     fn step(&mut self) -> Result<bool> {
         let may_open = Instant::now() >= self.open_at;
         if self.listener.is_none() && may_open {
@@ -314,9 +299,6 @@ impl Io {
             return Ok(false);
         }
         let has_records = use_or_drop(&mut self.listener, |listener| listener.step(&self.pending))?;
-        if self.examined_at.elapsed() > BACKOFF {
-            self.examine_topics()?;
-        }
         if self.sender.is_none() && may_open {
             self.sender = Some(Sender::open(&*self.cluster, &self.requests, &self.pending)?);
         }

@@ -1,6 +1,7 @@
 //! Sends requests to an application and awaits their replies.
 mod error;
 mod io;
+mod metadata;
 mod pending;
 
 use std::{borrow::Borrow, fmt, sync::Arc, time::Duration};
@@ -180,7 +181,7 @@ impl<K, V, R> Request<K, V, R> {
             self.message.map_err(text).map_err(RequestError::Rejected)?,
         );
         let (keys, _, replies) = &inner.serdes;
-        let count = inner.pending.partitions.load(std::sync::atomic::Ordering::Relaxed);
+        let count = inner.pending.request_partitions.get();
         let partition = match (&message.key, &self.id) {
             (Some(key), _) => partition_of(keys.partition_bytes(key).unwrap_or(key), count),
             (None, Some(id)) => partition_of(id, count),

@@ -3,7 +3,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicI32, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -11,7 +11,7 @@ use std::{
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
-use super::RequestError;
+use super::{RequestError, metadata::Count};
 use crate::{
     cluster::{Headers, RecordPrint, Waker},
     runtime::wake::ThreadWaker,
@@ -74,9 +74,6 @@ pub(super) struct Table {
     pub(super) unsent: BTreeMap<(i32, u64), Message>,
     /// The last error of the producer or the consumer, until a reply arrives.
     pub(super) last_error: Option<String>,
-    /// Whether a reply was missed since the topics were last examined, and whether one has arrived.
-    pub(super) has_missed: bool,
-    pub(super) has_replies: bool,
     /// Whether the producer has failed because a broker rejected a request.
     pub(super) has_rejected: bool,
 }
@@ -116,8 +113,8 @@ pub(super) struct Pending {
     client: [u8; 16],
     table: Mutex<Table>,
     pub(super) waker: Arc<ThreadWaker>,
-    /// The partition count of the request topic.
-    pub(super) partitions: AtomicI32,
+    pub(super) request_partitions: Count,
+    pub(super) reply_partitions: Count,
     is_closed: AtomicBool,
 }
 
@@ -127,7 +124,8 @@ impl Pending {
             client: uuid::Uuid::new_v4().into_bytes(),
             table: Mutex::default(),
             waker: Arc::default(),
-            partitions: AtomicI32::new(1),
+            request_partitions: Count::default(),
+            reply_partitions: Count::default(),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -224,9 +222,6 @@ impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut table = self.pending.table();
         table.unsent.remove(&(self.partition, self.number));
-        // The caller may have a timeout of its own, so this is not left to `expire`.
-        if table.remove(self.number).is_some_and(|attempt| attempt.print.is_some()) {
-            table.has_missed = true;
-        }
+        table.remove(self.number);
     }
 }

@@ -14,3 +14,5 @@ pub const ERROR: &str = "millstream.error";
 pub const NO_RESULT: &str = "millstream.no-result";
 /// Accompanies a record from its source to `reply`. It is null if no caller waits.
 pub(crate) const TICKET: &str = "millstream.request";
+/// How often a requester looks for added partitions. A move of state waits for that.
+pub const METADATA_MAX_AGE: std::time::Duration = std::time::Duration::from_secs(1);

@@ -18,7 +18,7 @@ use super::reader::Reader;
 use crate::{
     cluster::{Admin, Cluster, GroupAdmin},
     config::StreamsConfig,
-    dsl::{engine::Topology, topology::growth::Obstacle},
+    dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
     runtime::{
         deployment::{Attempt, Failure, Operator},
@@ -125,13 +125,21 @@ impl Move<'_> {
             report.push(store.survey(&mut self.reader)?);
         }
         if config.move_dry_run {
-            let report = || dry_run(&format!("the state of {from} can move: {}", report.join("; ")));
-            return Err(self.not_ready.take().map_or_else(report, Failure::Fatal));
+            let report = report.join("; ");
+            return Err(match self.not_ready.take() {
+                Some(error) => {
+                    tracing::info!("dry run: all rows of {from} can move: {report}");
+                    Failure::Fatal(error)
+                }
+                None => dry_run(&format!("the state of {from} can move: {report}")),
+            });
         }
         self.carry_out(&plan)
     }
 
     fn carry_out(&mut self, plan: &Plan) -> Attempt {
+        let clock = self.reader.steps.clock;
+        let began = clock.now().elapsed;
         self.create_topics(plan)?;
         for (index, store) in plan.stores.iter().enumerate() {
             self.has_claimed = true;
@@ -139,6 +147,10 @@ impl Move<'_> {
         }
         for store in &plan.stores {
             store.verify(&mut self.reader)?;
+        }
+        if self.topology.has_requests() {
+            // A request with the old count would miss its state. The next plan finds those that were sent until now.
+            clock.sleep_until(began + 2 * METADATA_MAX_AGE);
         }
         // This plan also has the IDs of the new topics, and shows whether the old application has run meanwhile.
         let current = self.plan()?;

@@ -48,8 +48,10 @@ impl Move<'_> {
         for (input, [name, _]) in part.sources.iter().zip(&inputs) {
             let is_rehashed = growth.rehashes && stateful.contains(input);
             let count = old.old_count(name).max(if is_rehashed { growth.old } else { 0 });
-            (0..count).try_for_each(|n| check_logs(old, &TopicPartition::new(&**name, n), stores, &ids))?;
-            if matches!(input, TopicRef::Internal(_)) {
+            let is_internal = matches!(input, TopicRef::Internal(_));
+            let mut partitions = (0..count).map(|n| TopicPartition::new(&**name, n));
+            partitions.try_for_each(|partition| check_logs(old, &partition, is_internal, stores, &ids))?;
+            if is_internal {
                 self.check_drained(old, name)?;
             } else if is_rehashed {
                 self.check_source(old, name, growth, stores.iter().any(|store| store.plan.is_shared))?;
@@ -163,14 +165,15 @@ impl Move<'_> {
             0 => Ok(()),
             _ => Err(rejection(
                 format!("{topic} has {unread} unprocessed records in their old partitions"),
-                DRAIN,
+                "let the old application process them through a repartition topic with the old count, as in \
+                 docs/errors.md#added-partitions, and then move with a higher count for that topic",
             )),
         }
     }
 }
 
 /// The new offsets get the current topic IDs, which would hide a loss from the checks of the tasks.
-fn check_logs(old: &Inventory, input: &TopicPartition, stores: &[Store], ids: &TopicIds) -> Attempt {
+fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores: &[Store], ids: &TopicIds) -> Attempt {
     let name = format!("{}-{}", input.topic, input.partition);
     let end = |topic: &str| {
         old.bounds
@@ -179,6 +182,8 @@ fn check_logs(old: &Inventory, input: &TopicPartition, stores: &[Store], ids: &T
     };
     let lineage = match old.committed.get(input).map(|offset| (offset.offset, lineage(offset))) {
         Some((_, Some(lineage))) => lineage,
+        // Markers alone lead to no commit. `check_drained` finds any other record, unless it was purged.
+        None if is_internal && old.bounds.get(input).is_some_and(|all| all.start == 0) => return Ok(()),
         None if end(&input.topic) > 0 => return Err(rejection(format!("{name} has no committed offset"), REPAIR)),
         Some((1.., None)) if !stores.is_empty() => {
             return Err(rejection(
