@@ -2,6 +2,7 @@
 
 mod rollout;
 mod stage;
+mod state_move;
 
 pub use stage::Stage;
 
@@ -165,7 +166,8 @@ impl<'a> Simulation<'a> {
 
     /// Returns the committed records and the recovery time.
     fn phases(&mut self) -> Step<(Records, u64)> {
-        if self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected) {
+        let mut rollouts = self.plan.rollouts.iter();
+        if rollouts.any(|rollout| rollout.may_be_rejected && rollout.grown.is_empty()) {
             self.without_input(Self::until_started)?;
         }
         for rollout in self.plan.rollouts.clone() {
@@ -388,14 +390,18 @@ impl<'a> Simulation<'a> {
             Change::Grow { topic, partitions } => {
                 world.record_fault(None, "partitions added");
                 drop(world);
-                let grown = self.cluster.add_partitions(&topic, partitions);
-                grown
-                    .and_then(|()| self.feed.has_grown(&topic))
-                    .map_err(|e| format!("no partitions can be added: {e}"))?;
-                self.checker.has_grown(&topic, partitions)?;
+                self.grow(&topic, partitions)?;
             }
         }
         Ok(())
+    }
+
+    fn grow(&mut self, topic: &str, partitions: i32) -> Step {
+        let grown = self.cluster.add_partitions(topic, partitions);
+        grown
+            .and_then(|()| self.feed.has_grown(topic))
+            .map_err(|e| format!("no partitions can be added: {e}"))?;
+        self.checker.has_grown(topic, partitions)
     }
 
     /// Executes the next due leg of a message. Returns `false` if none is due.

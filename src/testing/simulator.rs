@@ -81,6 +81,8 @@ pub(super) struct Rollout {
     pub(super) version: Version,
     pub(super) is_rolling: bool,
     pub(super) may_be_rejected: bool,
+    /// The new partition counts, if the state moves.
+    pub(super) grown: Vec<(String, i32)>,
 }
 
 /// An input record.
@@ -148,6 +150,7 @@ impl Simulator {
             version: Version { config, topology },
             is_rolling: false,
             may_be_rejected: false,
+            grown: Vec::new(),
         });
         self
     }
@@ -163,7 +166,19 @@ impl Simulator {
             version: Version { config, topology },
             is_rolling,
             may_be_rejected: true,
+            grown: Vec::new(),
         });
+        self
+    }
+
+    /// Adds partitions to a topic before the last deployment, whose settings must have `move_state_from`. For Millstream's own
+    /// tests; not a stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_growing(mut self, topic: String, partitions: i32) -> Self {
+        if let Some(rollout) = self.plan.rollouts.last_mut() {
+            rollout.grown.push((topic, partitions));
+        }
         self
     }
 

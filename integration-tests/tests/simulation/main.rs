@@ -308,6 +308,24 @@ fn random_changes_are_rejected_or_give_the_results_of_the_model() {
 }
 
 #[test]
+fn moves_to_more_partitions_give_the_results_of_the_model() {
+    let first = Mode::Moves.first_seed();
+    let tally = run_without_failure(first..first + 12);
+    for event in [
+        "state moved to a multiple",
+        "state moved to a count that is no multiple",
+        "move killed",
+    ] {
+        assert!(tally.happened.contains_key(event), "no {event}");
+    }
+}
+
+#[test]
+fn a_repartition_partition_with_only_markers_does_not_prevent_a_move() {
+    run_without_failure(3_710_851_746_376..3_710_851_746_377);
+}
+
+#[test]
 fn a_rollback_is_compared_with_a_version_that_has_only_just_started() {
     run_without_failure(3_985_729_653_275..3_985_729_653_276);
 }

@@ -109,6 +109,13 @@ impl Checker {
         self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
     }
 
+    /// Forgets the offsets so far, and continues with those of this application.
+    pub(super) fn follow(&mut self, application_id: &str) {
+        application_id.clone_into(&mut self.application_id);
+        self.committed.clear();
+        self.due.clear();
+    }
+
     /// Lists the end offset of every partition, and the committed offsets.
     pub(super) fn written(&mut self) -> Check<BTreeSet<String>> {
         let offsets = self.cluster.committed_offsets(&self.application_id).into_iter();

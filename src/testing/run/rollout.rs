@@ -22,6 +22,11 @@ const START_TIMEOUT_US: u64 = 15 * SECOND;
 impl Simulation<'_> {
     /// Returns whether the new version runs.
     pub(super) fn roll_out(&mut self, rollout: &Rollout) -> Step<bool> {
+        if !rollout.grown.is_empty() {
+            return self
+                .without_input(|sim| sim.move_state(&rollout.version, &rollout.grown))
+                .map(|()| true);
+        }
         if !rollout.may_be_rejected {
             self.stop_all()?;
             return self.start_all(&rollout.version).map(|()| true);
@@ -109,7 +114,7 @@ impl Simulation<'_> {
     }
 
     /// Also waits until the group is empty.
-    fn stop_all(&mut self) -> Step {
+    pub(super) fn stop_all(&mut self) -> Step {
         self.stop(0..self.instances.len())?;
         let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
         self.advance(self.now() + STOP_TIMEOUT_US, |sim| {
@@ -130,7 +135,7 @@ impl Simulation<'_> {
         lock(&self.world).note("operator", "deploys", || format!("instance {index}"));
     }
 
-    fn start_all(&mut self, version: &Version) -> Step {
+    pub(super) fn start_all(&mut self, version: &Version) -> Step {
         lock(&self.world).happens("deployment");
         (0..self.instances.len()).for_each(|index| self.start(index, version));
         self.adopt(version)

@@ -72,8 +72,9 @@ impl Case<'_> {
         // A simulation does not wait for the wall clock. A long wait is expensive, so it is used only to confirm a failure:
         // the second attempt repeats the first up to its end.
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
-        // A task ranks its lists again by the wall clock.
-        let may_rank_again = self.plan.change.is_some() && self.plan.promise == Promise::Backfill;
+        // A task ranks its lists again by the wall clock, and so it repeats those that were unconfirmed at a move.
+        let may_rank_again = (self.plan.change.is_some() && self.plan.promise == Promise::Backfill)
+            || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
             let outcome = attempt(LONG_WAIT)?;
             match self.plan.closes_when_idle {
@@ -81,7 +82,10 @@ impl Case<'_> {
                 false => Err((trace, format!("the simulation ended too early: {violation}"))),
             }
         });
-        outcome.map_err(|(trace, violation)| format!("{trace}{:?}: {violation}", self.arrival))
+        outcome.or_else(|(trace, violation)| match &self.plan.with_multiple(&violation) {
+            Some(plan) => Case { plan, ..*self }.run(adjust, keeps_trace),
+            None => Err(format!("{trace}{:?}: {violation}", self.arrival)),
+        })
     }
 
     fn versions(&self) -> Vec<Plan> {
@@ -100,8 +104,8 @@ impl Case<'_> {
         compare(&last, &results, run, origin).map_err(|difference| format!("in version {accepted}, {difference}"))
     }
 
-    fn config(&self, draw: &mut Draw) -> StreamsConfig {
-        StreamsConfig::new("app")
+    fn config(&self, id: &str, draw: &mut Draw) -> StreamsConfig {
+        StreamsConfig::new(id)
             .commit_interval(millis(pick(draw, &[30, 100, 100, 300])))
             .commit_when_idle(commits_when_idle(self.seed))
             .rebalance_timeout(REBALANCE_TIMEOUT)
@@ -133,13 +137,8 @@ impl Case<'_> {
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         // The faults must outlast a load and its takeover.
         let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
-        let (config, versions) = (in_group(self.config(draw), protocol, standbys), self.versions());
-        let config = |version: &Plan| {
-            config.clone().processing_guarantee(match version.exactly_once {
-                true => ProcessingGuarantee::ExactlyOnce,
-                false => ProcessingGuarantee::AtLeastOnce,
-            })
-        };
+        let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
+        let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version));
         let topology = build::topology(&versions[0], origin)?;
         let mut simulator = match plan.earlier_nodes {
             Some(nodes) => Simulator::new(config(plan), build::earlier_topology(plan, nodes, origin)?)
@@ -151,6 +150,19 @@ impl Case<'_> {
             at_ms += draw.below(lasting_ms - at_ms);
             let next = (config(version), build::topology(version, origin)?);
             simulator = simulator.try_deploy(millis(at_ms), next, is_rolling);
+        }
+        if let Some(count) = plan.grows_to {
+            at_ms = 1 + draw.below(lasting_ms);
+            let config = in_group(self.config("grown", draw), protocol, standbys).move_state_from("app");
+            let topology = build::topology(&plan.with_partitions(count), origin)?;
+            simulator = simulator.try_deploy(
+                millis(at_ms),
+                (config.processing_guarantee(guarantee(plan)), topology),
+                false,
+            );
+            simulator = (plan.sources()).fold(simulator, |simulator, n| {
+                simulator.after_growing(source_topic(n), count)
+            });
         }
         let mut simulator = simulator
             .instances(instances)
@@ -170,22 +182,34 @@ impl Case<'_> {
         for source in plan.sources() {
             simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
         }
-        Ok(self.feed(ingress::prepare(simulator, plan, origin), draw, origin, lasting_ms))
+        Ok(self.feed(
+            ingress::prepare(simulator, plan, origin),
+            draw,
+            origin,
+            (at_ms, lasting_ms),
+        ))
     }
 
-    fn feed(&self, mut simulator: Simulator, draw: &mut Draw, origin: i64, lasting_ms: u64) -> Simulator {
+    fn feed(
+        &self,
+        mut simulator: Simulator,
+        draw: &mut Draw,
+        origin: i64,
+        (deployed_ms, lasting_ms): (u64, u64),
+    ) -> Simulator {
         let plan = self.plan;
         let (input, slow_partition) = (model::stamped(plan), draw.below(3) as i32);
         for (number, (time, partition, record)) in input.iter().enumerate() {
+            let live_ms = lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64;
             let written_ms = match self.arrival {
+                Arrival::Backlog if plan.grows_to.is_some() && live_ms > deployed_ms => deployed_ms + 1,
                 Arrival::Backlog => 0,
                 Arrival::Live if plan.closes_when_idle => time.unsigned_abs(),
-                Arrival::Live => {
-                    lasting_ms * input.partition_point(|(other, ..)| other < time) as u64 / input.len() as u64
-                }
+                Arrival::Live => live_ms,
             };
             // A deployment postpones the input, which would exceed the maximum delay.
-            let is_slow = self.arrival == Arrival::Live && plan.change.is_none() && *partition == slow_partition;
+            let is_deployed = plan.change.is_some() || plan.grows_to.is_some();
+            let is_slow = self.arrival == Arrival::Live && !is_deployed && *partition == slow_partition;
             let written = millis(written_ms + if is_slow { MAX_DELAY_MS.unsigned_abs() - 10 } else { 0 });
             let written = match &plan.warm_start {
                 Some(_) if plan.closes_when_idle => Duration::ZERO,
@@ -211,6 +235,13 @@ impl Case<'_> {
                 .written_at(written);
         }
         simulator
+    }
+}
+
+fn guarantee(plan: &Plan) -> ProcessingGuarantee {
+    match plan.exactly_once {
+        true => ProcessingGuarantee::ExactlyOnce,
+        false => ProcessingGuarantee::AtLeastOnce,
     }
 }
 

@@ -7,6 +7,7 @@ mod compare;
 mod coverage;
 mod draw;
 mod functions;
+mod growth;
 mod ingress;
 mod model;
 mod plan;
@@ -36,6 +37,9 @@ const HISTORY_SEEDS: Range<u64> = FIRST_SEED + 7 * SEEDS_PER_MODE / 2..FIRST_SEE
 /// The upper half of the unordered seeds.
 const CHANGE_SEEDS: Range<u64> = FIRST_SEED + 5 * SEEDS_PER_MODE / 2..FIRST_SEED + 3 * SEEDS_PER_MODE;
 
+/// The upper half of the at-least-once seeds.
+const MOVE_SEEDS: Range<u64> = FIRST_SEED + 3 * SEEDS_PER_MODE / 2..FIRST_SEED + 2 * SEEDS_PER_MODE;
+
 /// Only events that every mode has: without fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
@@ -56,11 +60,13 @@ pub enum Mode {
     Replay,
     /// A random change is deployed: it is rejected before any write, or the results are the model's.
     Changes,
+    /// The state moves from 2 or 4 to 6 partitions, with crashes: the results are those of a run that never moved.
+    Moves,
 }
 
 impl Mode {
     /// In the order of their seeds.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Ordered,
         Self::AtLeastOnce,
         Self::Unordered,
@@ -68,6 +74,7 @@ impl Mode {
         Self::History,
         Self::Replay,
         Self::Changes,
+        Self::Moves,
     ];
 
     /// Returns the mode that a seed belongs to.
@@ -77,6 +84,9 @@ impl Mode {
         }
         if CHANGE_SEEDS.contains(&seed) {
             return Some(Self::Changes);
+        }
+        if MOVE_SEEDS.contains(&seed) {
+            return Some(Self::Moves);
         }
         if HISTORY_SEEDS.contains(&seed) {
             return Some(Self::History);
@@ -93,6 +103,7 @@ impl Mode {
             Self::Replay => REPLAY_SEEDS.start,
             Self::History => HISTORY_SEEDS.start,
             Self::Changes => CHANGE_SEEDS.start,
+            Self::Moves => MOVE_SEEDS.start,
             _ => FIRST_SEED + self as u64 * SEEDS_PER_MODE,
         }
     }
@@ -111,7 +122,7 @@ impl Mode {
                 "TopNNotRefilled",
                 "HeldInputNotStored",
             ],
-            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes => &[],
+            Self::AtLeastOnce | Self::Backfill | Self::Replay | Self::Changes | Self::Moves => &[],
             Self::History => &["HistorySkippedByTimestamp", "OverlapProcessedTwice"],
             Self::Unordered => &["HeldResultsThrottled"],
         }
@@ -133,6 +144,7 @@ impl Mode {
             Self::Backfill => "back-filled combinations",
             Self::History => "warm-started combinations",
             Self::Changes => "changed combinations",
+            Self::Moves => "moved combinations",
         }
     }
 }
@@ -148,7 +160,7 @@ impl Combination {
     /// Returns `None` if the seed belongs to no [`Mode`].
     pub fn of(seed: u64) -> Option<Self> {
         let promise = match Mode::of(seed)? {
-            Mode::Ordered | Mode::History | Mode::Changes => Promise::Ordered,
+            Mode::Ordered | Mode::History | Mode::Changes | Mode::Moves => Promise::Ordered,
             Mode::AtLeastOnce if seed.is_multiple_of(5) => Promise::Convergence,
             Mode::AtLeastOnce => Promise::NoLoss,
             Mode::Unordered => Promise::Unordered,
@@ -160,6 +172,7 @@ impl Combination {
         let (mut plan, mut results) = match Mode::of(seed)? {
             Mode::History => warm_start::plan(&mut draw),
             Mode::Changes => change::plan(&mut draw),
+            Mode::Moves => growth::plan(&mut draw),
             _ => draw::plan(&mut draw, promise),
         };
         // A replay has no caches, and its input is never idle.

@@ -228,6 +228,8 @@ pub(super) struct Plan {
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
     pub(super) earlier_nodes: Option<usize>,
     pub(super) change: Option<super::change::Change>,
+    /// The partition count to which the state moves.
+    pub(super) grows_to: Option<i32>,
     /// Further nodes, numbered after `nodes`. Their results are not compared.
     pub(super) branch: Vec<Node>,
     /// Whether each source stream is followed by a filter that keeps everything.

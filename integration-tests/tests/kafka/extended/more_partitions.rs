@@ -1,8 +1,14 @@
-//! State that moves from 4 to 6 partitions, while two new instances start together.
-use std::time::UNIX_EPOCH;
+//! State that moves to more partitions, with `kill -9` during the move and with instances that start together.
+#[path = "../../../../tests/more_partitions/scenario/mod.rs"]
+mod scenario;
 
-use millstream::prelude::*;
-use millstream_integration_tests::kafka::KafkaServer;
+use std::{path::Path, process::Command, time::UNIX_EPOCH};
+
+use millstream::{
+    cluster::{Cluster, Isolation},
+    prelude::*,
+};
+use millstream_integration_tests::kafka::{Access, KafkaServer};
 
 use crate::support::{TIMEOUT, unique, until};
 
@@ -75,4 +81,105 @@ fn counts_and_open_windows_continue_with_more_partitions() {
         assert_eq!(values(format!("k{n}")), [1, 2]);
         assert_eq!(values(format!("all k{n}")), [1, 2, 3, 4]);
     }
+}
+
+/// Makes a copy of the test process run the move against these brokers, until it is killed.
+const MOVER: &str = "MOVE_ON_BROKERS";
+
+fn application(id: &str, directory: &Path) -> KafkaStreamsBuilder {
+    let app = scenario::tuned(KafkaStreams::builder(id)).state_dir(directory);
+    let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    if id == "grown" {
+        app.move_state_from("shop")
+    } else {
+        app
+    }
+}
+
+#[tokio::main]
+async fn run(cluster: impl Cluster + 'static, id: &str, is_ordered: bool) {
+    let directory = tempfile::tempdir().unwrap();
+    let app = application(id, directory.path())
+        .start_on(cluster, scenario::topology(is_ordered))
+        .await
+        .unwrap();
+    match id {
+        "shop" => app.until_caught_up(4 * TIMEOUT).await.unwrap(),
+        _ => app.finish(4 * TIMEOUT).await.unwrap(),
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+/// Kills the move each time it has written more of its progress, which each of its transactions does. Returns how often.
+fn kill_until_verified(server: &KafkaServer) -> i64 {
+    let (cluster, directory) = (server.access().connect().unwrap(), tempfile::tempdir().unwrap());
+    let (mut admin, topic) = (
+        cluster.admin("test").unwrap(),
+        ["grown-millstream-positions".to_owned()],
+    );
+    let mut end = || {
+        let partitions = admin.partitions(&topic, TIMEOUT).unwrap_or_default();
+        let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT);
+        bounds.unwrap_or_default().first().map_or(0, |(_, end)| *end)
+    };
+    let is_verified = || {
+        let progress = cluster.read(&topic[0], BytesSerde, BytesSerde).unwrap_or_default();
+        progress
+            .iter()
+            .any(|(_, value)| String::from_utf8_lossy(value).contains(r#""is_verified":true"#))
+    };
+    let (mut kills, mut command) = (0, Command::new(std::env::current_exe().unwrap()));
+    command.args(["--exact", std::thread::current().name().unwrap()]);
+    command.env(MOVER, server.bootstrap()).current_dir(directory.path());
+    while kills == 0 || !is_verified() {
+        // An abort marker and one transaction take three offsets.
+        let (goal, mut mover) = (end() + 3 + kills % 2, command.spawn().unwrap());
+        while end() < goal && mover.try_wait().unwrap().is_none() {
+            std::thread::sleep(millis(2));
+        }
+        mover.kill().unwrap();
+        assert!(mover.wait().unwrap().code().is_none_or(|code| code == 0));
+        kills += 1;
+    }
+    kills
+}
+
+fn move_every_store(old: i32, is_ordered: bool) {
+    if let Ok(bootstrap) = std::env::var(MOVER) {
+        let cluster = Access::plain(bootstrap).connect().unwrap();
+        let app = application("grown", Path::new("state")).start_on(cluster, scenario::topology(is_ordered));
+        let closed = async { app.await?.close(CloseOptions::default()).await };
+        return tokio::runtime::Runtime::new().unwrap().block_on(closed).unwrap();
+    }
+    let (server, unmoved) = (KafkaServer::start(1).unwrap(), MemoryCluster::new());
+    // A new client has the current partition count.
+    let connect = || server.access().connect().unwrap();
+    let origin = (UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 3_600 - 1) * 3_600_000;
+    for (topics, count) in [(&scenario::INPUTS[..], old), (&["out"], 1)] {
+        connect().create_topics(topics, count).unwrap();
+        unmoved.create_topics(topics, count).unwrap();
+    }
+    scenario::write(&unmoved, origin, &[scenario::BEFORE, scenario::AFTER].concat());
+    run(unmoved.clone(), "unmoved", is_ordered);
+
+    scenario::write(&connect(), origin, scenario::BEFORE);
+    run(connect(), "shop", is_ordered);
+    for topic in scenario::INPUTS {
+        server.observer().unwrap().add_partitions(topic, 6).unwrap();
+    }
+    let kills = kill_until_verified(&server);
+    assert!(kills >= 10, "only {kills} kills");
+    scenario::write(&connect(), origin, scenario::AFTER);
+    run(connect(), "grown", is_ordered);
+    scenario::Results::read(&connect(), is_ordered).assert_equals(&scenario::Results::read(&unmoved, is_ordered));
+}
+
+#[test]
+fn every_store_moves_from_2_to_6_partitions_between_kills() {
+    move_every_store(2, false);
+}
+
+#[test]
+fn every_ordered_store_moves_from_4_to_6_partitions_between_kills() {
+    move_every_store(4, true);
 }

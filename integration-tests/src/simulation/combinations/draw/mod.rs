@@ -118,6 +118,7 @@ impl<'a> Generator<'a> {
             nodes: Vec::new(),
             earlier_nodes: None,
             change: None,
+            grows_to: None,
             branch: Vec::new(),
             shifts_names: false,
             warm_start: None,

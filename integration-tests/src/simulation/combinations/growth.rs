@@ -1,0 +1,63 @@
+//! Moves a plan to more partitions while its input arrives. The model knows no move: it keeps the old count.
+
+use super::super::scenarios::{Draw, pick};
+use super::compare::modelled;
+use super::draw;
+use super::model::Results;
+use super::plan::{Op, Plan, Promise};
+
+/// Returns a plan whose results are the same with any of its partition counts.
+pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
+    use Promise::{Backfill, Convergence, Ordered};
+    let promise = pick(draw, &[Ordered, Ordered, Ordered, Ordered, Backfill, Convergence]);
+    let old = pick(draw, &[2, 4]);
+    loop {
+        let mut plan = draw::plan(draw, promise).0.with_partitions(old);
+        (plan.earlier_nodes, plan.closes_when_idle, plan.grows_to) = (None, false, Some(6));
+        // The partitions decide the order of ties, and the stamps of records that are out of order.
+        for n in 1..plan.input.len() {
+            plan.input[n].time = plan.input[n].time.max(plan.input[n - 1].time + 1);
+        }
+        let Some(results) = draw::results(&plan).filter(|_| plan.nodes.iter().any(|node| has_rows(node.op))) else {
+            continue;
+        };
+        let expected = modelled(&plan, &results);
+        let agrees =
+            |count| draw::results(&plan.with_partitions(count)).is_some_and(|r| modelled(&plan, &r) == expected);
+        if !results.output.is_empty() && [1, 6, 2 * old].into_iter().all(agrees) {
+            return (plan, results);
+        }
+    }
+}
+
+/// Whether the operator has a store in every topology.
+fn has_rows(op: Op) -> bool {
+    use Op::*;
+    match op {
+        Source { .. } | Filter { .. } | FlatMap | SelectKey { .. } | Repartition { .. } | Merge | ToStream => false,
+        SourceTable { .. } | ToTable { .. } | TableMap { .. } | TableFilter { .. } | Async { .. } => op.ttl().is_some(),
+        _ => true,
+    }
+}
+
+impl Plan {
+    pub(super) fn with_partitions(&self, count: i32) -> Self {
+        let mut plan = self.clone();
+        plan.partitions = count;
+        for node in &mut plan.nodes {
+            if let Op::Source { partitions } = &mut node.op {
+                *partitions = count;
+            }
+        }
+        plan
+    }
+
+    /// Returns the plan that follows the remedy, if the violation is the rejection of a count that is not a multiple.
+    pub(super) fn with_multiple(&self, violation: &str) -> Option<Self> {
+        let is_advised = self.grows_to? % self.partitions != 0 && violation.contains("choose a multiple");
+        is_advised.then(|| Self {
+            grows_to: Some(2 * self.partitions),
+            ..self.clone()
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Moves a simulated application to more partitions, and kills the move at random requests.
+//!
+//! A move blocks its thread, so it runs while no instance does, on a network without delays.
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    },
+};
+
+use super::{MS, SECOND, Simulation, Step};
+use crate::{
+    clock::Clock,
+    cluster::{
+        Cluster,
+        memory::{
+            RequestKind,
+            transport::{Connection, Delivery, Message, Network},
+        },
+    },
+    runtime::{startup::Startup, state_move::growth},
+    testing::{
+        checks::text,
+        instance::{EPOCH_MS, Instance},
+        simulator::Version,
+        world::lock,
+    },
+};
+
+const MAX_KILLS: u64 = 5;
+/// After this time, the faults must stop for the old application to catch up.
+const CATCH_UP_US: u64 = 5 * SECOND;
+
+/// Unwinds the sender after a number of steps. A request and its response are one step each.
+struct Kill {
+    steps: AtomicI64,
+    /// Reads outnumber writes by far.
+    counts_reads: bool,
+}
+
+impl Kill {
+    fn step(&self) {
+        if self.steps.fetch_sub(1, Relaxed) == 0 {
+            resume_unwind(Box::new(()));
+        }
+    }
+
+    fn has_happened(&self) -> bool {
+        self.steps.load(Relaxed) < 0
+    }
+}
+
+impl Network for Kill {
+    fn send(&self, _: Connection, mut message: Box<dyn Message>) {
+        if !self.has_happened() {
+            self.step();
+            message.arrive().ok();
+            self.step();
+            message.answer();
+        }
+    }
+    fn fate(&self, _: RequestKind) -> Delivery {
+        if self.counts_reads {
+            self.step();
+        }
+        Delivery::Answered
+    }
+    fn clients_ask_again(&self, _: RequestKind) -> bool {
+        false
+    }
+    fn fetch_limit(&self, max_records: usize) -> usize {
+        max_records
+    }
+    fn fetches_former_end(&self) -> bool {
+        false
+    }
+}
+
+impl Simulation<'_> {
+    /// Follows the steps of the manual. `topics` has the new partition counts.
+    pub(super) fn move_state(&mut self, version: &Version, topics: &[(String, i32)]) -> Step {
+        self.catch_up_and_stop()?;
+        for (topic, partitions) in topics {
+            self.grow(topic, *partitions)?;
+        }
+        let before = self.checker.written()?;
+        let mut kills = lock(&self.world).random.between(0, MAX_KILLS);
+        while !self.attempt_move(version, kills > 0)? {
+            kills -= 1;
+            let pause = lock(&self.world).random.spread(MS, 15 * SECOND);
+            self.advance(self.now() + pause, |_| Ok(false))?;
+        }
+        if let Some(write) = before.difference(&self.checker.written()?).next() {
+            return Err(format!("the move changed {write}"));
+        }
+        let merges =
+            |(topic, new): &(String, i32)| self.plan.topics.iter().any(|(t, old)| t == topic && new % old != 0);
+        lock(&self.world).happens(match topics.iter().any(merges) {
+            true => "state moved to a count that is no multiple",
+            false => "state moved to a multiple",
+        });
+        self.checker.follow(&version.config.application_id);
+        // The new application has its own state directory.
+        for instance in &mut self.instances {
+            instance.disk.erase();
+            instance.old_disk = None;
+        }
+        self.start_all(version)
+    }
+
+    fn catch_up_and_stop(&mut self) -> Step {
+        let has_caught_up = |sim: &mut Self| {
+            let is_running = sim.instances.iter().all(Instance::is_running);
+            Ok(is_running && sim.unfinished_work()?.is_none())
+        };
+        let was_ready = self.advance(self.now() + CATCH_UP_US, has_caught_up)?;
+        self.stop_all()?;
+        // The move reads the last commit, which under at-least-once need not be the one with the most progress.
+        self.checker.follow(&self.plan.config.application_id);
+        if was_ready && self.unfinished_work()?.is_none() {
+            return Ok(());
+        }
+        let (kinds, ended) = (self.fault_kinds.clone(), self.end_faults());
+        self.start_all(&self.plan.version())?;
+        // A task that has just been opened may have due work that no offset shows yet.
+        self.advance(ended + SECOND, |_| Ok(false))?;
+        if !self.advance(ended + self.plan.recovery_bound_us(), has_caught_up)? {
+            return Err("the old application does not catch up".into());
+        }
+        self.stop_all()?;
+        self.fault_kinds = kinds;
+        Ok(())
+    }
+
+    /// Returns false if the attempt was killed.
+    fn attempt_move(&mut self, version: &Version, may_be_killed: bool) -> Step<bool> {
+        let mut world = lock(&self.world);
+        let steps = if may_be_killed {
+            world.random.between(0, 120).cast_signed()
+        } else {
+            i64::MAX
+        };
+        let kill = Arc::new(Kill {
+            steps: steps.into(),
+            counts_reads: world.random.chance(300),
+        });
+        let startup = Startup {
+            clock: Clock::at((EPOCH_MS + world.now_us / MS).cast_signed()),
+            cancelled: &AtomicBool::new(false),
+        };
+        drop(world);
+        let cluster = self.cluster.through(kill.clone());
+        let mut admin = cluster.admin("start").map_err(text)?;
+        let run = || {
+            growth::run(
+                &startup,
+                (&cluster, admin.as_mut()),
+                &version.topology,
+                &version.config,
+                false,
+            )
+        };
+        match catch_unwind(AssertUnwindSafe(run)) {
+            Ok(moved) => moved.map(|()| true).map_err(|error| error.to_string()),
+            Err(_) if kill.has_happened() => {
+                lock(&self.world).record_fault(None, "move killed");
+                Ok(false)
+            }
+            Err(panic) => resume_unwind(panic),
+        }
+    }
+}
