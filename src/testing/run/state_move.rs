@@ -125,7 +125,7 @@ impl Simulation<'_> {
         let (kinds, ended) = (self.fault_kinds.clone(), self.end_faults());
         self.start_all(&self.plan.version())?;
         // A task that has just been opened may have due work that no offset shows yet.
-        self.advance(ended + SECOND, |_| Ok(false))?;
+        self.advance(ended + CATCH_UP_US, |_| Ok(false))?;
         if !self.advance(ended + self.plan.recovery_bound_us(), has_caught_up)? {
             return Err("the old application does not catch up".into());
         }
