@@ -76,6 +76,9 @@ impl Budget {
         options.set_max_total_wal_size((WAL_BYTES / databases).clamp(least, most) as u64);
         // One flush thread and two for compactions, so that small ones continue during a full merge.
         options.set_max_background_jobs(3);
+        // Syncing a large file at once, or deleting it on a stream thread, would delay commits by seconds.
+        options.set_bytes_per_sync(MIB as u64);
+        options.set_avoid_unnecessary_blocking_io(true);
         options.set_keep_log_file_num(2);
         options.set_max_open_files(open_files::share(self.open_files, databases));
         options
