@@ -58,6 +58,9 @@ pub struct Output {
     error: RefCell<Option<ClusterError>>,
     changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
     acknowledged: RefCell<FxHashMap<TaskId, BTreeMap<StoreIndex, i64>>>,
+    handles: RefCell<FxHashMap<String, TopicHandle>>,
+    /// The highest acknowledged offset of each partition that is not a changelog.
+    last_offsets: RefCell<FxHashMap<(TopicHandle, i32), i64>>,
     sent: Cell<u64>,
     dead_letter_topics: Vec<Arc<str>>,
     dead_letters: Cell<u64>,
@@ -92,6 +95,8 @@ impl Output {
             error: RefCell::new(None),
             changelogs: RefCell::default(),
             acknowledged: RefCell::default(),
+            handles: RefCell::default(),
+            last_offsets: RefCell::default(),
             sent: Cell::new(0),
             dead_letter_topics: Vec::new(),
             dead_letters: Cell::new(0),
@@ -122,6 +127,8 @@ impl Output {
         self.generation.set(self.generation.get().wrapping_add(1));
         self.in_transaction.set(false);
         self.changelogs.borrow_mut().clear();
+        self.handles.take();
+        self.last_offsets.take();
         self.released.take();
         *self.error.borrow_mut() = None;
         *self.producer.borrow_mut() = Some((self.factory.borrow_mut())()?);
@@ -169,6 +176,7 @@ impl Output {
             _ => e,
         }))?;
         cache.set(Some(resolved));
+        self.handles.borrow_mut().insert(name.to_owned(), resolved.handle);
         self.counts.learn(name, resolved.partitions);
         Ok(resolved)
     }
@@ -439,6 +447,8 @@ impl Output {
                 if let Some((task, store)) = changelogs.get(&(topic, partition)) {
                     let position = positions.entry(*task).or_default().entry(*store).or_insert(0);
                     *position = (*position).max(offset + 1);
+                } else {
+                    self.last_offsets.borrow_mut().insert((topic, partition), offset);
                 }
             });
         }
@@ -451,10 +461,17 @@ impl Output {
         positions.into_iter().flatten().collect()
     }
 
+    /// Returns the offset of the last record that the commit has written to a partition, until the positions are forgotten.
+    pub fn last_offset(&self, topic: &str, partition: i32) -> Option<i64> {
+        let handle = *self.handles.borrow().get(topic)?;
+        self.last_offsets.borrow().get(&(handle, partition)).copied()
+    }
+
     /// Discards the positions of aborted writes and closed tasks.
     pub fn forget_positions(&self) {
         self.collect_acknowledged();
         self.acknowledged.borrow_mut().clear();
+        self.last_offsets.borrow_mut().clear();
         self.released.take();
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Committer;
 use crate::{
     clock::Now,
+    cluster::TopicPartition,
     runtime::stream::{
         context::BATCH,
         executor::{TaskExecutor, Work},
@@ -16,9 +17,10 @@ use crate::{
 
 /// The shortest time between the starts of two commits.
 const MIN_PERIOD: Duration = Duration::from_millis(5);
-/// The shortest pause after a commit. The brokers write its transaction markers meanwhile, so the records that it
-/// repartitioned can be part of the next commit.
+/// The shortest pause after a commit. The brokers write its transaction markers meanwhile.
 const MIN_PAUSE: Duration = Duration::from_millis(2);
+/// How long beyond the pause a commit waits for repartitioned records. The open transaction of another thread can hide them.
+const READ_BACK_TIMEOUT: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct IdleCommit {
@@ -28,6 +30,8 @@ pub(super) struct IdleCommit {
     began_at: Duration,
     last_duration: Duration,
     not_before: Duration,
+    /// The last offsets that the previous commit has written to inputs of this thread, until they have been fetched.
+    unread: Vec<(TopicPartition, i64)>,
 }
 
 impl IdleCommit {
@@ -44,9 +48,22 @@ impl IdleCommit {
 }
 
 impl Committer {
+    /// Records that miss the next commit would wait for a whole further one, and the coordinator rejects that commit anyway until
+    /// they are visible.
+    pub(super) fn await_repartitioned(&mut self, tasks: &TaskManager) {
+        if self.cx.config.commit_when_idle {
+            let written = |input: &TopicPartition| {
+                let offset = self.output.last_offset(&input.topic, input.partition)?;
+                Some((input.clone(), offset))
+            };
+            let inputs = tasks.running().flat_map(|task| task.partitions());
+            self.idle_commit.unread = inputs.filter_map(written).collect();
+        }
+    }
+
     /// Returns whether to commit after a round that did `work`.
     pub(in crate::runtime::stream) fn idle_commit_is_due(
-        &self,
+        &mut self,
         tasks: &TaskManager,
         executor: &TaskExecutor,
         now: Now,
@@ -57,6 +74,14 @@ impl Committer {
         }
         if now.elapsed < self.idle_commit.not_before {
             work.wake_by(self.idle_commit.not_before);
+            return false;
+        }
+        let IdleCommit { unread, not_before, .. } = &mut self.idle_commit;
+        if !unread.is_empty() && now.elapsed < *not_before + READ_BACK_TIMEOUT {
+            unread.retain(|(input, offset)| tasks.consumer().end(input).is_some_and(|end| end <= *offset));
+            // The last of them may have arrived after the turn of their task.
+            work.any |= unread.is_empty();
+            work.wake_by(*not_before + READ_BACK_TIMEOUT);
             return false;
         }
         // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.

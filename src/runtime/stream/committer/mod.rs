@@ -292,6 +292,7 @@ impl Committer {
                         self.cx.updater.processed.record_commit(partition, offset);
                     }
                 }
+                self.await_repartitioned(tasks);
                 self.output.forget_positions();
                 self.end_overlap();
                 let mut wrote = false;
