@@ -175,7 +175,9 @@ impl Account {
     /// Returns whether the writer should pause. Asks RocksDB only after a flush.
     pub(super) fn is_behind(&self, database: &DB) -> bool {
         let names = self.families.iter().map(|family| family.name.as_str());
-        let is_behind = self.has_flushed.swap(false, Relaxed) && backlog::is_behind(database, names);
+        // Every round asks, and a load is cheaper than a swap.
+        let has_flushed = self.has_flushed.load(Relaxed) && self.has_flushed.swap(false, Relaxed);
+        let is_behind = has_flushed && backlog::is_behind(database, names);
         if is_behind {
             self.has_flushed.store(true, Relaxed);
         }

@@ -32,6 +32,9 @@ struct Row {
 /// The memory used by a row, including spare capacity.
 const ROW_BYTES: usize = size_of::<(Place, Option<Row>)>() * 3 / 2;
 
+/// A scan visits about this many rows in the time of one lookup.
+const ROWS_PER_LOOKUP: usize = 8;
+
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     ROW_BYTES + Key::beside(key.len()) + Value::beside(value.map_or(0, <[u8]>::len))
 }
@@ -46,6 +49,8 @@ pub(crate) struct TimeOrderedRows {
     rows: Rows,
     stored: Stored,
     dirty: usize,
+    /// The keys written since the last commit, so that a small commit need not visit every cached row. `None`: too many.
+    changed: Option<Vec<Place>>,
     dirty_bytes: usize,
     bytes: usize,
     clean_budget_bytes: usize,
@@ -63,6 +68,7 @@ impl TimeOrderedRows {
             rows: Rows::default(),
             stored: Stored::default(),
             dirty: 0,
+            changed: Some(Vec::new()),
             dirty_bytes: 0,
             bytes: 0,
             clean_budget_bytes,
@@ -71,6 +77,10 @@ impl TimeOrderedRows {
 
     /// Writes a row, or deletes it.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) {
+        match &mut self.changed {
+            Some(changed) if changed.len() * ROWS_PER_LOOKUP * ROW_BYTES < self.bytes => changed.push(Place::of(key)),
+            changed => *changed = None,
+        }
         match self.rows.find(key) {
             Some(at) => self.replace(at, key, value),
             None => self.insert(key, value),
@@ -195,18 +205,41 @@ impl TimeOrderedRows {
 
     /// Writes the dirty rows in key order. They stay dirty until `committed`.
     pub(crate) fn write(&self, batch: &mut dyn BatchWriter) {
-        let all = (Bound::Unbounded, Bound::Unbounded);
-        for (place, row) in self.rows.range(all, false).filter(|(_, row)| row.dirty) {
-            match &row.value {
-                Some(value) => batch.put(self.family, place.key(), &[], value),
-                None => batch.delete(self.family, place.key()),
+        let write = |(place, row): (&Place, &Row)| match &row.value {
+            _ if !row.dirty => {}
+            Some(value) => batch.put(self.family, place.key(), &[], value),
+            None => batch.delete(self.family, place.key()),
+        };
+        let Some(changed) = &self.changed else {
+            return self
+                .rows
+                .range((Bound::Unbounded, Bound::Unbounded), false)
+                .for_each(write);
+        };
+        let mut places = Vec::from_iter(changed);
+        places.sort_unstable();
+        places.dedup();
+        let row = |key| self.rows.get(self.rows.find(key)?, key);
+        let rows = places.into_iter().filter_map(|place| Some((place, row(place.key())?)));
+        rows.for_each(write);
+    }
+
+    fn mark_clean(&mut self, key: &[u8]) {
+        let Some(at) = self.rows.find(key) else { return };
+        match self.rows.get_mut(at, key) {
+            Some(row) if row.value.is_some() => (row.dirty, row.stored) = (false, true),
+            _ => {
+                self.bytes -= row_bytes(key, None);
+                self.rows.remove(at, key);
             }
         }
     }
 
     /// Called after the database has applied the dirty rows.
     pub(crate) fn committed(&mut self) {
-        if self.dirty > 0 {
+        if let Some(changed) = self.changed.replace(Vec::new()) {
+            changed.iter().for_each(|place| self.mark_clean(place.key()));
+        } else if self.dirty > 0 {
             let bytes = &mut self.bytes;
             self.rows.retain(|place, row| {
                 row.dirty = false;

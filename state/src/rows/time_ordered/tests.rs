@@ -79,6 +79,30 @@ fn a_full_budget_keeps_the_latest_rows() {
     assert_eq!(database.reads.get(), 75);
 }
 
+#[test]
+fn a_small_commit_writes_its_rows_without_a_scan() {
+    let (mut database, mut rows) = (Counting::new(), TimeOrderedRows::new(0, 1 << 20));
+    (0..1_000).for_each(|n| rows.put(&key(2 * n), Some(b"old")));
+    assert!(rows.changed.is_none());
+    commit(&mut rows, &mut database);
+    for (time, value) in [
+        (3, Some(b"one")),
+        (0, None),
+        (4, Some(b"two")),
+        (3, Some(b"six")),
+        (1, Some(b"ten")),
+        (1, None),
+    ] {
+        rows.put(&key(time), value.map(|value| &value[..]));
+    }
+    assert!(rows.changed.is_some());
+    commit(&mut rows, &mut database);
+    let stored = database.rows.page(0, ALL, false, 3).unwrap();
+    assert!(stored.iter().map(|(_, value)| &**value).eq([b"old", b"six", b"two"]));
+    assert!(rows.rows.range(ALL, false).all(|(_, row)| row.stored && !row.dirty));
+    assert_eq!(rows.bytes, 1_000 * row_bytes(&key(0), Some(b"old")));
+}
+
 #[derive(Clone, Debug)]
 enum Step {
     Put(u64, u8),
