@@ -48,7 +48,7 @@ impl Headers {
     /// Appends a header.
     pub fn add(&self, key: &str, value: Option<&[u8]>) {
         self.inner.borrow_mut().push(Header {
-            key: key.into(),
+            key: shared_key(key),
             value: value.map(Into::into),
         })
     }
@@ -75,6 +75,16 @@ impl Headers {
     pub fn clear(&self) {
         self.inner.borrow_mut().clear()
     }
+}
+
+/// Most records have the header keys of their predecessors, so a thread keeps the last short key of each length.
+fn shared_key(key: &str) -> Rc<str> {
+    thread_local!(static RECENT: RefCell<[Option<Rc<str>>; 64]> = const { RefCell::new([const { None }; 64]) });
+    let shared = RECENT.try_with(|recent| match recent.borrow_mut().get_mut(key.len())? {
+        Some(known) if **known == *key => Some(known.clone()),
+        slot => Some(slot.insert(key.into()).clone()),
+    });
+    shared.ok().flatten().unwrap_or_else(|| key.into())
 }
 
 /// A raw source record, borrowed from the consumer.

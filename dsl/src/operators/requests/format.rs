@@ -1,4 +1,6 @@
 //! The values that requests keep in headers, stores and repartition topics, and their stored formats.
+use std::rc::Rc;
+
 use millstream_state::Headers;
 
 use super::headers::{CORRELATION_ID, ERROR, REPLY_PARTITION, REPLY_TOPIC, REQUEST_ID};
@@ -10,27 +12,27 @@ use crate::serde::{
 /// The longest request ID or correlation ID, in bytes.
 const MAX_ID_BYTES: usize = 256;
 
-fn header(headers: &Headers, name: &str) -> Option<Vec<u8>> {
-    Some(headers.last(name)?.value?.to_vec())
+fn header(headers: &Headers, name: &str) -> Option<Rc<[u8]>> {
+    headers.last(name)?.value
 }
 
 /// Returns the ID of a request, or `None` for a record without a caller.
-pub(super) fn request_id(headers: &Headers) -> Option<Vec<u8>> {
+pub(super) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
     header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
 }
 
 /// Where one attempt awaits its reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
-    pub(super) correlation: Vec<u8>,
-    pub(super) topic: Option<Vec<u8>>,
-    pub(super) partition: Option<Vec<u8>>,
+    pub(super) correlation: Rc<[u8]>,
+    pub(super) topic: Option<Rc<[u8]>>,
+    pub(super) partition: Option<Rc<[u8]>>,
 }
 
 impl Address {
     pub(super) fn of(headers: &Headers, id: &[u8]) -> Self {
         Self {
-            correlation: header(headers, CORRELATION_ID).unwrap_or_else(|| id.to_vec()),
+            correlation: header(headers, CORRELATION_ID).unwrap_or_else(|| id.into()),
             topic: header(headers, REPLY_TOPIC),
             partition: header(headers, REPLY_PARTITION),
         }
@@ -42,7 +44,7 @@ impl Address {
         if is_valid(id) && is_valid(&self.correlation) {
             return Ok(());
         }
-        self.correlation.truncate(4 * MAX_ID_BYTES);
+        self.correlation = self.correlation.iter().copied().take(4 * MAX_ID_BYTES).collect();
         Err(format!(
             "{REQUEST_ID} and {CORRELATION_ID} must have 1 to {MAX_ID_BYTES} bytes"
         ))
@@ -62,9 +64,9 @@ impl Address {
 
     fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(Self {
-            correlation: reader.bytes()?.to_vec(),
-            topic: reader.field()?.map(<[u8]>::to_vec),
-            partition: reader.field()?.map(<[u8]>::to_vec),
+            correlation: reader.bytes()?.into(),
+            topic: reader.field()?.map(Rc::from),
+            partition: reader.field()?.map(Rc::from),
         })
     }
 }
@@ -80,7 +82,8 @@ impl Ticket {
     const VERSION: u8 = 0;
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![Self::VERSION];
+        let mut out = Vec::with_capacity(256);
+        out.push(Self::VERSION);
         put_field(Some(&self.token), &mut out);
         self.address.put(&mut out);
         out

@@ -76,7 +76,7 @@ impl<K, V> Admit<K, V> {
     /// Returns the token of a request, and whether this is its first attempt.
     fn token(&self, cx: &TaskContext, record: &Record<'_, K, V>, id: &[u8]) -> Result<(Vec<u8>, bool), Failure> {
         // An ID belongs to its key: equal IDs of other keys are in other partitions anyway.
-        let (mut key, mut row) = (Vec::new(), Vec::new());
+        let (mut key, mut row) = (Vec::new(), Vec::with_capacity(128));
         cx.try_call(&self.name, || write_key(&*self.key, record.key, &mut key))?;
         put_field(Some(id), &mut row);
         row.extend(key);
@@ -188,10 +188,11 @@ impl<K, V> Receiver<K, V> for Respond<V> {
             discard(cx, &self.warning, &self.name, why);
             return Ok(());
         };
-        if self.last_token.replace(token.clone()) == token {
+        if *self.last_token.borrow() == token {
             discard(cx, &self.warning, &self.name, SECOND_RESULT);
             return Ok(());
         }
+        self.last_token.borrow_mut().clone_from(&token);
         let reply = match self.serialize(cx, record.value, &address) {
             Ok(reply) => reply,
             Err(error) => return cx.production_failed(error.in_sink(), record.timestamp, record.headers),

@@ -111,7 +111,7 @@ impl Outbox {
 
     fn position(&self, address: &Address) -> Option<usize> {
         let Some(wanted) = &address.topic else { return Some(0) };
-        self.0.iter().position(|(topic, _)| topic.as_bytes() == wanted)
+        self.0.iter().position(|(topic, _)| topic.as_bytes() == &**wanted)
     }
 
     /// A topic that is not allowed, or no longer after a deployment, is replaced by the default.
