@@ -1,7 +1,7 @@
 //! `commit_when_idle` in simulated time: how soon results are visible, and how many commits that takes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use millstream::{
     cluster::memory::RequestKind,
@@ -122,4 +122,49 @@ fn a_backlog_is_not_committed_after_each_fetch() {
         commits(stage) - before
     });
     assert!(commits < 30, "{commits}");
+}
+
+#[test]
+fn a_reply_store_joins_few_transactions_and_does_not_delay_a_retry() {
+    let builder = StreamsBuilder::new();
+    builder.requests::<i64, i64>("in", "out").repartition().reply();
+    let simulator = Simulator::new(config(ProcessingGuarantee::ExactlyOnce), builder.build().unwrap());
+    let simulator = simulator
+        .instances(1)
+        .faults(Faults::none())
+        .topic("in", 1)
+        .topic("out", 1);
+    let count = |stage: &Stage<'_>, topic| {
+        let bytes = || OptionSerde::new(BytesSerde);
+        stage.cluster().read(topic, bytes(), bytes()).unwrap().len()
+    };
+    let request = |stage: &Stage<'_>, id: i64| {
+        let (mut writer, headers) = (
+            stage.cluster().writer("in", I64Serde, I64Serde).unwrap(),
+            Headers::new(),
+        );
+        headers.add("kafka_correlationId", Some(&id.to_be_bytes()));
+        writer.send_with_headers(id, id, Some(0), &headers).unwrap();
+        writer.flush().unwrap();
+    };
+    let ran = simulator.script(1, false, |stage| {
+        stage.advance(seconds(20))?;
+        let (before, mut stored) = (commits(stage), BTreeSet::new());
+        for id in 0..250 {
+            request(stage, id);
+            stage.advance(millis(2))?;
+            stored.insert(count(stage, "idle-in-replies-changelog"));
+        }
+        let (all, with_copies) = (commits(stage) - before, stored.len() as u64);
+        assert!(with_copies * 2 < all, "{with_copies} of {all}");
+        stage.advance(millis(200))?;
+        assert_eq!(count(stage, "idle-in-replies-changelog"), 250);
+        for id in 0..10 {
+            request(stage, id);
+            stage.advance(millis(35))?;
+            assert_eq!(count(stage, "out"), 251 + id as usize);
+        }
+        Ok(())
+    });
+    ran.unwrap();
 }

@@ -2,14 +2,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    StoreBuilder, TopologyWriter,
+    StoreBuilder, Topology, TopologyWriter,
     holding::{beyond, holding},
     manifest::Kind,
     node::{Node, Role, users},
     ordering::internal_sink,
     time_flow::{parts, timing},
 };
-use crate::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
+use crate::engine::{Around, ProcessResult, TaskContext, TopicRef, WrappedRecord};
 
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
@@ -42,6 +42,21 @@ impl Around for Exit {
 /// A custom processor may keep a record and its headers, and forward them later.
 fn is_exit(node: &Node) -> bool {
     internal_sink(node).is_some() || holding(node).is_some() || matches!(node.role, Role::Processor(_))
+}
+
+impl Topology {
+    /// Returns the sub-topologies that consist of a reply store, each with its topic of retries.
+    #[doc(hidden)]
+    pub fn reply_stores(&self) -> impl Iterator<Item = (u32, &TopicRef)> {
+        self.subtopologies().iter().filter_map(|part| match &part.sources[..] {
+            // Sources are sorted, and `-reply` precedes `-retries`. The source of the requests is not internal.
+            [TopicRef::Internal(_), retries @ TopicRef::Internal(_)] => {
+                let has_replies = part.nodes.iter().any(|n| self.inner.nodes[*n].role == Role::Requests);
+                has_replies.then_some((part.id, retries))
+            }
+            _ => None,
+        })
+    }
 }
 
 impl TopologyWriter {

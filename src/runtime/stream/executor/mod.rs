@@ -4,6 +4,7 @@ mod cache_budget;
 mod fetch;
 mod interleave;
 mod ordering;
+mod reply_copies;
 mod round;
 mod time;
 mod versions;
@@ -47,6 +48,7 @@ pub(super) struct TaskExecutor {
     interleaving: Interleaving,
     markers_sent_at: Duration,
     versions: versions::VersionWait,
+    copies: reply_copies::ReplyCopies,
 }
 
 impl TaskExecutor {
@@ -59,6 +61,7 @@ impl TaskExecutor {
             interleaving,
             markers_sent_at: Duration::ZERO,
             versions: versions::VersionWait::default(),
+            copies: reply_copies::ReplyCopies::new(&cx),
             cx,
         }
     }
@@ -145,7 +148,8 @@ impl TaskExecutor {
                     if !is_interleaved {
                         fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
                     }
-                    let batch = if is_interleaved { 0 } else { round.batch() };
+                    let waits = is_interleaved || self.copies.can_wait(task, now.elapsed, &mut work);
+                    let batch = if waits { 0 } else { round.batch() };
                     let (records, may_continue) = process(task, batch, &mut self.caches, (&mut round, now), &mut work)?;
                     processed += records as u64;
                     if !may_continue {
