@@ -190,6 +190,42 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_follows_a_request_topic_that_is_recreated_with_fewer_partitions() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let client = client(&cluster).timeout(seconds(1));
+    let mut admin = cluster.admin("test").unwrap();
+    admin.delete_topics(&[REQUESTS.to_owned()], seconds(5)).unwrap();
+    cluster.create_topics(&[REQUESTS], 1).unwrap();
+    let topology = totals(0, EventTime::default(), REPLIES);
+    let app = application(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let start = std::time::Instant::now();
+    for card in 0..8 {
+        while client.request(card.to_string(), 5).id("first").await != Ok(5) {
+            assert!(start.elapsed() < seconds(30), "card {card} gets no reply");
+        }
+    }
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
+/// A retry would reach a task that does not have its ID.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repartition_does_not_let_an_application_continue_with_more_request_partitions() {
+    let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
+    let topology = totals(1, EventTime::default(), REPLIES);
+    let start = || application(&dir).start_on(cluster.clone(), topology.clone());
+    let app = start().await.unwrap();
+    assert_eq!(client(&cluster).request("card", 5).id("first").await, Ok(5));
+    app.close(CloseOptions::default()).await.unwrap();
+    cluster.add_partitions(REQUESTS, 6).unwrap();
+    let error = match start().await {
+        Ok(app) => app.until_running(seconds(60)).await.unwrap_err(),
+        Err(error) => error,
+    };
+    assert_eq!(error.kind(), ErrorKind::PartitionsAdded, "{error}");
+    assert!(error.to_string().contains("requests can grow only with"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let limits = TopicInfo {

@@ -27,6 +27,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 const BACKOFF: Duration = Duration::from_secs(1);
 /// The minimum time between flushes, which bounds the rate of produce requests and of the fetches that they complete.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
+/// The pause between lookups of a partition that the producer does not know.
+const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
 const BATCH: usize = 500;
 
 struct Sender {
@@ -34,6 +36,7 @@ struct Sender {
     topic: TopicHandle,
     /// The count that the producer knows.
     partitions: i32,
+    next_refresh: Instant,
     /// Since when each partition owes an acknowledgement.
     owes_since: BTreeMap<i32, Instant>,
     next_flush: Instant,
@@ -61,6 +64,7 @@ impl Sender {
             producer,
             topic,
             partitions,
+            next_refresh: Instant::now(),
             owes_since: BTreeMap::new(),
             next_flush: Instant::now(),
             has_unflushed: false,
@@ -81,6 +85,7 @@ impl Sender {
     }
 
     fn send_all(&mut self, pending: &Pending) -> Polled<()> {
+        pending.table().is_flush_scheduled = false;
         self.producer.serve()?;
         self.producer.take_acknowledged(&mut |_, partition, _| {
             self.owes_since.remove(&partition);
@@ -94,7 +99,7 @@ impl Sender {
             };
             if partition >= self.partitions {
                 drop(table);
-                self.partitions = self.producer.partition_count_now(self.topic)?;
+                self.refresh_partitions(now)?;
                 break;
             }
             if (self.owes_since.get(&partition)).is_some_and(|since| now > *since + STALLED_AFTER) {
@@ -117,6 +122,7 @@ impl Sender {
             table.unsent.remove(&(partition, number));
         }
         if now < self.next_flush {
+            pending.table().is_flush_scheduled = self.has_unflushed;
             return Ok(());
         }
         let has_unflushed = std::mem::take(&mut self.has_unflushed);
@@ -126,6 +132,15 @@ impl Sender {
         // Ends the linger. A batch that the broker has recognized as a duplicate is acknowledged only here, without an offset.
         if (has_unflushed || !self.owes_since.is_empty()) && matches!(self.producer.poll_flush()?, Step::Done(())) {
             self.owes_since.clear();
+        }
+        Ok(())
+    }
+
+    /// The lookup blocks the other requests, and the partition may no longer exist.
+    fn refresh_partitions(&mut self, now: Instant) -> Polled<()> {
+        if now >= self.next_refresh {
+            self.next_refresh = now + REFRESH_BACKOFF;
+            self.partitions = self.producer.partition_count_now(self.topic)?;
         }
         Ok(())
     }
@@ -283,7 +298,7 @@ impl Io {
         match (&self.sender, &self.listener) {
             // Never zero: a flush stays due while the producer returns a retriable error.
             (Some(sender), Some(_)) if sender.has_unflushed => {
-                (sender.next_flush.saturating_duration_since(Instant::now())).max(FLUSH_INTERVAL / 4)
+                (sender.next_flush.checked_duration_since(Instant::now())).unwrap_or(FLUSH_INTERVAL / 4)
             }
             _ => POLL_INTERVAL,
         }

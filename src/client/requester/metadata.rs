@@ -7,6 +7,9 @@ use std::sync::{
 use super::pending::Pending;
 use crate::{client::TIMEOUT, cluster::Admin, dsl::operators::request_headers::METADATA_MAX_AGE};
 
+/// A lower count in this many consecutive responses means that the topic was recreated.
+const CONFIRMATIONS: u32 = 5;
+
 #[derive(Default)]
 pub(super) struct Count(AtomicI32);
 
@@ -23,12 +26,19 @@ impl Count {
 
 pub(super) fn follow(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
     let topics = [requests.to_string(), replies.to_string()];
+    let mut counts = [(&pending.request_partitions, 0), (&pending.reply_partitions, 0)];
     while !pending.is_closed() {
         // The producer and the consumer report an outage.
-        for (topic, count) in admin.partition_counts(&topics, TIMEOUT).unwrap_or_default() {
-            match *topic == *requests {
-                true => pending.request_partitions.raise(count),
-                false => pending.reply_partitions.raise(count),
+        for (topic, found) in admin.partition_counts(&topics, TIMEOUT).unwrap_or_default() {
+            let (count, lower) = &mut counts[usize::from(*topic != *requests)];
+            *lower = if (1..count.get()).contains(&found) {
+                *lower + 1
+            } else {
+                0
+            };
+            match *lower < CONFIRMATIONS {
+                true => count.raise(found),
+                false => count.0.store(found, Relaxed),
             }
         }
         std::thread::sleep(METADATA_MAX_AGE);

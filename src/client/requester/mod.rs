@@ -56,7 +56,6 @@ struct Inner<K, V, R> {
     pending: Arc<Pending>,
     requests: Arc<str>,
     replies: Arc<str>,
-    /// Of the request topic. It stays fixed, so that a retry follows its first attempt.
     serdes: Serdes<K, V, R>,
 }
 

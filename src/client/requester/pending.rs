@@ -76,6 +76,8 @@ pub(super) struct Table {
     pub(super) last_error: Option<String>,
     /// Whether the producer has failed because a broker rejected a request.
     pub(super) has_rejected: bool,
+    /// The I/O thread takes the unsent requests before its next flush, so callers need not wake it.
+    pub(super) is_flush_scheduled: bool,
 }
 
 impl Table {
@@ -186,8 +188,10 @@ impl Pending {
         let print = None;
         table.waiting.insert(number, Attempt { bytes, caller, print });
         table.unsent.insert((partition, number), request);
-        drop(table);
-        self.waker.wake();
+        if !table.is_flush_scheduled {
+            drop(table);
+            self.waker.wake();
+        }
         Ok(Slot {
             pending: self,
             partition,

@@ -182,7 +182,8 @@ fn grown_input(detail: &str) -> Option<Error> {
     let message = format!(
         "the topic {topic} has {found} partitions, and the input of the application asks for {expected}: the \
          downstream state is spread over {found} partitions. {remedy}. To spread the state over {expected} partitions \
-         instead, start under a new application ID with move_state_from; see docs/more-partitions.md"
+         instead, start under a new application ID with move_state_from; see docs/more-partitions.md. A topic of requests can \
+         grow only with such a move"
     );
     Some(Error::new(ErrorKind::PartitionsAdded, message))
 }
