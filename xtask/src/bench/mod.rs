@@ -101,7 +101,11 @@ pub(crate) fn run(options: &Options) -> Result {
 
 fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &Forwarded) -> Result {
     prerequisites::ensure(WITH_KAFKA_STREAMS)?;
-    run::run(program(name)?.args(suite).args(&forwarded.arguments))
+    run::run(
+        run::program_for_comparisons(name)?
+            .args(suite)
+            .args(&forwarded.arguments),
+    )
 }
 
 fn micro(arguments: &[String]) -> Result {

@@ -3,13 +3,13 @@ use std::process::Command;
 
 use crate::paths;
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, program, runnable};
+use crate::run::{self, Result, program_for_comparisons, runnable};
 
 const DUCKDB: &str = "duckdb==2.0.1";
 
 pub(super) fn run(arguments: &[String]) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Python])?;
-    let ours = program("card_features")?;
+    let ours = program_for_comparisons("card_features")?;
     let environment = paths::cache().join("duckdb");
     run::run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
     let python = environment.join("bin/python");
