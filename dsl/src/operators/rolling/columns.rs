@@ -133,7 +133,7 @@ impl Plan {
 ///
 /// It serializes as a map, so `#[serde(flatten)]` makes the columns part of a row. A name consists of the operator, the
 /// feature and the horizon, such as `card_spent_7d`. Integers and floats keep their types. The format must describe itself,
-/// as JSON does.
+/// as JSON and MessagePack do.
 ///
 /// A flattened field reads all columns that no earlier field has taken. Give a row only one, as its last field, and add
 /// the features of further operators with [`and`](Self::and).
@@ -161,7 +161,7 @@ impl Plan {
 /// assert_eq!(rows, [r#"{"cents":5,"card_spent_7d":5.0}"#]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Default, PartialEq)]
+#[derive(Default, PartialEq)]
 pub struct FeatureColumns {
     /// All names in one buffer, so that a row takes two allocations and shares nothing between threads.
     names: String,
@@ -170,6 +170,19 @@ pub struct FeatureColumns {
 }
 
 crate::json_serde!(FeatureColumns);
+
+/// Keeps the capacity, because [`and`](FeatureColumns::and) often follows.
+impl Clone for FeatureColumns {
+    fn clone(&self) -> Self {
+        let (mut names, mut cells) = (
+            String::with_capacity(self.names.capacity()),
+            Vec::with_capacity(self.cells.capacity()),
+        );
+        names.push_str(&self.names);
+        cells.extend_from_slice(&self.cells);
+        Self { names, cells }
+    }
+}
 
 impl FeatureColumns {
     /// Appends the features of another operator.

@@ -30,6 +30,8 @@ const MAX_MAGNITUDE: f64 = 1e19;
 /// record is left out.
 pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync>;
 
+pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
+
 /// Defines the features that [`KGroupedStream::rolling`](crate::grouped::KGroupedStream::rolling) computes for records
 /// of type `V`.
 ///
@@ -38,6 +40,7 @@ pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send
 pub struct Rolling<V> {
     pub(super) plan: Plan,
     pub(super) extractors: Vec<Extract<V>>,
+    pub(super) emits: Option<Predicate<V>>,
 }
 
 impl<V: 'static> Rolling<V> {
@@ -54,6 +57,7 @@ impl<V: 'static> Rolling<V> {
         Self {
             plan,
             extractors: Vec::new(),
+            emits: None,
         }
     }
 
@@ -69,6 +73,14 @@ impl<V: 'static> Rolling<V> {
     #[must_use]
     pub fn tiles(mut self, size: Duration, exact_up_to: Duration) -> Self {
         (self.plan.tile, self.plan.exact_up_to) = (whole_millis(size), whole_millis(exact_up_to));
+        self
+    }
+
+    /// Emits a result only for the records that match a predicate. The others, such as labels, only count towards the
+    /// features of later records. This is faster than filtering the results. By default, every record has a result.
+    #[must_use]
+    pub fn emit_if(mut self, predicate: impl Fn(&V) -> bool + Send + Sync + 'static) -> Self {
+        self.emits = Some(Box::new(predicate));
         self
     }
 

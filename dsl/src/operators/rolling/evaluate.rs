@@ -134,9 +134,14 @@ impl Bands {
         own: &[u8],
         out: &mut Features,
     ) -> Result<()> {
-        out.values.clear();
-        for feature in &layout.features {
+        out.values
+            .resize_with(layout.features.len(), || (Value::Int(None), false));
+        for (feature, (out, is_complete)) in layout.features.iter().zip(&mut out.values) {
             let total = &self.totals[feature.band * layout.slots.len() + feature.slot];
+            *is_complete = self.starts[feature.band] > feature.added_at && history.covers(feature.horizon, end);
+            if out.update(&feature.kind, total) {
+                continue;
+            }
             let value = match (&feature.kind, total) {
                 (Kind::Distinct, _) => {
                     let index = layout
@@ -164,9 +169,7 @@ impl Bands {
                 }
                 (kind, _) => Value::of(kind, total, end),
             };
-            let value = value.ok_or_else(|| Fault::Rejected(FeatureError::Overflow(feature.name.clone())))?;
-            let is_complete = self.starts[feature.band] > feature.added_at && history.covers(feature.horizon, end);
-            out.values.push((value, is_complete));
+            *out = value.ok_or_else(|| Fault::Rejected(FeatureError::Overflow(feature.name.clone())))?;
         }
         Ok(())
     }

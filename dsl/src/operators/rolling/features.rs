@@ -63,6 +63,23 @@ impl Value {
         })
     }
 
+    /// The fast path of [`of`](Self::of), which overwrites a plain number. Returns false if it does not apply.
+    #[inline(always)]
+    pub(super) fn update(&mut self, kind: &Kind, total: &Partial) -> bool {
+        match (self, total) {
+            (Self::Int(value), Partial::Int(n)) if let Ok(n) = i64::try_from(*n) => *value = Some(n),
+            (Self::Float(value), Partial::Float(x, count)) if x.is_finite() => {
+                *value = Some(if matches!(kind, Kind::Float(Op::Mean)) {
+                    x / *count as f64
+                } else {
+                    *x
+                });
+            }
+            _ => return false,
+        }
+        true
+    }
+
     fn get<T: 'static>(&self) -> Option<&T> {
         fn whole_or_inner<N: 'static, T: 'static>(number: &Option<N>) -> Option<&T> {
             let whole = (number as &dyn Any).downcast_ref();

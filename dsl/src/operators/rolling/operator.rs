@@ -6,7 +6,7 @@ use millstream_state::KeyValueStore;
 use super::{
     Features, Rolling,
     catalog::Catalog,
-    definition::Extract,
+    definition::{Extract, Predicate},
     expiry::IdleKeys,
     features::FeaturesSerde,
     layout::Plan,
@@ -38,6 +38,7 @@ struct Definition<K, V, W> {
     plan: Arc<Plan>,
     key: SharedSerde<K>,
     extractors: Arc<[Extract<V>]>,
+    emits: Option<Predicate<V>>,
     output: Output<V, W>,
 }
 
@@ -79,6 +80,7 @@ impl<V: 'static> Rolling<V> {
             plan,
             key,
             extractors,
+            emits: self.emits,
             output,
         });
         let factory = factory(move |scope| {
@@ -121,11 +123,12 @@ impl<K, V, W> Operator<K, V, W> {
         cx: &TaskContext,
         record: &Record<'_, K, V>,
         cutoff: i64,
-    ) -> std::result::Result<W, Box<ProcessError>> {
+    ) -> std::result::Result<Option<W>, Box<ProcessError>> {
         let Definition {
             plan,
             key,
             extractors,
+            emits,
             output,
         } = &*self.definition;
         let failed = |fault: Fault| fault.in_node(&plan.name);
@@ -139,13 +142,14 @@ impl<K, V, W> Operator<K, V, W> {
                 update
             }
         };
-        let result = cx.call(&plan.name, || -> Result<W> {
+        let result = cx.call(&plan.name, || -> Result<Option<W>> {
             write_key(&**key, record.key, &mut update.key).map_err(Fault::Unwritable)?;
             update.rows.select(&update.key);
-            update.evaluate(record.timestamp, cutoff, |input, out| {
+            let is_emitted = emits.as_ref().is_none_or(|emits| emits(record.value));
+            update.evaluate(record.timestamp, cutoff, is_emitted, |input, out| {
                 extractors[input](record.value, out)
             })?;
-            let result = output(record.value, &update.features);
+            let result = is_emitted.then(|| output(record.value, &update.features));
             update.store(&self.idle, cutoff, &cx.update_context(record.timestamp, record.headers))?;
             Ok(result)
         });
@@ -171,7 +175,8 @@ impl<K, V, W> Receiver<K, V> for Operator<K, V, W> {
             return Ok(());
         }
         match self.process(cx, &record, cutoff) {
-            Ok(result) => self.children.forward(cx, record.with_value(&result))?,
+            Ok(None) => {}
+            Ok(Some(result)) => self.children.forward(cx, record.with_value(&result))?,
             Err(error) => return cx.operator_failed(error, record.timestamp, record.headers),
         }
         if self.is_due() {

@@ -54,7 +54,9 @@ type Element = Box<dyn Fn(&Folded, usize) -> Cell + Send + Sync>;
 /// The `Option<A>` of a fold.
 pub(super) type Folded = Box<dyn Any + Send + Sync>;
 
+/// A plain tag is faster to match than a niche in a vector.
 #[derive(Default)]
+#[repr(u8)]
 pub(super) enum Partial {
     #[default]
     Empty,

@@ -150,7 +150,7 @@ impl Assemble for Assembler {
             // Before the first record of a store, only its task knows whether the operator was added to a running application.
             let now = newest.max(time);
             let mut update = Update::open(plan, rows, now, now)?;
-            update.evaluate(time, 0, |input, out| {
+            update.evaluate(time, 0, true, |input, out| {
                 out.extend_from_slice(inputs[input].unwrap_or_default());
                 Ok(inputs[input].is_some())
             })?;

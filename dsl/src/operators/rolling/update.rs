@@ -16,6 +16,9 @@ use super::{
 };
 use crate::{engine::mutants::is_injected, serde::framing::put_field};
 
+/// The encoding of a cell whose input has left the record out.
+const NULL_CELL: u8 = 0;
+
 /// The record in progress. Only `layout` and the page cache carry information to the next one.
 pub(super) struct Update {
     layout: Layout,
@@ -85,11 +88,12 @@ impl Update {
     }
 
     /// Computes the features of the selected key without writing to the store. `extract` writes the record's value for an
-    /// input.
+    /// input. Unless the record `is_emitted`, the features may be left out.
     pub(super) fn evaluate(
         &mut self,
         time: i64,
         cutoff: i64,
+        is_emitted: bool,
         extract: impl Fn(usize, &mut Vec<u8>) -> Result<bool>,
     ) -> Result<()> {
         match self.rows.get(Row::Head)? {
@@ -98,7 +102,12 @@ impl Update {
         }
         self.make_cells(time, extract)?;
         let (layout, history) = (&self.layout, &mut self.history);
-        history.records.push(time, &self.cells);
+        if self.cells.iter().any(|byte| *byte != NULL_CELL) {
+            history.records.push(time, &self.cells);
+        }
+        if !is_emitted && history.counters.is_empty() {
+            return Ok(());
+        }
         let end = if is_injected("RollingSeesLaterRecords") {
             time.max(history.newest)
         } else {

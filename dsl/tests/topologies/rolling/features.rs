@@ -197,6 +197,53 @@ fn tiles_do_not_grow_with_the_number_of_records() {
 }
 
 #[test]
+fn a_record_that_every_feature_leaves_out_takes_no_space() {
+    let mut f = Rolling::<i64>::named("f");
+    let [labels] = f.count_if("labels", [days(1)], |n| *n == 0);
+    let driver = TopologyTestDriver::new(&rolling(f, move |r| r[labels].to_string())).unwrap();
+    for time in 0..500 {
+        assert_eq!(
+            pipe_one(&driver, "a", time % 100, time),
+            Some((time / 100 + 1).to_string())
+        );
+    }
+    assert_eq!(rows(&driver, "f"), 3, "catalog, index and head");
+}
+
+#[test]
+fn records_without_a_result_count_in_later_features() {
+    for (has_distinct, tile) in [(false, 1), (false, 7), (true, 1), (true, 7)] {
+        let mut f = Rolling::<i64>::named("f")
+            .grace(millis(10))
+            .tiles(millis(tile), millis(0));
+        let (label, horizon) = (|n: &i64| (*n < 20).then_some(*n), [millis(150)]);
+        let [sum] = f.sum("sum", horizon, label);
+        let values = has_distinct.then(|| f.distinct("values", horizon, label)[0]);
+        let show = move |r: &Features| format!("{} {:?}", r[sum], values.map(|values| r[values]));
+        let topology = rolling(f.emit_if(|n| *n >= 15), show);
+        let (mut changelogs, mut labels) = (Changelogs::default(), Vec::new());
+        let mut driver = changelogs.start(&topology).unwrap();
+        for n in 0..900_i64 {
+            let (value, time) = (n * n * n % 41, 1_000 + n + n / 300 * 170 - n * n % 11);
+            labels.extend(label(&value).map(|value| (time, value)));
+            let times = (time - 150) / tile as i64 * tile as i64..=time;
+            let recent = || {
+                labels
+                    .iter()
+                    .filter(|(at, _)| times.contains(at))
+                    .map(|(_, value)| *value)
+            };
+            let values = has_distinct.then(|| BTreeSet::from_iter(recent()).len());
+            let expected = (value >= 15).then(|| format!("{} {values:?}", recent().sum::<i64>()));
+            assert_eq!(pipe_one(&driver, "a", value, time), expected, "record {n}");
+            if n % 250 == 0 {
+                driver = changelogs.restart(&driver, &topology);
+            }
+        }
+    }
+}
+
+#[test]
 fn features_can_be_added_removed_and_reordered() {
     let version = |names: &[&str]| {
         let mut f = Rolling::<i64>::named("f");

@@ -121,7 +121,8 @@ pub(super) enum Op {
     Merge,
     Timers(Timers),
     Async { calls: Calls, capacity: usize },
-    Rolling { horizon: i64, grace: i64 },
+    /// If it `filters`, some records have no result.
+    Rolling { horizon: i64, grace: i64, filters: bool },
     Deduplicate { within: i64 },
     Collections { ttl: i64, fixed_key: bool },
     ToTable { ttl: Option<i64> },

@@ -127,7 +127,7 @@ impl Site<'_> {
         })
     }
 
-    pub(super) fn rolling(&self, horizon: i64, grace: i64) -> Option<Stream> {
+    pub(super) fn rolling(&self, horizon: i64, grace: i64, filters: bool) -> Option<Stream> {
         let (algebra, mut features) = (self.algebra, Rolling::<i64>::named(self.name()).grace(ms(grace)));
         let [count] = features.count("count", [ms(horizon)]);
         let [xor] = features.fold("xor", [ms(horizon)], |value| *value, |a, b| a ^ b);
@@ -141,6 +141,9 @@ impl Site<'_> {
             let exact = [Some(r[count]), r[xor], r[last].get(1).copied(), r[gap]];
             algebra.tag_features(*value, exact, [r[median], r[variance], Some(r[decayed])])
         };
+        if filters {
+            features = features.emit_if(move |value| algebra.keeps(0, *value, 3));
+        }
         Some(self.grouped(0)?.rolling(features, output))
     }
 

@@ -124,7 +124,16 @@ impl Generator<'_> {
 
     fn rolling(&mut self, at: usize) -> Option<usize> {
         let (horizon, grace) = (self.duration(), self.grace(at));
-        self.keyed(Op::Rolling { horizon, grace }, at)
+        // Not drawn, so that recorded seeds keep their topologies.
+        let filters = at % 3 == 2;
+        self.keyed(
+            Op::Rolling {
+                horizon,
+                grace,
+                filters,
+            },
+            at,
+        )
     }
 
     fn collections(&mut self, at: usize) -> Option<usize> {

@@ -295,7 +295,11 @@ impl Model<'_> {
             Op::Repartition { .. } => self.send(n, record),
             Op::Timers(timers) => self.process_keyed(n, timers, record),
             Op::Async { calls, .. } => self.call(n, calls, record),
-            Op::Rolling { horizon, grace } => self.roll(n, horizon, grace, record),
+            Op::Rolling {
+                horizon,
+                grace,
+                filters,
+            } => self.roll(n, horizon, grace, filters, record),
             Op::Deduplicate { within } => self.deduplicate(n, within, record),
             Op::Collections { ttl, .. } => self.collect(n, ttl, record),
             Op::Window(window) => self.aggregate_windows(n, window, record),

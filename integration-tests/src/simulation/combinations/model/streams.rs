@@ -63,12 +63,15 @@ impl Model<'_> {
         }
     }
 
-    pub(super) fn roll(&mut self, n: usize, horizon: i64, grace: i64, record: Record) {
+    pub(super) fn roll(&mut self, n: usize, horizon: i64, grace: i64, filters: bool, record: Record) {
         if record.time < self.observe(n, record.time) - grace {
             return self.late(n, record);
         }
         let log = &mut self.states[n].logs[0];
         log.push(record);
+        if filters && !self.plan.nodes[n].algebra.keeps(0, record.value(), 3) {
+            return;
+        }
         let times = record.time - horizon..=record.time;
         let recent = log.iter().filter(|r| r.key == record.key && times.contains(&r.time));
         let mut recent: Vec<_> = recent.copied().collect();
