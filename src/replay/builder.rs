@@ -33,6 +33,9 @@ const MIN_MEMORY_BYTES: usize = 1 << 20;
 /// Gets the topology and the dead-letter topic.
 type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>> + Send>;
 
+/// Each step waits for its slowest thread. With more threads than cores, the scheduler evens out their work.
+const SPARE_THREADS: usize = 4;
+
 /// Runs a topology over finite inputs, without a broker.
 ///
 /// For a topology with [`EventTime::ordered`](crate::prelude::EventTime::ordered), each output partition equals that
@@ -87,8 +90,8 @@ impl Replay {
             sources: Vec::new(),
             sinks: Vec::new(),
             handlers: Handlers::default(),
-            threads: thread::available_parallelism().map_or(1, usize::from),
-            round_rows: 8192,
+            threads: thread::available_parallelism().map_or(1, usize::from) + SPARE_THREADS,
+            round_rows: 32_768,
             memory_bytes: 256 << 20,
             temporary_directory: std::env::temp_dir(),
             state_in_memory: false,
@@ -143,7 +146,7 @@ impl Replay {
         self
     }
 
-    /// Sets the most threads that run tasks. Each input and output has another one. Default: the number of cores.
+    /// Sets the most threads that run tasks. Each input and output has another one. Default: four more than the number of cores.
     pub fn threads(mut self, count: usize) -> Self {
         self.threads = count;
         self

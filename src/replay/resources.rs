@@ -78,7 +78,8 @@ impl Resources {
 
     /// Returns whether the writes of a task have to move from its overlay to its database.
     pub(super) fn must_commit(&self, graph: &TaskGraph) -> bool {
-        graph.state().uncommitted_bytes() > self.per_database(Share::Uncommitted)
+        // More than half of that size is for the copies that a commit makes, and the tasks of a thread commit one by one.
+        graph.state().uncommitted_bytes() / 2 > self.per_database(Share::Uncommitted)
     }
 }
 

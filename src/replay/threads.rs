@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The capacity of a channel in chunks. It holds more than a round, so that readers and writers work during one.
-const CHUNKS: usize = 48;
+const CHUNKS: usize = 128;
 
 /// A thread whose panic becomes an error.
 pub(super) struct Thread<'scope, T>(Option<ScopedJoinHandle<'scope, Result<T>>>);
