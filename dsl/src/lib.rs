@@ -23,6 +23,8 @@ pub mod window;
 
 /// Common imports for writing a topology.
 pub mod prelude {
+    #[cfg(feature = "msgpack")]
+    pub use crate::serde::msgpack;
     pub use crate::{
         driver::TopologyTestDriver,
         engine::{BoxError, Handlers, LogAndContinue, LogAndFail, OffsetReset, PunctuationType, Record},

@@ -61,7 +61,8 @@ pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error
             let field = field_of::<T>(text)
                 .map(|name| format!(" in `{name}`"))
                 .unwrap_or_default();
-            let misfit = misfit(&error.to_string())
+            let message = error.to_string();
+            let misfit = misfit(message.rsplit_once(" at line ").map_or(&message, |(text, _)| text))
                 .map(|what| format!(": {what}"))
                 .unwrap_or_default();
             format!("JSON does not match the type{field}{misfit}, {place}")
@@ -70,8 +71,7 @@ pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error
 }
 
 /// Returns the expected and the actual kind, or `None` if the message may contain payload.
-fn misfit(text: &str) -> Option<String> {
-    let text = text.rsplit_once(" at line ").map_or(text, |(text, _)| text);
+pub(super) fn misfit(text: &str) -> Option<String> {
     if NAMED.iter().any(|named| text.starts_with(named)) {
         return Some(text.to_owned());
     }

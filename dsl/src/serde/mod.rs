@@ -10,6 +10,8 @@ pub(crate) mod framing;
 mod grouped_change;
 mod json;
 mod json_error;
+#[cfg(feature = "msgpack")]
+mod msgpack;
 mod optional;
 mod options;
 mod primitive;
@@ -30,6 +32,8 @@ pub(crate) use default::{default_serde_of, scalar_serde_of};
 pub use erased::{AnyTypeSerde, TopicSerdes};
 pub(crate) use grouped_change::{GroupedChange, GroupedChangeSerde};
 pub use json::{JsonSerde, json};
+#[cfg(feature = "msgpack")]
+pub use msgpack::msgpack;
 pub use optional::OptionSerde;
 pub(crate) use options::serde_options;
 pub use primitive::{BytesSerde, F32Serde, F64Serde, I16Serde, I32Serde, I64Serde, StringSerde, UnitSerde};

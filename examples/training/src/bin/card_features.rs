@@ -16,7 +16,7 @@ struct Label {
 /// A label, or the terminal, the ID and the customer's features of a payment.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Event(Option<i64>, i64, i64, FeatureColumns);
-millstream::json_serde!(Payment, Label, Event);
+millstream::json_serde!(Payment, Label);
 
 fn main() -> Result<(), BoxError> {
     let path = |n| std::env::args().nth(n).ok_or("pass the input and the output file");
@@ -26,6 +26,8 @@ fn main() -> Result<(), BoxError> {
     customer.mean("amount", horizons, |payment: &Payment| payment.tx_amount);
     terminal.count_if("payments", horizons, |event: &Event| event.0.is_some());
     terminal.mean("risk", horizons, |event| event.0);
+    builder.default_serde::<Event>(msgpack());
+    builder.default_serde::<FeatureColumns>(msgpack());
     builder.event_time(EventTime::ordered());
     // The first source goes first, so a payment sees a label of the same instant.
     let known = |label: &Label| Event(Some(label.tx_fraud), 0, 0, FeatureColumns::default());
@@ -33,18 +35,15 @@ fn main() -> Result<(), BoxError> {
     let customers = builder.stream::<i64, Payment>("payments").group_by_key();
     let event = |p: &Payment, r: &Features| Event(None, p.terminal_id, p.transaction_id, r.columns());
     let payments = customers.rolling(customer, event).select_key(|_, event| event.1);
-    let row = |e: &Event, r: &Features| e.0.is_none().then(|| (e.2, e.3.clone().and(r).fill_nulls(0.0)));
+    let row = |e: &Event, r: &Features| (e.2, e.3.clone().and(r).fill_nulls(0.0));
     let terminals = labels.merge(&payments.repartition()).group_by_key();
-    let rows = terminals.rolling(terminal, row);
-    rows.filter_map(|_, row| row.clone()).to("features");
+    let rows = terminals.rolling(terminal.emit_if(|event| event.0.is_none()), row);
+    rows.map(|_, row| row.clone()).to("features");
     let payments = Parquet::<Payment, i64>::open(path(1)?).time_column("tx_datetime");
     let labels = Parquet::<Label, i64>::open(path(1)?).time(|label| label.tx_datetime + 7 * 86_400_000);
     let output = Parquet::<FeatureColumns, i64>::create(path(2)?).key_column("transaction_id");
-    Replay::new(&builder.build()?)
-        .partitions(12)
-        .input("labels", labels.key_column("terminal_id"))
-        .input("payments", payments.key_column("customer_id"))
-        .output("features", output)
-        .run()?;
+    let replay = Replay::new(&builder.build()?).partitions(12).output("features", output);
+    let replay = replay.input("labels", labels.key_column("terminal_id"));
+    replay.input("payments", payments.key_column("customer_id")).run()?;
     Ok(())
 }

@@ -1,0 +1,153 @@
+//! MessagePack values of any type that `serde` can read and write.
+use std::marker::PhantomData;
+
+use rmp_serde::{Deserializer, Serializer, decode::Error};
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+
+use super::{
+    Serde, SerdeContext, SerdeError, json,
+    json_error::misfit,
+    strict::{KEY, Strict},
+};
+
+/// As for JSON. Deeper input could overflow the stack.
+const MAX_DEPTH: usize = 128;
+
+/// Creates a MessagePack serde, which needs the feature `msgpack`. It is faster than [`json`] for values with many numbers.
+///
+/// Structs are maps with the names of their fields, so their types can change as with JSON. Queries show the values as JSON.
+///
+/// ```
+/// # use millstream_dsl::testing::millstream;
+/// use millstream::prelude::*;
+/// let builder = StreamsBuilder::new();
+/// builder.default_serde::<[f64; 2]>(msgpack());
+/// builder.stream::<String, f64>("in").map_values(|x| [*x, x / 3.0]).to("out");
+/// let driver = TopologyTestDriver::new(&builder.build()?)?;
+/// driver.pipe("in", "ann".to_owned(), 1.0)?;
+/// assert_eq!(driver.output("out", StringSerde, msgpack::<[f64; 2]>())?.read_values()?, [[1.0, 1.0 / 3.0]]);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use]
+pub fn msgpack<T: Serialize + DeserializeOwned>() -> impl Serde<T> + Clone {
+    std::sync::Arc::new(MessagePack(PhantomData))
+}
+
+struct MessagePack<T>(PhantomData<fn(T) -> T>);
+
+/// Types such as `Uuid` get their readable form, because serde expects that one in flattened and untagged fields.
+fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(), SerdeError> {
+    let mut serializer = Serializer::new(out).with_struct_map().with_human_readable();
+    value.serialize(&mut serializer).map_err(|_| SerdeError::new(problem))
+}
+
+/// The text of the error may quote the payload.
+#[cold]
+fn unreadable(error: &Error) -> SerdeError {
+    SerdeError::new(match error {
+        Error::InvalidMarkerRead(_) | Error::InvalidDataRead(_) => "MessagePack that ends too early".to_owned(),
+        Error::DepthLimitExceeded => format!("MessagePack with {MAX_DEPTH} or more levels"),
+        Error::Syntax(text) if let Some(what) = misfit(text) => format!("MessagePack does not match the type: {what}"),
+        _ => "MessagePack does not match the type".to_owned(),
+    })
+}
+
+impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
+    fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        write(value, out, "MessagePack cannot represent the value")
+    }
+
+    fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        let problem = "MessagePack cannot represent the key; check for NaN, infinity or a flattened `HashMap`";
+        write(&Strict::<_, KEY>(key), out, problem)
+    }
+
+    fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+        match at.is_key {
+            true => self.serialize_key(value, out),
+            false => self.serialize(value, out),
+        }
+    }
+
+    fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
+        let open = || {
+            let mut input = Deserializer::from_read_ref(bytes).with_human_readable();
+            input.set_max_depth(MAX_DEPTH);
+            input
+        };
+        // The library counts the levels of a recursive enum only if it reads them as maps. A short value has few.
+        if bytes.len() > 4 * MAX_DEPTH {
+            IgnoredAny::deserialize(&mut open()).map_err(|error| unreadable(&error))?;
+        }
+        let mut input = open();
+        let value = T::deserialize(&mut input).map_err(|error| unreadable(&error))?;
+        // Every ASCII character is a valid integer, so text would otherwise be read as its first byte.
+        match bool::deserialize(&mut input) {
+            Err(Error::InvalidMarkerRead(_)) => Ok(value),
+            _ => Err(SerdeError::new("no MessagePack: more bytes follow the value")),
+        }
+    }
+
+    fn parse_text(&self, text: &str) -> Result<T, SerdeError> {
+        json().parse_text(text)
+    }
+
+    fn to_json(&self, value: &T) -> Option<String> {
+        serde_json::to_string(value).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Payment {
+        id: i64,
+        score: f64,
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Rule {
+        Always,
+        Not(Box<Self>),
+    }
+
+    /// Assembled from the format table of the specification: fixmap, fixstr, uint 16 and float 64.
+    const BYTES: &[u8] = b"\x82\xa2id\xcd\x01\x00\xa5score\xcb\x3f\xe0\0\0\0\0\0\0";
+
+    #[test]
+    fn a_struct_is_a_map_with_the_names_of_its_fields() {
+        let (serde, payment, mut bytes) = (msgpack(), Payment { id: 256, score: 0.5 }, Vec::new());
+        serde.serialize(&payment, &mut bytes).unwrap();
+        assert_eq!(bytes, BYTES);
+        assert_eq!(serde.deserialize(BYTES).unwrap(), payment);
+        assert_eq!(serde.parse_text(&serde.to_json(&payment).unwrap()).unwrap(), payment);
+    }
+
+    #[test]
+    fn bad_input_is_an_error_without_the_payload() {
+        assert!((0..BYTES.len()).all(|end| msgpack::<Payment>().deserialize(&BYTES[..end]).is_err()));
+        assert!((0..=255).all(|next| msgpack::<i64>().deserialize(&[b'4', next]).is_err()));
+        assert!(msgpack::<Rule>().deserialize(&b"\x81\xa3Not".repeat(100_000)).is_err());
+        let error = msgpack::<Payment>().deserialize(b"\xa6secret").unwrap_err().to_string();
+        assert!(error.contains("Payment") && !error.contains("secret"), "{error}");
+    }
+
+    #[test]
+    fn equal_keys_have_equal_bytes() {
+        let bytes = || {
+            let mut bytes = Vec::new();
+            msgpack()
+                .serialize_key(&(0..50).collect::<HashSet<i32>>(), &mut bytes)
+                .unwrap();
+            bytes
+        };
+        assert_eq!(bytes(), bytes());
+    }
+}
