@@ -242,7 +242,12 @@ impl StateMachine {
 
     pub(crate) fn listen(&self) -> UnboundedReceiver<State> {
         let (sender, receiver) = unbounded();
-        self.lock().listeners.push(sender);
+        let mut inner = self.lock();
+        // An instance can fail before its starter has subscribed, and no further transition would end the stream.
+        match inner.state.is_final() {
+            true => drop(sender.unbounded_send(inner.state)),
+            false => inner.listeners.push(sender),
+        }
         receiver
     }
 
@@ -361,6 +366,16 @@ mod tests {
         assert!(!m.become_(State::NotRunning));
         assert!(m.become_(State::Error));
         assert!(m.state().is_final());
+    }
+
+    #[test]
+    fn a_listener_that_subscribes_after_the_end_receives_the_final_state() {
+        use futures::{FutureExt, StreamExt};
+        let m = StateMachine::new("app", 1);
+        m.become_(State::Rebalancing);
+        m.fail(Error::new(ErrorKind::Processing, "early"));
+        m.end();
+        assert_eq!(m.listen().collect().now_or_never(), Some(vec![State::Error]));
     }
 
     #[test]
