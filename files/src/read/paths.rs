@@ -9,14 +9,7 @@ use crate::{format::Format, problem::Problem};
 pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(PathBuf, u64)>, Problem> {
     let text = pattern.to_string_lossy();
     let mut paths = if pattern.is_dir() {
-        // Spark and Hive put markers, checksums and unfinished work next to the data.
-        let is_data = |path: &PathBuf| {
-            let mut inner = path.strip_prefix(pattern).unwrap_or(path).iter();
-            let is_hidden = inner.any(|name| name.as_encoded_bytes().starts_with(b"_"));
-            !is_hidden && Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found))
-        };
-        let all = matches(&format!("{}/**/*", Pattern::escape(&text)))?;
-        all.into_iter().filter(is_data).collect()
+        in_directory(pattern, format)?
     } else if pattern.exists() || !text.contains(['*', '?', '[']) {
         vec![pattern.to_owned()]
     } else {
@@ -34,6 +27,27 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
         Ok((path, size))
     };
     paths.into_iter().map(sized).collect()
+}
+
+/// Spark and Hive put markers, checksums and unfinished work next to the data. A file that may be either is an error.
+fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
+    let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
+    let is_marked = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
+    let mut paths = Vec::new();
+    for path in matches(&format!("{}/**/*", Pattern::escape(&directory.to_string_lossy())))? {
+        let inner = path.strip_prefix(directory).unwrap_or(&path);
+        let shorter = |name: &PathBuf| name.extension().map(|_| name.with_extension(""));
+        let mut names = std::iter::successors(Some(inner.to_owned()), shorter);
+        if has_format(inner) && !is_marked(inner) {
+            paths.push(path);
+        } else if !inner.parent().is_some_and(is_marked) && names.any(|name| has_format(&name)) {
+            return Err(Problem::setting(
+                format!("it is unclear whether {} belongs to the data", inner.display()),
+                "rename or move it, or select the files with a pattern such as `**/*.csv`",
+            ));
+        }
+    }
+    Ok(paths)
 }
 
 /// Leaves out hidden files, such as an unfinished output.

@@ -175,6 +175,16 @@ impl Reader {
         let names = self.source.names();
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let listed = names[..names.len().min(LISTED_COLUMNS)].join(", ");
+            // A row has a time, and must not reach a log.
+            if names
+                .iter()
+                .any(|name| name.bytes().filter(u8::is_ascii_digit).count() >= 6)
+            {
+                return Problem::setting(
+                    format!("there is no column `{name}`, and the header looks like a row of data"),
+                    "add a header line, or give the column's name (`column`)",
+                );
+            }
             return Problem::setting(
                 format!("there is no column `{name}`; the columns are {listed}"),
                 "give the column's name (`column`), or make the field optional",

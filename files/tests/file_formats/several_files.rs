@@ -65,3 +65,24 @@ fn only_overlapping_files_count_towards_the_limit() {
     fails(open(&folder, "overlap"), &["256 files overlap", "`sort`"]);
     assert_eq!(rows(open(&folder, "overlap").sort()).len(), 600);
 }
+
+#[test]
+fn a_directory_does_not_silently_leave_out_what_may_be_data() {
+    for name in ["_b.csv", "old/b.csv.1", "b.csv.2.gz", "b.csv.bz2"] {
+        let folder = Folder::new();
+        folder.file("a.csv", "at,value\n2,a\n");
+        folder.file(name, "at,value\n3,b\n");
+        fails(open(&folder, ""), &[name, "pattern"]);
+        assert_eq!(values(open(&folder, "a*")), ["a"]);
+    }
+}
+
+#[test]
+fn a_part_without_a_header_is_reported_without_its_first_row() {
+    let folder = Folder::new();
+    folder.file("a.csv", "at,value\n2,a\n");
+    folder.file("b.csv", "1700000000000,secret\n1700000000001,secret\n");
+    let message = read(open(&folder, "")).fatal.unwrap();
+    has(&message, &["b.csv", "add a header"]);
+    assert!(!message.contains("secret"), "{message}");
+}
