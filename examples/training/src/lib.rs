@@ -113,7 +113,9 @@ pub fn training() -> Result<Topology, BuildError> {
         ..row.clone()
     };
     let windows = JoinWindows::of(Duration::ZERO).after(LABEL_DELAY);
-    rows.left_join_stream(&chargebacks, label, windows).to("training-set");
+    // The rows derive from the chargebacks, which would otherwise run ahead of them in a live application.
+    rows.left_join_stream(&chargebacks.repartition(), label, windows)
+        .to("training-set");
     builder.build()
 }
 

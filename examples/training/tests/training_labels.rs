@@ -9,6 +9,7 @@ const DAY: i64 = 86_400_000;
 
 #[test]
 fn a_label_reaches_its_row_and_only_later_features() -> Result<(), BoxError> {
+    assert!(training()?.warnings().is_empty(), "{:?}", training()?.warnings());
     let driver = TopologyTestDriver::new(&training()?)?;
     let (card, terminal, amount) = (7, 9, 20.0);
     let pay = |id, day| {
