@@ -18,7 +18,7 @@ const MAX_DEPTH: usize = 128;
 
 /// Creates a MessagePack serde, which needs the feature `msgpack`. It is faster than [`json`] for values with many numbers.
 ///
-/// Structs are maps with the names of their fields, so their types can change as with JSON. Queries show the values as JSON.
+/// Structs are maps with the names of their fields, so fields can be added and reordered. Queries show the values as JSON.
 ///
 /// ```
 /// # use millstream_dsl::testing::millstream;
