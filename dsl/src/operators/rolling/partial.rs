@@ -99,6 +99,16 @@ impl Kind {
         )
     }
 
+    /// Returns whether the cell of one record can take a result out of range.
+    pub(super) fn may_overflow(&self, cell: &[u8]) -> Result<bool> {
+        Ok(match self {
+            Self::Int(Op::Sum | Op::Mean) => true,
+            // Near the largest number, any number of smaller terms is lost in rounding.
+            Self::Float(Op::Sum | Op::Mean) => f64::from_be_bytes(Reader(cell).array()?).abs() > 1e200,
+            _ => false,
+        })
+    }
+
     /// Part of the stored format.
     pub(super) fn name(&self) -> String {
         String::from(match self {

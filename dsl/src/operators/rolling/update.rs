@@ -14,7 +14,10 @@ use super::{
     recent::Position,
     rows::{Result, Row, Rows},
 };
-use crate::{engine::mutants::is_injected, serde::framing::put_field};
+use crate::{
+    engine::mutants::is_injected,
+    serde::framing::{Reader, put_field},
+};
 
 /// The encoding of a cell whose input has left the record out.
 const NULL_CELL: u8 = 0;
@@ -105,7 +108,7 @@ impl Update {
         if self.cells.iter().any(|byte| *byte != NULL_CELL) {
             history.records.push(time, &self.cells);
         }
-        if !is_emitted && history.counters.is_empty() {
+        if !is_emitted && history.counters.is_empty() && !may_overflow(layout, &self.cells)? {
             return Ok(());
         }
         let end = if is_injected("RollingSeesLaterRecords") {
@@ -157,4 +160,17 @@ impl Update {
         }
         Ok(())
     }
+}
+
+/// A record that overflows a sum must be rejected before it is stored, or the later records would fail instead.
+fn may_overflow(layout: &Layout, cells: &[u8]) -> Result<bool> {
+    let mut cells = Reader(cells);
+    for slot in &layout.slots {
+        if let (Some(slot), Some(cell)) = (slot, cells.field()?)
+            && slot.kind.may_overflow(cell)?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

@@ -62,6 +62,20 @@ fn a_rejected_record_has_a_typed_error_and_is_not_counted() {
 }
 
 #[test]
+fn an_overflow_rejects_the_record_even_if_it_is_not_emitted() {
+    for values in [[i64::MAX, 1, 0], [-1, -1, 0]] {
+        let mut f = Rolling::<i64>::named("f").emit_if(|n| *n == 0);
+        let [count] = f.count("count", [days(1)]);
+        f.sum("cents", [days(1)], |n| (*n > 0).then_some(*n));
+        f.mean("ratio", [days(1)], |n| (*n < 0).then_some(f64::MAX));
+        let driver = skipping(&rolling(f, move |r| r[count].to_string()));
+        let results = values.map(|value| pipe_one(&driver, "a", value, 0).unwrap_or_default());
+        assert_eq!(results, ["", "", "2"]);
+        assert_eq!(driver.produced_to("dead").len(), 1);
+    }
+}
+
+#[test]
 fn extreme_numbers_times_and_horizons_are_exact() {
     let forever = std::time::Duration::MAX;
     let mut f = Rolling::<i64>::named("f").grace(forever).tiles(days(1), days(1));
