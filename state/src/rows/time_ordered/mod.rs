@@ -250,6 +250,7 @@ impl TimeOrderedRows {
                 row.value.is_some()
             });
         }
+        self.rows.shrink();
         self.dirty = 0;
         self.dirty_bytes = 0;
         if self.bytes > self.clean_budget_bytes {

@@ -123,17 +123,20 @@ impl Rows {
         Some((place, row?))
     }
 
-    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
-    /// that was mostly unused.
+    /// Retains the entries that `keep` accepts.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&Place, &mut Row) -> bool) {
         self.in_order
             .retain_mut(|(place, row)| row.as_mut().is_some_and(|row| keep(place, row)));
         self.gone = 0;
+        self.early.retain(|place, row| keep(place, row));
+    }
+
+    /// Expects as many entries as since the last call, so it shrinks the allocation only if that was mostly unused.
+    pub(super) fn shrink(&mut self) {
         if self.most < self.in_order.capacity() / 4 {
             self.in_order.shrink_to(self.most);
         }
         self.most = self.in_order.len();
-        self.early.retain(|place, row| keep(place, row));
     }
 
     /// Iterates over a valid range.
@@ -225,11 +228,11 @@ mod tests {
             let at = rows.find(&key(n)).unwrap();
             rows.remove(at, &key(n));
         }
-        rows.retain(|_, _| true);
+        rows.shrink();
         assert!(rows.in_order.capacity() >= 1_000, "as many may come again");
         rows.insert(Place::of(&key(1)), row());
-        rows.retain(|_, _| true);
-        rows.retain(|_, _| true);
+        rows.shrink();
+        rows.shrink();
         assert!(rows.in_order.capacity() < 250);
         assert!(rows.find(&key(1)).is_some());
     }
