@@ -78,7 +78,7 @@ impl Resources {
 
     /// Returns whether the writes of a task have to move from its overlay to its database.
     pub(super) fn must_commit(&self, graph: &TaskGraph) -> bool {
-        // More than half of that size is for the copies that a commit makes, and the tasks of a thread commit one by one.
+        // More than half of that size is for the copies that a commit makes. They exceed the share only while it runs.
         graph.state().uncommitted_bytes() / 2 > self.per_database(Share::Uncommitted)
     }
 }

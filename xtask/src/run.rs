@@ -111,7 +111,7 @@ pub(crate) fn program(name: &str) -> Result<Command> {
     Ok(built(name))
 }
 
-/// Like `program`, with the link-time optimisation that the manual recommends. It would double the time of other builds.
+/// Like `program`, with the link-time optimisation that the manual recommends.
 pub(crate) fn program_for_comparisons(name: &str) -> Result<Command> {
     run(cargo_on_workspace("build").args(["--bin", name, "--config", "profile.release.lto=true"]))?;
     Ok(built(name))
