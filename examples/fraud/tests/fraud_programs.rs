@@ -37,6 +37,15 @@ fn unsorted_file_with_labels_gives_precision_and_recall() {
 }
 
 #[test]
+fn the_error_for_a_missing_header_has_no_card_number() {
+    let (code, text) = replay(&"2025-03-04,4111111111111111,12.5\n".repeat(2), &[]);
+    assert!(
+        code == Some(1) && text.contains("header") && !text.contains("41111111"),
+        "{text}"
+    );
+}
+
+#[test]
 fn unusual_names_and_dates_need_flags() {
     let file = "when,card,amount\n03/04/2025,a,1\n";
     let (code, text) = replay(file, &[]);

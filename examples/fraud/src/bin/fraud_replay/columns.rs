@@ -78,6 +78,12 @@ impl Columns {
     pub(crate) fn choose(&self, names: &[String]) -> Result<Chosen, String> {
         let required = |given: &Option<String>, usual, flag: &str| {
             given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
+                // Without a header, the names are a payment, which must not be printed.
+                if names.iter().any(|name| name.parse::<f64>().is_ok()) {
+                    return format!(
+                        "no column has a usual name for the {flag}; add a header row, or `--{flag} COLUMN`"
+                    );
+                }
                 let names = names.join(", ").escape_debug().to_string();
                 format!("no column has a usual name for the {flag}; add `--{flag} COLUMN` with one of: {names}")
             })
