@@ -190,12 +190,13 @@ async fn a_client_follows_partitions_that_are_added_to_the_reply_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_follows_a_request_topic_that_is_recreated_with_fewer_partitions() {
+async fn a_client_follows_topics_that_are_recreated_with_fewer_partitions() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let client = client(&cluster).timeout(seconds(1));
     let mut admin = cluster.admin("test").unwrap();
-    admin.delete_topics(&[REQUESTS.to_owned()], seconds(5)).unwrap();
-    cluster.create_topics(&[REQUESTS], 1).unwrap();
+    let topics = [REQUESTS, REPLIES];
+    admin.delete_topics(&topics.map(String::from), seconds(5)).unwrap();
+    cluster.create_topics(&topics, 1).unwrap();
     let topology = totals(0, EventTime::default(), REPLIES);
     let app = application(&dir).start_on(cluster.clone(), topology).await.unwrap();
     let start = std::time::Instant::now();

@@ -182,6 +182,7 @@ impl Listener {
         for (partition, (_, end)) in partitions.iter().zip(bounds) {
             consumer.assign(partition, StartOffset::At(end))?;
         }
+        pending.reply_partitions.raise(partitions.len() as i32);
         Ok(Self {
             consumer,
             topic: name.into(),
@@ -191,7 +192,11 @@ impl Listener {
 
     /// Returns whether records have arrived.
     fn step(&mut self, pending: &Pending) -> Polled<bool> {
-        for added in self.partitions.len() as i32..pending.reply_partitions.get() {
+        let count = pending.reply_partitions.get();
+        while let Some(deleted) = self.partitions.pop_if(|last| last.partition >= count) {
+            self.consumer.unassign(&deleted);
+        }
+        for added in self.partitions.len() as i32..count {
             let partition = TopicPartition::new(self.topic.clone(), added);
             self.consumer.assign(&partition, StartOffset::Earliest)?;
             self.partitions.push(partition);
