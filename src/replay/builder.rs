@@ -69,6 +69,7 @@ pub struct Replay {
     handlers: Handlers,
     threads: usize,
     round_rows: usize,
+    always_evicts: bool,
     memory_bytes: usize,
     temporary_directory: PathBuf,
     state_in_memory: bool,
@@ -91,7 +92,8 @@ impl Replay {
             sinks: Vec::new(),
             handlers: Handlers::default(),
             threads: thread::available_parallelism().map_or(1, usize::from) + SPARE_THREADS,
-            round_rows: 32_768,
+            round_rows: usize::MAX,
+            always_evicts: false,
             memory_bytes: 256 << 20,
             temporary_directory: std::env::temp_dir(),
             state_in_memory: false,
@@ -197,6 +199,13 @@ impl Replay {
         self
     }
 
+    /// Commits after each record and empties the row caches after each round, for the same purpose.
+    #[doc(hidden)]
+    pub fn always_evict(mut self, yes: bool) -> Self {
+        self.always_evicts = yes;
+        self
+    }
+
     /// Processes all input and commits the outputs. It blocks the calling thread.
     ///
     /// # Errors
@@ -257,7 +266,8 @@ impl Replay {
         let databases = parts.filter(|part| !part.stores.is_empty()).count();
         let databases = databases + usize::from(!self.topology.global_stores().is_empty());
         let directory = TemporaryDirectory::within(&self.temporary_directory);
-        let engine = match !self.state_in_memory && self.topology.all_stores().any(|store| store.spec.is_on_disk()) {
+        let is_on_disk = !self.state_in_memory && self.topology.all_stores().any(|store| store.spec.is_on_disk());
+        let engine = match is_on_disk {
             true => directory.engine(self.memory_bytes)?,
             false => StateEngine::in_memory(),
         };
@@ -270,6 +280,8 @@ impl Replay {
             spool: Spool::new(directory.path().into(), Share::Batches.of(self.memory_bytes)),
             memory_bytes: self.memory_bytes,
             databases,
+            is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
+            always_evicts: self.always_evicts,
             now_ms: Clock::new().now().wall_ms,
             directory,
         })

@@ -75,7 +75,7 @@ impl<'a> Globals<'a> {
         let place = || TopicPartition::new(name.clone(), row.partition());
         let timestamp = processed.map_err(|e| at_record(*e, &place(), *offset, &Arc::from(TASK)))?;
         (*offset, *time, self.has_changes) = (*offset + 1, timestamp.max(*time), true);
-        match self.resources.must_commit(&self.graph) {
+        match self.resources.must_commit(&self.graph, self.resources.databases) {
             true => self.publish(),
             false => Ok(()),
         }

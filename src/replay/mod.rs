@@ -6,6 +6,7 @@ mod memory;
 mod outbox;
 mod overtaking;
 pub(crate) mod packed;
+mod paging;
 mod plan;
 mod progress;
 mod resources;

@@ -43,6 +43,9 @@ pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Ve
     Some(places)
 }
 
+/// Bounds their memory in a long round.
+const MAX_KEYS: usize = 400_000;
+
 /// The hashed keys of those rows of a round whose place is among other keys.
 #[derive(Default)]
 pub(super) struct Keys(FxHashSet<u64>);
@@ -56,7 +59,7 @@ impl Keys {
             Place::First => rows == 0,
             Place::AmongOtherKeys => {
                 let hash = fnv::extend(fnv::EMPTY, row.record().key.unwrap_or_default().iter().copied());
-                self.0.len() == rows && self.0.insert(hash)
+                rows < MAX_KEYS && self.0.len() == rows && self.0.insert(hash)
             }
         }
     }

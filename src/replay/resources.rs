@@ -46,6 +46,8 @@ pub(super) struct Resources {
     pub(super) memory_bytes: usize,
     /// The number of tasks with stores, and one for the global stores.
     pub(super) databases: usize,
+    pub(super) is_on_disk: bool,
+    pub(super) always_evicts: bool,
     /// The real time at the start.
     pub(super) now_ms: i64,
     // Declared after the engine, which has files in it.
@@ -76,10 +78,12 @@ impl Resources {
         }
     }
 
-    /// Returns whether the writes of a task have to move from its overlay to its database.
-    pub(super) fn must_commit(&self, graph: &TaskGraph) -> bool {
+    /// Returns whether the writes of a task have to move from its overlay to its database, if that many tasks share the budget.
+    #[inline]
+    pub(super) fn must_commit(&self, graph: &TaskGraph, tasks: usize) -> bool {
         // More than half of that size is for the copies that a commit makes. They exceed the share only while it runs.
-        graph.state().uncommitted_bytes() / 2 > self.per_database(Share::Uncommitted)
+        self.always_evicts
+            || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks) > Share::Uncommitted.of(self.memory_bytes)
     }
 }
 

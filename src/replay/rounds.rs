@@ -7,6 +7,7 @@ use super::{
     globals::Globals,
     outbox::{Batch, Outbox},
     overtaking::Keys,
+    paging::{Paging, Size},
     plan::{Plan, Reader},
     resources::Resources,
     sink::Sink,
@@ -19,9 +20,6 @@ use crate::{
     error::Result,
     task::order::replay::{Round, stamp_after, time_of},
 };
-
-/// A round ends early at this size, so that it stays in memory.
-const ROUND_BYTES: usize = 2 << 20;
 
 /// What is left when all rows have been written.
 pub(super) struct Outcome {
@@ -49,6 +47,9 @@ pub(super) struct Rounds<'scope> {
     statuses: Vec<Status>,
     rows: Outbox,
     round_rows: usize,
+    paging: Paging,
+    /// Of the current round.
+    size: Size,
 }
 
 impl<'scope> Rounds<'scope> {
@@ -75,6 +76,7 @@ impl<'scope> Rounds<'scope> {
             open_stage: u32::MAX,
             dropped: DroppedRecords::default(),
             left_out: 0,
+            reloaded_rows: 0,
         };
         let inboxes = plan
             .lanes
@@ -93,6 +95,8 @@ impl<'scope> Rounds<'scope> {
             statuses: vec![unopened; plan.tasks.len()],
             rows: Outbox::default(),
             round_rows,
+            paging: Paging::new(resources.memory_bytes),
+            size: Size { rows: 0, bytes: 0 },
         })
     }
 
@@ -102,6 +106,11 @@ impl<'scope> Rounds<'scope> {
             self.process(&round)?;
             if self.next_row().is_none() {
                 break round.limit;
+            }
+            // With one task per thread, nothing can be lent.
+            if self.resources.is_on_disk && self.resources.databases > self.workers.len() + 1 {
+                let reads = self.statuses.iter().map(|status| status.reloaded_rows).sum();
+                self.paging.after_round(self.size, reads);
             }
         };
         // The results of one stage are input of the next.
@@ -140,7 +149,8 @@ impl<'scope> Rounds<'scope> {
             if times.last() != Some(&time_of(stamp)) {
                 times.push(time_of(stamp));
             }
-            if (is_global && times.len() > 1) || rows >= self.round_rows || bytes >= ROUND_BYTES {
+            let is_full = rows >= self.round_rows || Size { rows, bytes }.reaches(self.paging.limit());
+            if is_full || (is_global && times.len() > 1) {
                 break stamp;
             }
             let reader = &mut self.readers[index];
@@ -158,6 +168,7 @@ impl<'scope> Rounds<'scope> {
             }
             reader.advance()?;
         };
+        self.size = Size { rows, bytes };
         let batches = self.rows.take();
         self.deliver(batches)?;
         Ok(Round {
@@ -193,6 +204,7 @@ impl<'scope> Rounds<'scope> {
     /// Runs the tasks of these lanes that have records or, in the first pass, may have due work.
     fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> Result<()> {
         let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
+        let is_long = self.paging.is_long(self.size) || self.resources.always_evicts;
         let mut jobs: Vec<Vec<Job>> = Vec::new();
         for &lane in lanes {
             for (task, inbox) in self.plan.lanes[lane].tasks.clone().zip(&mut self.inboxes[lane]) {
@@ -201,7 +213,12 @@ impl<'scope> Rounds<'scope> {
                     let batches = std::mem::take(inbox);
                     self.waiting -= batches.len();
                     jobs.resize_with(threads, Vec::new);
-                    jobs[task % threads].push(Job { task, lane, batches });
+                    jobs[task % threads].push(Job {
+                        task,
+                        lane,
+                        batches,
+                        is_long,
+                    });
                 }
             }
         }

@@ -29,6 +29,8 @@ pub(super) struct Job {
     pub(super) task: usize,
     pub(super) lane: usize,
     pub(super) batches: Vec<Batch>,
+    /// The task borrows the row cache of its thread; see [`paging`](super::paging).
+    pub(super) is_long: bool,
 }
 
 /// The state of a task after a job.
@@ -40,6 +42,7 @@ pub(super) struct Status {
     pub(super) open_stage: u32,
     pub(super) dropped: DroppedRecords,
     pub(super) left_out: u64,
+    pub(super) reloaded_rows: u64,
 }
 
 /// The index of a task, and the outcome of its job.
@@ -56,8 +59,14 @@ pub(super) struct Worker<'a> {
     resources: &'a Resources,
     globals: Option<GlobalReader>,
     held: Rc<dyn ChunkStore>,
+    threads: usize,
     /// By index in the plan.
     tasks: Vec<Option<OpenTask>>,
+}
+
+fn commit(task: &ReplayTask) -> Result<()> {
+    task.graph().flush_caches().map_err(|e| task.failure(*e))?;
+    task.graph().state().commit(&[]).map_err(state_failed)
 }
 
 impl<'a> Worker<'a> {
@@ -67,6 +76,7 @@ impl<'a> Worker<'a> {
             resources,
             globals,
             held: Spill::new(resources.directory.path().into(), held_bytes),
+            threads,
             tasks: resources.plan.tasks.iter().map(|_| None).collect(),
         }
     }
@@ -101,17 +111,30 @@ impl<'a> Worker<'a> {
                 .rows
                 .for_each(|row| task.receive(input, row.stamp(), row.writer(), row.record()))?;
         }
-        task.run(job.lane, round, &|| thread::park_timeout(CALL_WAIT))?;
+        let (resources, threads) = (self.resources, self.threads);
+        if job.is_long {
+            // The budget of a row cache includes its uncommitted rows.
+            let bytes = Share::RowCaches.of(resources.memory_bytes) + Share::Uncommitted.of(resources.memory_bytes);
+            task.graph().state().lend_row_cache(bytes / threads);
+        }
+        let after_step = |task: &ReplayTask| match job.is_long && resources.must_commit(task.graph(), threads) {
+            true => commit(task),
+            false => Ok(()),
+        };
+        task.run(job.lane, round, &|| thread::park_timeout(CALL_WAIT), &after_step)?;
         let graph = task.graph();
-        if self.resources.must_commit(graph) {
-            graph.flush_caches().map_err(|e| task.failure(*e))?;
-            graph.state().commit(&[]).map_err(state_failed)?;
+        if job.is_long || resources.must_commit(graph, resources.databases) {
+            commit(task)?;
+        }
+        if job.is_long {
+            graph.state().return_row_cache();
         }
         let status = Status {
             due: task.next_due_time(),
             open_stage: graph.pending_results().map_or(u32::MAX, |(_, stage)| stage),
             dropped: graph.dropped_by_reason(),
             left_out: collector.left_out.get(),
+            reloaded_rows: graph.state().reloaded_rows(),
         };
         Ok((status, collector.outbox.borrow_mut().take()))
     }

@@ -38,7 +38,7 @@ fn run(replay: Replay) -> (Vec<Triple>, Report) {
 fn results(topology: &Topology, inputs: &[(&str, &[Triple])]) -> Vec<Triple> {
     let [first, second, third] = [(1, 8192), (3, 1), (2, 3)].map(|(threads, rows)| {
         let replay = Replay::new(topology).partitions(3).threads(threads).round_rows(rows);
-        let replay = replay.state_in_memory(true).allow_async_calls();
+        let replay = replay.state_in_memory(true).allow_async_calls().always_evict(rows == 3);
         run(inputs
             .iter()
             .fold(replay, |replay, (topic, rows)| replay.input(topic, input(rows))))

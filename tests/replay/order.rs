@@ -44,6 +44,14 @@ fn state_beyond_the_budget_gives_the_same_results() {
 }
 
 #[test]
+fn long_rounds_give_the_same_results() {
+    let rows = || (0..170_000_i64).map(|n| (n, n % 40_000, n));
+    let replay = Replay::new(&counts()).partitions(3).threads(1).memory_bytes(1 << 20);
+    let expected: Vec<Triple> = rows().map(|(n, value, time)| (value, 1 + n / 40_000, time)).collect();
+    assert!(run(replay.input("in", MemoryInput::new(rows()))).0 == expected);
+}
+
+#[test]
 fn only_arrival_order_makes_rows_late() {
     let topology = ordered(|builder| {
         let by_value = TimestampExtractor::<i64, i64>::custom(|record| *record.value);

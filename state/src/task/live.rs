@@ -209,6 +209,36 @@ impl TaskState {
         indexes().for_each(|index| index.core.share_memory(0, clean / INDEX_SHARE));
     }
 
+    /// Enlarges the row cache of the task's own stores until [`return_row_cache`](Self::return_row_cache).
+    #[doc(hidden)]
+    pub fn lend_row_cache(&self, bytes: usize) {
+        let cores = &self.inner.cores;
+        let own = cores.iter().filter(|core| core.by_time.get().is_none()).count();
+        for core in cores {
+            let share = core.clean_budget_bytes().max(bytes / own.max(1));
+            core.table.borrow_mut().set_clean_budget(share);
+        }
+    }
+
+    /// Frees the cached rows of the stores that have no uncommitted writes.
+    #[doc(hidden)]
+    pub fn return_row_cache(&self) {
+        for core in &self.inner.cores {
+            let mut table = core.table.borrow_mut();
+            table.set_clean_budget(core.clean_budget_bytes());
+            if !table.is_dirty() && table.waiting_updates() == 0 {
+                table.forget();
+            }
+        }
+    }
+
+    /// Returns the number of rows that were read by key from disk, because the row cache did not have them.
+    #[doc(hidden)]
+    pub fn reloaded_rows(&self) -> u64 {
+        let cores = self.inner.cores.iter().filter(|core| core.spec.is_on_disk());
+        cores.map(|core| core.table.borrow().reloaded_rows).sum()
+    }
+
     /// A key-value store (plain, timestamped, LRU or raw).
     pub fn key_value(&self, name: &str) -> Option<Rc<KeyValueStore>> {
         match self.inner.handles.get(name) {

@@ -87,6 +87,9 @@ pub struct ReplayTask {
     idle_tick: i64,
 }
 
+/// Runs between two records, where the stores may commit.
+type AfterStep<'a> = &'a dyn Fn(&ReplayTask) -> Result<()>;
+
 impl ReplayTask {
     /// `collector` is that of the graph. The inputs of a lane must be in declaration order.
     pub fn new(
@@ -147,26 +150,27 @@ impl ReplayTask {
     }
 
     /// Does all work of a lane up to the limit of the round. `wait` blocks until an async call may have ended.
-    pub fn run(&mut self, lane: usize, round: &Round, wait: &dyn Fn()) -> Result<()> {
+    pub fn run(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
         let Some(index) = self.lanes.iter().position(|own| own.number == lane) else {
             return Ok(());
         };
-        self.drain(index, round, wait)?;
+        self.drain(index, round, wait, after_step)?;
         if round.finished > 0 {
             self.collector.set_stamp((round.limit.saturating_sub(1), lane));
             self.emit(round.finished)?;
-            self.drain(index, round, wait)?;
+            self.drain(index, round, wait, after_step)?;
         }
         Ok(())
     }
 
-    fn drain(&mut self, lane: usize, round: &Round, wait: &dyn Fn()) -> Result<()> {
+    fn drain(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
         loop {
             if self.graph.is_emitting() || self.graph.pending_results().is_some_and(|(is_due, _)| is_due) {
                 self.emit(0)?;
             }
             let is_blocked = self.graph.is_emitting() || self.graph.is_full();
             if !is_blocked && self.step(lane, round)? {
+                after_step(self)?;
                 continue;
             }
             let has_polled = self.graph.has_async() && self.graph.poll(&mut || true).map_err(|e| self.failure(*e))?;

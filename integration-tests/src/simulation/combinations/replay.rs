@@ -17,7 +17,11 @@ type Rows = Vec<(i32, (i64, i64, i64))>;
 pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2], String> {
     let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (threads, round_rows) = (pick(&mut draw, &[2, 3, 4]), pick(&mut draw, &[1, 2, 7, 30]));
-    let (whole, divided) = (replay(plan, 1, 8192)?, replay(plan, threads, round_rows)?);
+    let evicts = pick(&mut draw, &[false, true]);
+    let (whole, divided) = (
+        replay(plan, 1, 8192, false)?,
+        replay(plan, threads, round_rows, evicts)?,
+    );
     let mut compared = [0; 2];
     for (((node, topic, _), mut whole), divided) in plan.outputs().into_iter().zip(whole).zip(divided) {
         same_rows(&divided, &whole)
@@ -63,11 +67,12 @@ fn same_table(found: &Rows, expected: &Rows) -> Result<u64, String> {
 }
 
 /// Returns the rows of each output topic.
-fn replay(plan: &Plan, threads: usize, round_rows: usize) -> Result<Vec<Rows>, String> {
+fn replay(plan: &Plan, threads: usize, round_rows: usize, evicts: bool) -> Result<Vec<Rows>, String> {
     let replay = Replay::new(&build::topology(plan, ORIGIN)?)
         .partitions(plan.output_partitions)
         .threads(threads)
-        .round_rows(round_rows);
+        .round_rows(round_rows)
+        .always_evict(evicts);
     let mut replay = replay
         .state_in_memory(true)
         .close_windows(false)

@@ -66,6 +66,8 @@ pub(crate) struct Table {
     prefetched: Prefetched,
     /// If `false`, a cached update needs the previous value only for a deletion.
     pub(crate) keeps_old_values: bool,
+    /// Cache misses that found a row in the database.
+    pub(crate) reloaded_rows: u64,
     dirty_bytes: usize,
     bytes: usize,
     clean_budget_bytes: usize,
@@ -87,6 +89,7 @@ impl Table {
             by_time: ByTime::default(),
             prefetched: Prefetched::default(),
             keeps_old_values: true,
+            reloaded_rows: 0,
             dirty_bytes: 0,
             bytes: 0,
             clean_budget_bytes,
@@ -132,6 +135,7 @@ impl Table {
             return Ok(Some(time));
         }
         let found = self.read(database, key, out)?;
+        self.reloaded_rows += u64::from(found.is_some());
         if self.bytes < self.clean_budget_bytes {
             self.insert_clean((key, hash), found.map(|time| (out.as_slice(), time)), found.is_none());
         }

@@ -1,0 +1,88 @@
+//! Chooses the size of the rounds.
+//!
+//! Short rounds stay in memory, and each task has its own part of the row cache. Once the rows in use exceed the cache, nearly
+//! every read goes to RocksDB. The rounds then become long and are buffered on disk, and the tasks of a thread use its part of the
+//! cache in turns. A task thus reads and writes each row once per round instead of once per record.
+
+/// The size at which a round ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Size {
+    pub(super) rows: usize,
+    pub(super) bytes: usize,
+}
+
+const SHORT: Size = Size {
+    rows: 32_768,
+    bytes: 2 << 20,
+};
+/// A read from RocksDB costs about as much as buffering this many input rows on disk.
+const ROWS_PER_READ: u64 = 4;
+
+impl Size {
+    pub(super) fn reaches(self, limit: Self) -> bool {
+        self.rows >= limit.rows || self.bytes >= limit.bytes
+    }
+}
+
+pub(super) struct Paging {
+    memory_bytes: usize,
+    limit: Size,
+    /// The reads so far, and how many of the latest ones were beyond what their rounds allow.
+    reads: u64,
+    excess: u64,
+}
+
+impl Paging {
+    pub(super) fn new(memory_bytes: usize) -> Self {
+        Self {
+            memory_bytes,
+            limit: SHORT,
+            reads: 0,
+            excess: 0,
+        }
+    }
+
+    pub(super) fn limit(&self) -> Size {
+        self.limit
+    }
+
+    /// A round that has ended early is not worth emptying the caches.
+    pub(super) fn is_long(&self, round: Size) -> bool {
+        self.limit != SHORT && round.reaches(SHORT)
+    }
+
+    /// `reads` is the number of rows that all tasks have read back from their databases since the start.
+    pub(super) fn after_round(&mut self, round: Size, reads: u64) {
+        let added = reads - std::mem::replace(&mut self.reads, reads);
+        self.excess = (self.excess + added).saturating_sub(round.rows as u64 / ROWS_PER_READ);
+        // That many rows fill the row cache about once, so a short burst does not count.
+        if self.limit == SHORT && self.excess > (self.memory_bytes >> 10) as u64 {
+            tracing::info!("the state exceeds the row cache, so the replay buffers long rounds on disk");
+            // A round keeps 8 bytes per row in memory.
+            self.limit = Size {
+                rows: (self.memory_bytes / 64 - 1).max(2 * SHORT.rows),
+                bytes: self.memory_bytes.saturating_mul(2).max(2 * SHORT.bytes),
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_sustained_reads_make_the_rounds_long() {
+        let (mut paging, mut reads) = (Paging::new(256 << 20), 0);
+        let mut is_long_after = |rounds, each| {
+            for _ in 0..rounds {
+                reads += each;
+                paging.after_round(SHORT, reads);
+            }
+            paging.is_long(SHORT)
+        };
+        assert!(!is_long_after(1, 200_000) && !is_long_after(10_000, 5_000));
+        assert!(is_long_after(20, 30_000) && is_long_after(100, 0));
+        assert!(!paging.is_long(Size { rows: 10, bytes: 1_000 }));
+    }
+}
