@@ -13,7 +13,8 @@ pub(super) enum Place {
     Anywhere,
     /// They change only the state of their key, so they may overtake such rows with other keys.
     AmongOtherKeys,
-    First,
+    /// One of them may update a key twice. The join can then repeat its subscription, which no later row may overtake.
+    Alone,
 }
 
 /// Returns the place of each lane's input rows, or `None` if due work could overtake a row.
@@ -35,10 +36,10 @@ pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Ve
         if places[lane] == Place::Anywhere {
             places[lane] = match planned.is_separate && siblings(lanes) == 2 {
                 true => Place::AmongOtherKeys,
-                false => Place::First,
+                false => Place::Alone,
             };
         }
-        upstream[lane].iter().for_each(|writer| places[*writer] = Place::First);
+        upstream[lane].iter().for_each(|writer| places[*writer] = Place::Alone);
     }
     Some(places)
 }
@@ -48,18 +49,24 @@ const MAX_KEYS: usize = 400_000;
 
 /// The hashed keys of those rows of a round whose place is among other keys.
 #[derive(Default)]
-pub(super) struct Keys(FxHashSet<u64>);
+pub(super) struct Keys {
+    hashes: FxHashSet<u64>,
+    is_closed: bool,
+}
 
 impl Keys {
     /// Returns whether a row may follow the `rows` that the round has.
     #[inline]
     pub(super) fn admit(&mut self, row: RawRow<'_>, place: Place, rows: usize) -> bool {
         match place {
-            Place::Anywhere => true,
-            Place::First => rows == 0,
+            Place::Anywhere => !self.is_closed,
+            Place::Alone => {
+                self.is_closed = true;
+                rows == 0
+            }
             Place::AmongOtherKeys => {
                 let hash = fnv::extend(fnv::EMPTY, row.record().key.unwrap_or_default().iter().copied());
-                rows < MAX_KEYS && self.0.len() == rows && self.0.insert(hash)
+                rows < MAX_KEYS && self.hashes.len() == rows && self.hashes.insert(hash)
             }
         }
     }

@@ -39,8 +39,12 @@ fn joined(left: &Table, right: &Table) -> Table {
     left.join_on(right, |value| value % 8, |left, right| left * 100 + right)
 }
 
+fn twice(value: Option<i64>) -> [i64; 2] {
+    [0, 8].map(|step| value.unwrap_or(0) + step)
+}
+
 /// Ways to get a table from the cards and their owners.
-const SHAPES: [fn(&Table, &Table) -> Table; 8] = [
+const SHAPES: [fn(&Table, &Table) -> Table; 11] = [
     joined,
     |cards, _| joined(cards, cards),
     |cards, owners| joined(&joined(cards, owners), owners),
@@ -53,6 +57,19 @@ const SHAPES: [fn(&Table, &Table) -> Table; 8] = [
     |cards, _| {
         let by_value = cards.to_stream().map(|key, value| (value.unwrap_or(0) % 8, *key));
         joined(cards, &by_value.to_table())
+    },
+    // The first of two updates changes the foreign key, so the join may subscribe again.
+    |cards, owners| {
+        let updates = cards.to_stream().flat_map_values(|value| twice(*value));
+        joined(&updates.to_table(), owners)
+    },
+    |cards, owners| {
+        let updates = cards.to_stream().flat_map_values(|value| twice(*value));
+        joined(&updates.repartition().to_table(), owners)
+    },
+    |cards, owners| {
+        let [first, second] = [0, 1].map(|n| cards.to_stream().map_values(move |value| twice(*value)[n]));
+        joined(&first.merge(&second).to_table(), owners)
     },
     |cards, owners| {
         let expiring = Materialized::<i64, i64>::named("expiring").ttl(millis(7));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use crate::{
     engine::{BoxError, Children, ProcessResult, Receiver, Record, TaskContext, Upcoming},
     stream::{KStream, Named},
+    topology::node::Role,
 };
 
 struct FlatMapValues<F, K, V2> {
@@ -257,7 +258,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         V2: 'static,
     {
         let function = Arc::new(function);
-        self.chain(
+        self.chain_as(
+            Role::FlatMapValues,
             self.next_name(named, "KSTREAM-FLATMAPVALUES-"),
             self.new_value(),
             move |scope, children| FlatMapValues {

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     engine::{Children, NodeScope, Receiver, port},
     serde::SharedSerde,
-    topology::{BuilderRef, GraphId, GraphNode, TopologyWriter},
+    topology::{BuilderRef, GraphId, GraphNode, TopologyWriter, node::Role},
 };
 
 pub(crate) use crate::engine::factory::factory;
@@ -106,12 +106,24 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         V2: 'static,
         N: Receiver<K, V> + 'static,
     {
+        self.chain_as(Role::Other, name, derived, make)
+    }
+
+    #[track_caller]
+    pub(crate) fn chain_as<K2: 'static, V2: 'static, N: Receiver<K, V> + 'static>(
+        &self,
+        role: Role,
+        name: Arc<str>,
+        derived: Derived<K2, V2>,
+        make: impl Fn(&mut NodeScope<'_>, Children<K2, V2>) -> N + Send + Sync + 'static,
+    ) -> KStream<K2, V2> {
         let factory = factory(move |scope| {
             let children = scope.children()?;
             Ok(port(make(scope, children)))
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());
+            writer.set_role(name, role);
         };
         let mut node = GraphNode::new(name.clone(), write);
         node.key_changing = derived.key_changing;

@@ -125,6 +125,8 @@ pub(crate) enum Role {
     ToStream,
     /// Makes a table of a stream, which no topic can fill again.
     ToTable,
+    /// Can forward several records with the key of one.
+    FlatMapValues,
     /// Computes rolling features.
     Rolling,
     /// Keeps the IDs or the replies of requests, which expire whatever the order of its records.

@@ -36,7 +36,7 @@ pub struct Lane {
     pub topics: Vec<TopicRef>,
     /// Its sub-topology has due work, async calls or a processor of the user.
     pub acts_on_time: bool,
-    /// Its records affect only their own keys: no operator also gets those of another lane, and its only repartition topics
+    /// Each record updates only its own key, once: no operator also gets those of another lane, and its only repartition topics
     /// are those in which a foreign-key join subscribes.
     pub is_separate: bool,
 }
@@ -172,6 +172,8 @@ struct Source {
     subtopology: u32,
     topics: Vec<TopicRef>,
     acts_on_time: bool,
+    /// One record can reach a node more than once.
+    multiplies: bool,
     nodes: BTreeSet<usize>,
     stores: BTreeSet<Arc<str>>,
     sinks: Vec<TopicRef>,
@@ -206,7 +208,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
         let subscribes = |sink: &TopicRef| sink.name().to_lowercase().contains("-subscription-registration-");
-        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes);
+        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.multiplies;
         plan.sources.extend_from_slice(&source.topics);
     }
     for topic in &plan.sources {
@@ -262,7 +264,12 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
             .iter()
             .filter(takes_part)
             .find(|s| s.nodes.contains(&index))?;
+        let multiplies = |node: &Node| {
+            let paths = node.parents.iter().filter(|n| **n == index || below.contains(n));
+            node.role == Role::FlatMapValues || paths.count() > 1
+        };
         Some(Source {
+            multiplies: below.iter().any(|n| multiplies(&nodes[*n])),
             subtopology: part.id,
             acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),

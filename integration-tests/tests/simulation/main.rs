@@ -326,6 +326,11 @@ fn a_repartition_partition_with_only_markers_does_not_prevent_a_move() {
 }
 
 #[test]
+fn no_row_of_a_replay_overtakes_a_repeated_subscription() {
+    run_without_failure(3_435_973_845_572..3_435_973_845_573);
+}
+
+#[test]
 fn a_rollback_is_compared_with_a_version_that_has_only_just_started() {
     run_without_failure(3_985_729_653_275..3_985_729_653_276);
 }
