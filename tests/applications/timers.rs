@@ -179,6 +179,32 @@ async fn overdue_wall_clock_timers_wait_for_the_backlog_and_its_async_calls() {
 }
 
 #[tokio::test]
+async fn wall_clock_timers_keep_up_with_a_backlog() {
+    let (cluster, dir) = (cluster(1), tempdir().unwrap());
+    let topology = topology(|_, input| {
+        let events = input.process_keyed("t", |_: &mut i64, event, out| match event {
+            KeyedEvent::Record(_) => {
+                std::thread::sleep(millis(2));
+                out.set_timer("due", At::WallClock(5));
+                out.emit(0_i64);
+            }
+            KeyedEvent::Timer(_) => out.emit(1),
+        });
+        events.to("out");
+    });
+    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    // Timers wait for the input that a task finds at its start.
+    write(&cluster, "in", keys(1, 0));
+    until("timers fire", || values(&cluster, "").len() == 2).await;
+    write(&cluster, "in", keys(1_000, 1));
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    until("all timers have fired", || values(&cluster, "").len() == 2_002).await;
+    let events: Vec<(String, i64)> = cluster.read("out", StringSerde, I64Serde).unwrap();
+    let after_the_backlog = events.iter().rev().take_while(|(_, event)| *event == 1).count();
+    assert!(after_the_backlog < 400, "{after_the_backlog} timers had to wait");
+}
+
+#[tokio::test]
 async fn a_promoted_standby_serves_and_fires_the_timers() {
     let (cluster, dirs) = (cluster(2), [tempdir().unwrap(), tempdir().unwrap()]);
     let topology = topology(|_, input| timeouts(&input, Keyed::named("t").ttl(seconds(1)), in_a_second));

@@ -37,6 +37,7 @@ pub(super) struct Round<'a> {
     pace: &'a dyn Pace,
     stop: &'a StopFlags,
     seen: u64,
+    length: Duration,
     ends_at: Duration,
     /// The number of records that it may still process.
     room: usize,
@@ -51,6 +52,7 @@ impl<'a> Round<'a> {
             pace,
             stop,
             seen: 0,
+            length,
             ends_at: now.elapsed + length,
             room,
             at: now.elapsed,
@@ -80,6 +82,13 @@ impl<'a> Round<'a> {
     pub(super) fn has_time(&mut self) -> bool {
         self.advance(self.pace.now());
         !self.is_over
+    }
+
+    /// Like `has_time`, with the length of a round counted from now. On a backlog, records use up every round, which would
+    /// leave time for only one wall-clock timer or expiry per turn.
+    pub(super) fn own_budget(&mut self) -> impl FnMut() -> bool {
+        let ends_at = self.at + self.length;
+        move || self.has_time() || (self.at < ends_at && !self.stop.requested())
     }
 
     fn advance(&mut self, at: Duration) {
