@@ -79,7 +79,7 @@ impl Columns {
         let required = |given: &Option<String>, usual, flag: &str| {
             given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
                 // Without a header, the names are a payment, which must not be printed.
-                if names.iter().any(|name| name.parse::<f64>().is_ok()) {
+                if names.iter().any(|name| is_value(name)) {
                     return format!(
                         "no column has a usual name for the {flag}; add a header row, or `--{flag} COLUMN`"
                     );
@@ -95,6 +95,12 @@ impl Columns {
             label: self.label.clone().or_else(|| recognize(names, LABEL)),
         })
     }
+}
+
+/// Matches an amount in any notation, and a time or card number.
+fn is_value(name: &str) -> bool {
+    let digits = name.bytes().filter(u8::is_ascii_digit).count();
+    digits >= 6 || (digits > 0 && !name.contains(char::is_alphabetic))
 }
 
 fn recognize(names: &[String], usual: &[&str]) -> Option<String> {
@@ -119,6 +125,26 @@ impl fmt::Display for Chosen {
         match &self.label {
             Some(label) => write!(f, " --label {label:?}"),
             None => write!(f, " (add --label COLUMN for precision and recall)"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_lists_a_header_but_not_a_payment() {
+        let columns = Columns {
+            time: None,
+            card: None,
+            amount: None,
+            label: None,
+        };
+        let error = |second: &str| columns.choose(&["ann".to_owned(), second.to_owned()]).err().unwrap();
+        assert!(error("V28").contains("ann, V28"));
+        for value in ["7.5", "7,50", "$1,200", "2025-03-04T10:00:00Z"] {
+            assert!(!error(value).contains("ann"), "{value}");
         }
     }
 }
