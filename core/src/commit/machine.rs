@@ -10,6 +10,7 @@ use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
 use crate::{
     cluster::{ClusterError, ErrorClass, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId, Step},
     failpoint::fail_point,
+    mutants::{Mutant, is_injected},
 };
 
 /// The result of a commit.
@@ -249,6 +250,7 @@ impl CommitMachine {
                 self.enter(State::Idle);
                 return Some(CommitStep::Done(Outcome::Failed(error)));
             }
+            Recovery::ReadBack if is_injected(Mutant::UnknownIsCommitted) => self.after = After::Committed,
             Recovery::ReadBack => self.after = After::ReadBack(error),
             Recovery::Abort => self.after = After::Aborted(error),
             Recovery::Migrate => self.after = After::Migrated(error),

@@ -27,6 +27,7 @@ struct Mutation {
     count: u64,
     /// The recovery bound, which can be short because the scenario is expected to fail.
     within: Duration,
+    librdkafka: bool,
 }
 
 #[cfg(feature = "mutants")]
@@ -37,6 +38,7 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
         first,
         count,
         within: MUTATION_RECOVERY_BOUND,
+        librdkafka: false,
     }
 }
 
@@ -56,7 +58,11 @@ const MUTATIONS: [Mutation; 15] = [
         ..mutation("FencedIsRetried", "R10", 1, 1)
     },
     mutation("UnknownIsCommitted", "R21", 1, 1),
-    mutation("ReuseProducer", "R22", 0, 1),
+    // The native client gets a new epoch for each transaction (KIP-890), which makes this bug harmless.
+    Mutation {
+        librdkafka: true,
+        ..mutation("ReuseProducer", "R22", 0, 1)
+    },
     mutation("StateBeforeCommit", "R33", 0, 2),
     mutation("NoSeekBack", "R33", 0, 2),
     mutation("RestoredTooHigh", "R34", 0, 1),
@@ -67,6 +73,9 @@ const MUTATIONS: [Mutation; 15] = [
 ];
 #[cfg(feature = "mutants")]
 const MUTATION_RECOVERY_BOUND: Duration = Duration::from_secs(30);
+/// A fault can miss a bug. For example, the changelog records that a wrong checkpoint skips may be overwritten by later ones.
+#[cfg(feature = "mutants")]
+const MUTATION_ATTEMPTS: u32 = 5;
 
 fn main() -> ExitCode {
     tracing_subscriber::fmt()
@@ -137,6 +146,9 @@ fn run(options: &Options) -> Attempt<bool> {
     if options.librdkafka {
         world.use_librdkafka();
     }
+    if options.operators {
+        world.use_operators();
+    }
     let outcomes = run_all(&mut world, &scenarios, options, begin, limit)?;
     let text = document(&facts(options, &outcomes, begin), &outcomes);
     println!("\n{text}");
@@ -174,6 +186,9 @@ fn facts(options: &Options, outcomes: &[Outcome], begin: Instant) -> RunFacts {
     if options.librdkafka {
         command.push_str(" --librdkafka");
     }
+    if options.operators {
+        command.push_str(" --operators");
+    }
     let _ = write!(command, " --seed {}", options.seed);
     let injected: u64 = outcomes.iter().map(|o| o.injected).sum();
     let full: u64 = outcomes.iter().map(|o| o.full_count).sum();
@@ -207,9 +222,14 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             first,
             count,
             within,
+            librdkafka,
         } = **mutation;
         let scenario = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such scenario")?;
         world.set_recovery_bound(within);
+        world.use_native_client();
+        if librdkafka {
+            world.use_librdkafka();
+        }
         if !controls.contains(&(id, first, count)) {
             let outcome = scenario.run_from(world, first, count);
             let violation = outcome.violations.first();
@@ -221,16 +241,18 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             controls.push((id, first, count));
         }
         world.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
-        let outcome = scenario.run_from(world, first, count);
+        let detected = (1..=MUTATION_ATTEMPTS).find_map(|attempt| {
+            let violations = scenario.run_from(world, first, count).violations;
+            Some((attempt, violations.into_iter().next()?))
+        });
         world.set_environment(&[]);
-        match outcome.violations.first() {
-            Some(violation) => println!(
-                "  {mutant}: {id} failed as expected, {} violations: {violation}",
-                outcome.violations.len()
-            ),
+        match &detected {
+            Some((attempt, violation)) => {
+                println!("  {mutant}: {id} failed as expected in attempt {attempt}: {violation}")
+            }
             None => println!("  {mutant}: {id} DID NOT DETECT IT"),
         }
-        all &= !outcome.violations.is_empty();
+        all &= detected.is_some();
         println!(
             "    {} of {}, {:.1} min so far",
             index + 1,

@@ -29,6 +29,9 @@ const BROKER_RESTARTED: &str = "a broker that had given up a group it coordinate
 const MAX_REPEATS: u64 = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
+/// These scenarios never use the chain of operators. They count the records of the repartition topic, write records that
+/// are not sequence numbers, or rely on a single changelog.
+const COUNT_ONLY: [&str; 4] = ["R05", "R06", "R35", "R38"];
 
 /// The configuration of a scene.
 #[derive(Clone, Debug)]
@@ -102,6 +105,9 @@ impl Execution<'_> {
             instances: Vec::new(),
             options,
         };
+        if self.world.operators && !COUNT_ONLY.contains(&self.outcome.id) {
+            scene.arguments.push("--operators".to_owned());
+        }
         for index in 0..scene.options.instances {
             scene.start(index, &[])?;
         }

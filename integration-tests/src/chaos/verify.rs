@@ -115,7 +115,7 @@ fn internal(observer: &Observer, id: &str, suffix: &str) -> Attempt<Vec<String>>
 
 /// Checks that the last changelog value of each key equals the fold's.
 fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcome) -> Attempt {
-    let topics = internal(observer, id, "-changelog")?;
+    let topics = internal(observer, id, "-counts-changelog")?;
     if topics.is_empty() {
         outcome.violation("there is no changelog to compare");
     }
@@ -148,6 +148,8 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
 fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
     let id = expected.application_id;
     let mut topics = internal(observer, id, "-repartition")?;
+    // An ordered topic receives markers without input, so it is never at rest.
+    topics.retain(|topic| !topic.starts_with(&format!("{id}-ordered-")));
     topics.push(format!("{id}-in"));
     for topic in topics {
         let mut committed = Vec::new();

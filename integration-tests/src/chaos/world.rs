@@ -34,6 +34,8 @@ pub struct World {
     pub(super) environment: Vec<(String, String)>,
     /// Arguments of every application process.
     pub(super) arguments: Vec<String>,
+    /// Whether scenarios use the chain of operators if they can.
+    pub(super) operators: bool,
     /// The time allowed for the application to recover from a fault.
     pub(super) recovery_bound: Duration,
     /// The read position in each broker's log file.
@@ -93,6 +95,7 @@ impl World {
             app: app.to_owned(),
             environment: Vec::new(),
             arguments: Vec::new(),
+            operators: false,
             recovery_bound: RECOVERY_BOUND,
             dir: Some(tempfile::Builder::new().prefix("millstream-chaos-").tempdir()?),
             logs_read: [LogPosition::default(); BROKERS],
@@ -117,6 +120,16 @@ impl World {
     /// Makes new application processes produce and consume with librdkafka.
     pub fn use_librdkafka(&mut self) {
         self.arguments.push("--librdkafka".to_owned());
+    }
+
+    /// Reverts [`use_librdkafka`](Self::use_librdkafka).
+    pub fn use_native_client(&mut self) {
+        self.arguments.retain(|argument| argument != "--librdkafka");
+    }
+
+    /// Makes new applications pass their records through an ordered chain of stateful operators before counting them.
+    pub fn use_operators(&mut self) {
+        self.operators = true;
     }
 
     /// Overrides [`RECOVERY_BOUND`], so that a scenario that is expected to fail ends sooner.

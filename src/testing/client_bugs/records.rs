@@ -3,9 +3,8 @@
 use super::{offsets, restores};
 use crate::{
     cluster::{
-        Consumer, ConsumerConfig, ErrorClass, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord,
-        ReadFailures, RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId,
-        TopicPartition,
+        Consumer, ConsumerConfig, Fetched, GroupIdentity, OffsetToCommit, Producer, ProducerRecord, ReadFailures,
+        RecordBatch, RecordSize, RefusedRecord, Result, Sent, StartOffset, Step, TopicHandle, TopicId, TopicPartition,
     },
     dsl::engine::RawRecord,
     mutants::{Mutant, is_injected},
@@ -59,12 +58,7 @@ impl Producer for BuggyProducer {
     }
 
     fn poll_commit(&mut self, committed: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
-        match self.0.poll_commit(&offsets(committed), group) {
-            Err(error) if error.class == ErrorClass::Unknown && is_injected(Mutant::UnknownIsCommitted) => {
-                Ok(Step::Done(()))
-            }
-            committed => committed,
-        }
+        self.0.poll_commit(&offsets(committed), group)
     }
 
     fn is_settled(&self) -> bool {

@@ -20,6 +20,9 @@ pub(crate) struct Options {
     /// Use librdkafka instead of the native client.
     #[arg(long)]
     pub(crate) librdkafka: bool,
+    /// Add ordering, deduplication, rolling features, timers, a TTL and async calls to the application.
+    #[arg(long)]
+    pub(crate) operators: bool,
     /// The seed of all random choices.
     #[arg(long, default_value_t = 1)]
     pub(crate) seed: u64,
@@ -36,6 +39,6 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) list: bool,
     /// Run mutation tests: each scenario must pass without its injected bug and fail with it.
-    #[arg(long, alias = "teeth")]
+    #[arg(long, alias = "teeth", conflicts_with = "operators")]
     pub(crate) mutants: bool,
 }

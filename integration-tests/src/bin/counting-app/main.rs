@@ -5,6 +5,8 @@
 //! through a repartition topic. A lost, duplicated or reordered record then permanently invalidates the count of its
 //! key. The values `!error`, `!panic` and `!hang` make user code fail in that way.
 
+mod operators;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,6 +38,9 @@ struct Args {
     exactly_once: bool,
     #[arg(long)]
     sequenced: bool,
+    /// Order the repartition topic, and pass the records through further stateful operators.
+    #[arg(long, requires = "sequenced")]
+    operators: bool,
     #[arg(long)]
     client_id: Option<String>,
     #[arg(long, default_value_t = 10_000)]
@@ -116,7 +121,7 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
         } else {
             TimestampExtractor::Record
         };
-        builder
+        let mut values = builder
             .stream::<String, String>(Consumed::topic(args.input.as_str()).timestamps(timestamps))
             .try_map_values(move |value| {
                 if !takes.is_zero() {
@@ -124,7 +129,12 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
                 }
                 user_code(value, patched)
             })
-            .select_key(|key: &String, _| key.clone())
+            .select_key(|key: &String, _| key.clone());
+        if args.operators {
+            builder.event_time(EventTime::ordered());
+            values = operators::chain(&values);
+        }
+        values
             .group_by_key()
             .aggregate_with(
                 || 0_i64,
@@ -182,7 +192,12 @@ async fn start(builder: KafkaStreamsBuilder, args: &Args) -> Result<KafkaStreams
     }
     let properties = args.property.iter().filter_map(|p| p.split_once('='));
     let properties: Vec<_> = properties.map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
-    let cluster = millstream::cluster::kafka::KafkaCluster::connect(&args.bootstrap, &properties)?;
+    let client = if args.librdkafka {
+        Client::Rdkafka
+    } else {
+        Client::Native
+    };
+    let cluster = millstream::cluster::kafka::KafkaCluster::connect_with(client, &args.bootstrap, &properties)?;
     let mistaken = millstream::testing::Mistaken::new(cluster);
     Ok(builder.start_on(mistaken, topology(args)?).await?)
 }

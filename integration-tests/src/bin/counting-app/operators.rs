@@ -1,0 +1,83 @@
+//! A chain of stateful operators that forwards each key's sequence numbers unchanged, as long as their state is right.
+//!
+//! An operator with wrong state loses, repeats or replaces a number, which invalidates the count downstream.
+use millstream::prelude::*;
+
+type Numbers = KStream<String, i64>;
+
+/// No record has this sequence number.
+const WRONG: i64 = -1;
+
+pub(crate) fn chain(values: &KStream<String, String>) -> KStream<String, String> {
+    let numbers = values.map_values(|value| value.parse().unwrap_or(WRONG)).repartition();
+    let stages = [
+        deduplicate,
+        rolling,
+        event_time_timers,
+        ttl,
+        async_calls,
+        wall_clock_timers,
+    ];
+    let numbers = stages.iter().fold(numbers, |numbers, stage| stage(&numbers));
+    numbers.map_values(i64::to_string)
+}
+
+fn checked(number: i64, expected: i64) -> i64 {
+    if number == expected { number } else { WRONG }
+}
+
+/// Each record repeats its predecessor, which usually belongs to an earlier transaction.
+fn deduplicate(numbers: &Numbers) -> Numbers {
+    let repeated = numbers.flat_map_values(|number| [(number - 1).max(0), *number]);
+    repeated.deduplicate_with(|key, number| format!("{key} {number}"), days(1), "once")
+}
+
+fn rolling(numbers: &Numbers) -> Numbers {
+    let mut features = Rolling::<i64>::named("features");
+    let [count] = features.count("count", [days(1)]);
+    let check = move |number: &i64, all: &Features| checked(*number, all[count] - 1);
+    numbers.group_by_key().rolling(features, check)
+}
+
+/// The timer of each record must fire once, before the key's next record.
+fn event_time_timers(numbers: &Numbers) -> Numbers {
+    numbers.process_keyed("fired", |fired: &mut i64, event, out| match event {
+        KeyedEvent::Record(number) => {
+            out.emit(checked(*number, *fired));
+            out.timer_in("next", millis(50));
+        }
+        KeyedEvent::Timer(_) => *fired += 1,
+    })
+}
+
+/// The records of a key are at least 120 ms apart, so each finds the state of its predecessor expired.
+fn ttl(numbers: &Numbers) -> Numbers {
+    let expiring = Keyed::<String, i64>::named("expiring").ttl(millis(50));
+    numbers.process_keyed(expiring, |unexpired: &mut i64, event, out| {
+        if let KeyedEvent::Record(number) = event {
+            out.emit(if *unexpired == 0 { *number } else { WRONG });
+            *unexpired += 1;
+        }
+    })
+}
+
+/// Calls complete out of order, and many are pending at each commit.
+fn async_calls(numbers: &Numbers) -> Numbers {
+    let echo = |call: Call<String, i64>| async move {
+        tokio::time::sleep(millis(if call.value % 8 == 0 { 200 } else { 1 })).await;
+        Ok::<_, BoxError>(call.value)
+    };
+    numbers.map_values_async(echo, Async::named("echo").concurrency(256).timeout(minutes(10)))
+}
+
+/// Each timer releases one held number, so a lost timer shows as a missing result.
+fn wall_clock_timers(numbers: &Numbers) -> Numbers {
+    let queues = Keyed::<String, Vec<i64>>::named("held").value_serde(json());
+    numbers.process_keyed(queues, |held: &mut Vec<i64>, event, out| match event {
+        KeyedEvent::Record(number) => {
+            held.push(*number);
+            out.set_timer(&number.to_string(), At::WallClock(out.wall_clock_ms() + 150));
+        }
+        KeyedEvent::Timer(_) => out.emit(if held.is_empty() { WRONG } else { held.remove(0) }),
+    })
+}
