@@ -2,6 +2,25 @@
 use super::{cell::Cell, settings::Settings, shape::Shape, source::Source};
 use crate::{VALUE_COLUMN, problem::Problem};
 
+/// An error lists at most this many columns.
+const LISTED_COLUMNS: usize = 40;
+
+/// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
+/// not reach a log. Not a stable interface.
+///
+/// A row has a time or a number. Names such as `V1` are no numbers, and a name that `is_known` shows that there is a header.
+#[doc(hidden)]
+pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
+    let has_long_number = |name: &String| name.bytes().filter(u8::is_ascii_digit).count() >= 6;
+    let has_number = |name: &String| {
+        let mut words = name.split(|c: char| !c.is_alphanumeric() && c != '_');
+        words.any(|word| word.starts_with(char::is_numeric))
+    };
+    let is_header = names.iter().any(|name| is_known(name)) || !names.iter().any(has_number);
+    let listed = names[..names.len().min(LISTED_COLUMNS)].join(", ");
+    (is_header && !names.iter().any(has_long_number)).then(|| listed.replace(char::is_control, " "))
+}
+
 /// Compares names without regard to case, spaces and punctuation.
 pub(super) fn same_name(a: &str, b: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = char> {

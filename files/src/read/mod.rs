@@ -28,6 +28,7 @@ use millstream::{
 };
 use serde::de::DeserializeOwned;
 
+pub use self::binding::list_columns;
 use self::{
     merge::Merge,
     settings::Settings,
@@ -262,6 +263,13 @@ impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInpu
 
     fn order(&self) -> RowOrder {
         self.order
+    }
+
+    fn rewind(&mut self) -> bool {
+        self.files = None;
+        // A pipe would block, or continue with other rows.
+        self.paths()
+            .is_ok_and(|paths| paths.iter().all(|(path, _)| path.is_file()))
     }
 }
 

@@ -5,7 +5,7 @@ use millstream::replay::{InputError, Row};
 use serde::de::DeserializeOwned;
 
 use super::{
-    binding::{Binding, Bindings},
+    binding::{Binding, Bindings, list_columns, same_name},
     cell::Cell,
     csv::CsvSource,
     deserializer::{CellDeserializer, Entries, RowDeserializer},
@@ -14,9 +14,6 @@ use super::{
     shape::Shape,
 };
 use crate::{format::Format, problem::Problem, time::TimeParser};
-
-/// An error lists at most this many columns.
-const LISTED_COLUMNS: usize = 40;
 
 /// A cursor over the rows of one file.
 pub(super) trait Source: Send {
@@ -153,7 +150,7 @@ impl Reader {
         decoder: &Decoder<V, K>,
     ) -> Result<Option<Row<K, V>>, InputError> {
         let row = self.decode(decoder);
-        row.map_err(|problem| self.explained(problem).in_input(self.position()))
+        row.map_err(|problem| self.explained(problem, &decoder.settings).in_input(self.position()))
     }
 
     fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, Problem> {
@@ -171,24 +168,21 @@ impl Reader {
     }
 
     /// Turns errors about fields into errors about the file's columns.
-    fn explained(&self, mut problem: Problem) -> Problem {
+    fn explained(&self, mut problem: Problem, settings: &Settings) -> Problem {
         let names = self.source.names();
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
-            let listed = names[..names.len().min(LISTED_COLUMNS)].join(", ");
-            // A row has a time, and must not reach a log.
-            if names
-                .iter()
-                .any(|name| name.bytes().filter(u8::is_ascii_digit).count() >= 6)
-            {
-                return Problem::setting(
+            let expected = settings.expected_names();
+            let is_known = |name: &str| expected.iter().any(|other| same_name(name, other));
+            return match list_columns(names, is_known) {
+                Some(listed) => Problem::setting(
+                    format!("there is no column `{name}`; the columns are {listed}"),
+                    "give the column's name (`column`), or make the field optional",
+                ),
+                None => Problem::setting(
                     format!("there is no column `{name}`, and the header looks like a row of data"),
                     "add a header line, or give the column's name (`column`)",
-                );
-            }
-            return Problem::setting(
-                format!("there is no column `{name}`; the columns are {listed}"),
-                "give the column's name (`column`), or make the field optional",
-            );
+                ),
+            };
         }
         for (field, binding) in self.bindings.iter().flat_map(|bindings| &bindings.fields) {
             if let Binding::Column(index) | Binding::Text(index) = binding

@@ -79,6 +79,19 @@ fn wrong_columns_end_the_input() {
 }
 
 #[test]
+fn first_row_of_a_file_without_a_header_is_not_in_the_error() {
+    let folder = Folder::new();
+    for row in ["ann;7,50", "ann;7 EUR", "ann,1e3", "ann\t$7", "ann|4 March|7.5"] {
+        let error = read(folder.payments("p.csv", format!("{row}\n{row}\n"))).fatal.unwrap();
+        assert!(error.contains("header") && !error.contains("ann"), "{error}");
+    }
+    let numbered = folder.payments("p.csv", "V1,V2,spent_30d\n1,0,2\n");
+    fails(numbered, &["the columns are V1, V2, spent_30d"]);
+    let partly_known = folder.payments("p.csv", "card_id,at,30 day sum\n1,0,2\n");
+    fails(partly_known, &["the columns are card_id, at, 30 day sum"]);
+}
+
+#[test]
 fn truncated_files_are_errors() {
     let folder = Folder::new();
     let csv = "card_id,at,amount,note\n1,0,2,\"a\"\n";

@@ -78,14 +78,12 @@ impl Columns {
     pub(crate) fn choose(&self, names: &[String]) -> Result<Chosen, String> {
         let required = |given: &Option<String>, usual, flag: &str| {
             given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
-                // Without a header, the names are a payment, which must not be printed.
-                if names.iter().any(|name| is_value(name)) {
-                    return format!(
-                        "no column has a usual name for the {flag}; add a header row, or `--{flag} COLUMN`"
-                    );
-                }
-                let names = names.join(", ").escape_debug().to_string();
-                format!("no column has a usual name for the {flag}; add `--{flag} COLUMN` with one of: {names}")
+                let is_known = |name: &str| [TIME, CARD, AMOUNT].iter().any(|usual| is_usual(name, usual));
+                let advice = match millstream_files::list_columns(names, is_known) {
+                    Some(names) => format!("add `--{flag} COLUMN` with one of: {names}"),
+                    None => format!("add a header row, or `--{flag} COLUMN`"),
+                };
+                format!("no column has a usual name for the {flag}; {advice}")
             })
         };
         Ok(Chosen {
@@ -97,22 +95,15 @@ impl Columns {
     }
 }
 
-/// Matches an amount in any notation, and a time or card number.
-fn is_value(name: &str) -> bool {
-    let digits = name.bytes().filter(u8::is_ascii_digit).count();
-    digits >= 6 || (digits > 0 && !name.contains(char::is_alphabetic))
+fn is_usual(name: &str, usual: &[&str]) -> bool {
+    let name = name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
+    let mut prefixes = usual.iter().filter_map(|usual| name.strip_suffix(usual));
+    prefixes.any(|prefix| PREFIXES.contains(&prefix))
 }
 
 fn recognize(names: &[String], usual: &[&str]) -> Option<String> {
-    let is_it = |name: &str, usual: &str| {
-        let name = name.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "");
-        name.strip_suffix(usual)
-            .is_some_and(|prefix| PREFIXES.contains(&prefix))
-    };
-    let mut found = usual
-        .iter()
-        .filter_map(|usual| names.iter().find(|name| is_it(name, usual)));
-    found.next().cloned()
+    let find = |usual: &&str| names.iter().find(|name| is_usual(name, &[usual]));
+    usual.iter().find_map(find).cloned()
 }
 
 impl fmt::Display for Chosen {
