@@ -18,6 +18,7 @@ use super::{
     source::{Source, SourceSettings},
     spool::Spool,
     threads::{ReaderThread, Thread, WriterThread},
+    worker::Failure,
 };
 use crate::{
     application_scope,
@@ -290,7 +291,7 @@ impl Replay {
     fn execute(
         &self,
         resources: &Resources,
-        sources: Vec<Source>,
+        mut sources: Vec<Source>,
         sinks: Vec<(Arc<str>, Box<dyn Sink>)>,
         progress: &Progress,
     ) -> Result<Outcome> {
@@ -306,7 +307,7 @@ impl Replay {
             now_ms: resources.now_ms,
             before: None,
         };
-        thread::scope(|scope| {
+        let outcome = thread::scope(|scope| {
             let (_running, until_closed) = channel::<()>();
             if self.shows_progress {
                 Thread::spawn(scope, resources, "replay-progress".into(), move || {
@@ -314,8 +315,8 @@ impl Replay {
                     Ok(())
                 })?;
             }
-            let readers = sources.into_iter().zip(&progress.sources).map(|(source, progress)| {
-                let settings = settings(&source);
+            let readers = sources.iter_mut().zip(&progress.sources).map(|(source, progress)| {
+                let settings = settings(source);
                 ReaderThread::spawn(scope, resources, (source, settings), progress)
             });
             let writers = sinks
@@ -323,6 +324,13 @@ impl Replay {
                 .map(|sink| WriterThread::spawn(scope, resources, sink, progress));
             let ends = (readers.collect::<Result<_>>()?, writers.collect::<Result<_>>()?);
             Rounds::start(scope, resources, ends, (self.threads, self.round_rows))?.run(self.closes_windows)
+        });
+        outcome.map_err(|Failure { error, stamp }| {
+            let position = |source: &mut Source| source.position_of(stamp?, &settings(source));
+            match sources.iter_mut().find_map(position) {
+                Some(position) => error.after(&position),
+                None => error,
+            }
         })
     }
 }

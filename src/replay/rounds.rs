@@ -13,7 +13,7 @@ use super::{
     sink::Sink,
     spool::{MergedRuns, Run},
     threads::{ReaderThread, WorkerThread, WriterThread},
-    worker::{Job, Status, Worker},
+    worker::{Failure, Job, Status, Worker},
 };
 use crate::{
     dsl::engine::DroppedRecords,
@@ -100,7 +100,7 @@ impl<'scope> Rounds<'scope> {
         })
     }
 
-    pub(super) fn run(mut self, closes_windows: bool) -> Result<Outcome> {
+    pub(super) fn run(mut self, closes_windows: bool) -> std::result::Result<Outcome, Failure> {
         let limit = loop {
             let round = Arc::new(self.read_round()?);
             self.process(&round)?;
@@ -121,7 +121,7 @@ impl<'scope> Rounds<'scope> {
             let (times, finished) = (Vec::new(), stage + 1);
             self.process(&Arc::new(Round { limit, times, finished }))?;
         }
-        self.close()
+        Ok(self.close()?)
     }
 
     /// Returns the lowest stamp among the inputs, its reader, and whether it is for a global store. Such a row precedes
@@ -178,7 +178,7 @@ impl<'scope> Rounds<'scope> {
         })
     }
 
-    fn process(&mut self, round: &Arc<Round>) -> Result<()> {
+    fn process(&mut self, round: &Arc<Round>) -> std::result::Result<(), Failure> {
         let plan = self.plan;
         plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, true))?;
         // Records that have come back through a cycle.
@@ -202,7 +202,7 @@ impl<'scope> Rounds<'scope> {
     }
 
     /// Runs the tasks of these lanes that have records or, in the first pass, may have due work.
-    fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> Result<()> {
+    fn step(&mut self, round: &Arc<Round>, lanes: &[usize], is_first_pass: bool) -> std::result::Result<(), Failure> {
         let (threads, until) = (self.workers.len() + 1, time_of(round.limit));
         let is_long = self.paging.is_long(self.size) || self.resources.always_evicts;
         let mut jobs: Vec<Vec<Job>> = Vec::new();

@@ -81,6 +81,12 @@ pub trait Input: Send + 'static {
     fn order(&self) -> RowOrder {
         RowOrder::Sorted
     }
+
+    /// Goes back to the first row, and returns whether it could. If an operator fails, the replay then reads the input
+    /// again to add the [`position`](Self::position) of the row to the error.
+    fn rewind(&mut self) -> bool {
+        false
+    }
 }
 
 /// A destination of rows. If it is dropped before [`commit`](Self::commit), it must leave nothing that looks complete.

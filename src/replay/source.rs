@@ -26,7 +26,11 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::patterns::Patterns,
     state::{NoChangelog, StateEngine, TaskState},
-    task::{Sticky, order::replay::SourceStamps, partition_of},
+    task::{
+        Sticky,
+        order::replay::{SourceStamps, rank_of},
+        partition_of,
+    },
 };
 
 /// The number of rows between two updates of the progress.
@@ -98,12 +102,12 @@ impl Source {
 
     /// Passes every row to `deliver`, in the order of stamp time, partition and position in the input.
     pub(crate) fn read(
-        mut self,
+        &mut self,
         settings: &SourceSettings,
         progress: &SourceProgress,
         mut deliver: impl FnMut(RawRow<'_>) -> Result<()>,
     ) -> Result<()> {
-        let mut reader = Reader::new(&self, settings)?;
+        let mut reader = Reader::new(self, settings)?;
         let mut sorter = Sorter::new(settings.spool.clone(), settings.sort_bytes);
         let (mut row, mut read, mut delivered) = (Encoded::default(), 0, 0);
         let mut deliver = |row: RawRow<'_>| {
@@ -118,7 +122,7 @@ impl Source {
             match self.input.read(&self.topic, settings.partitions, &mut row) {
                 Ok(true) => {
                     let before = reader.time;
-                    let Some(row) = reader.stamp(&self, &row, settings.before)? else {
+                    let Some(row) = reader.stamp(self, &row, settings.before)? else {
                         read += 1;
                         continue;
                     };
@@ -141,6 +145,21 @@ impl Source {
         self.publish(read, progress)?;
         progress.millionths.store(1_000_000, Relaxed);
         sorter.drain(&mut deliver)
+    }
+
+    /// Returns the position of the row with this stamp. The input is read again, so that no row has to carry its position.
+    pub(super) fn position_of(&mut self, stamp: u128, settings: &SourceSettings) -> Option<String> {
+        if rank_of(stamp) != Some(settings.rank) || !self.input.rewind() {
+            return None;
+        }
+        let (mut reader, mut row) = (Reader::new(self, settings).ok()?, Encoded::default());
+        loop {
+            match self.input.read(&self.topic, settings.partitions, &mut row) {
+                Ok(true) if reader.stamp(self, &row, None).ok()??.stamp == stamp => return Some(self.input.position()),
+                Ok(true) | Err(InputError::BadRow(_)) => {}
+                Ok(false) | Err(InputError::Fatal(_)) => return None,
+            }
+        }
     }
 
     fn publish(&self, read: u64, progress: &SourceProgress) -> Result<()> {
@@ -306,6 +325,7 @@ trait RawInput: Send {
     fn position(&self) -> String;
     fn progress(&self) -> Option<f64>;
     fn order(&self) -> RowOrder;
+    fn rewind(&mut self) -> bool;
 }
 
 struct Typed<I: Input> {
@@ -361,5 +381,9 @@ impl<I: Input> RawInput for Typed<I> {
 
     fn order(&self) -> RowOrder {
         self.input.order()
+    }
+
+    fn rewind(&mut self) -> bool {
+        self.input.rewind()
     }
 }

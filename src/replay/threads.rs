@@ -87,7 +87,7 @@ impl<'scope> ReaderThread<'scope> {
     pub(super) fn spawn(
         scope: &'scope Scope<'scope, '_>,
         resources: &Resources,
-        (source, settings): (Source, SourceSettings),
+        (source, settings): (&'scope mut Source, SourceSettings),
         progress: &'scope SourceProgress,
     ) -> Result<Self> {
         let (sender, chunks) = sync_channel(CHUNKS);

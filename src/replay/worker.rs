@@ -9,7 +9,7 @@ use super::{
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
-    error::Result,
+    error::{Error, Result},
     runtime::{spill::Spill, stream::not_built},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
     task::{
@@ -45,8 +45,21 @@ pub(super) struct Status {
     pub(super) reloaded_rows: u64,
 }
 
+/// The error that ends a replay.
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// The stamp of the record that an operator has failed on. It identifies the input row that led to the record.
+    pub(super) stamp: Option<u128>,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, stamp: None }
+    }
+}
+
 /// The index of a task, and the outcome of its job.
-pub(super) type Done = (usize, Result<(Status, Vec<Batch>)>);
+pub(super) type Done = (usize, std::result::Result<(Status, Vec<Batch>), Failure>);
 
 struct OpenTask {
     task: ReplayTask,
@@ -85,7 +98,9 @@ impl<'a> Worker<'a> {
     pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<Done> {
         let mut done: Vec<Done> = Vec::with_capacity(jobs.len());
         for job in jobs {
-            done.push((job.task, self.run_job(round, job)));
+            let (index, outcome) = (job.task, self.run_job(round, job));
+            let stamp = self.tasks[index].as_ref().and_then(|open| open.task.failed_stamp);
+            done.push((index, outcome.map_err(|error| Failure { error, stamp })));
             if matches!(done.last(), Some((_, Err(_)))) {
                 break;
             }

@@ -122,7 +122,7 @@ impl Reader {
     }
 }
 
-fn read(source: Source, settings: &SourceSettings, progress: &SourceProgress, sender: &SyncSender<Message>) {
+fn read(mut source: Source, settings: &SourceSettings, progress: &SourceProgress, sender: &SyncSender<Message>) {
     let topic = source.topic.clone();
     let cancelled = |_| Error::new(ErrorKind::IllegalState, "the load has ended");
     let outcome = source.read(settings, progress, |row| {

@@ -51,6 +51,39 @@ fn tombstones_delete_rows_of_a_table_and_are_written_as_such() {
 }
 
 #[test]
+fn error_of_an_operator_names_the_file_and_line_of_its_row() {
+    let topology = topology(|builder| {
+        builder.event_time(EventTime::ordered());
+        let (other, cards) = (builder.stream::<String, Card>("other"), builder.stream("in"));
+        let limits = other.merge(&cards).map(|_, card| (card.limit % 5, card.limit));
+        let checked = limits
+            .repartition()
+            .try_map_values(|n| u16::try_from(*n).map(i64::from));
+        checked.to("out");
+    });
+    let folder = Folder::new();
+    let lines = |step: i64| String::from_iter((0..3_000).map(|n| format!("c{},{},{n}\n", n % 7, T + n * step)));
+    // The rows before the failing one are out of order, span lines, or are skipped.
+    let last = format!("\"two\nlines\",{T},1\nc1,{T},none\nc1,{},-1\nc1,{T},1\n", T + 5);
+    folder.file("in/a.csv", format!("card,at,limit\n{}", lines(1)));
+    folder.file("in/b.csv", format!("card,at,limit\n{}{last}", lines(2)));
+    let open = |name| {
+        FileInput::<Card>::open(folder.path(name))
+            .key_column("card")
+            .time_column("at")
+    };
+    for input in [open("in").sort(), open("in").arrival_order()] {
+        let handlers = Handlers {
+            deserialization: std::sync::Arc::new(LogAndContinue),
+            ..Handlers::default()
+        };
+        let replay = Replay::new(&topology).partitions(4).handlers(handlers);
+        let error = replay.input("other", open("in/a.csv")).input("in", input).run();
+        has(&error.unwrap_err().to_string(), &["b.csv, line 3005: ", "operator"]);
+    }
+}
+
+#[test]
 fn feature_that_is_always_null_has_its_type() {
     let topology = topology(|builder| {
         let mut features = Rolling::<i64>::named("card");

@@ -19,6 +19,11 @@ pub fn time_of(stamp: u128) -> i64 {
     Stamp(stamp).time()
 }
 
+/// Returns the rank of the topic that a stamp comes from, or `None` for due work.
+pub fn rank_of(stamp: u128) -> Option<usize> {
+    Stamp(stamp).topic()
+}
+
 /// Returns the lowest stamp that is later than `time`.
 #[inline]
 pub fn stamp_after(time: i64) -> u128 {
@@ -85,6 +90,8 @@ pub struct ReplayTask {
     lanes: Vec<Lane>,
     /// The last time at which the wall clock was advanced in vain.
     idle_tick: i64,
+    /// The stamp of the record that has failed.
+    pub failed_stamp: Option<u128>,
 }
 
 /// Runs between two records, where the stores may commit.
@@ -121,6 +128,7 @@ impl ReplayTask {
             collector,
             lanes,
             idle_tick: -1,
+            failed_stamp: None,
         }
     }
 
@@ -216,13 +224,10 @@ impl ReplayTask {
         }
         graph.follow_stamp(head.stamp.time());
         self.collector.set_stamp((head.stamp.0, lane.number));
-        lane::process(
-            &mut self.inputs[lane.inputs[head.input]],
-            head.stamp,
-            0,
-            graph,
-            &self.name,
-        )?;
+        let input = &mut self.inputs[lane.inputs[head.input]];
+        // The error of a punctuation that follows the record has no offset.
+        lane::process(input, head.stamp, 0, graph, &self.name)
+            .inspect_err(|error| self.failed_stamp = error.context().offset.map(|_| head.stamp.0))?;
         Ok(true)
     }
 

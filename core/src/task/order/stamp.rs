@@ -25,6 +25,11 @@ impl Stamp {
         ((((topic + 1).min(1023) as u64) << 16) | u64::from(partition as u16)) << OFFSET_BITS
     }
 
+    /// Returns the topic of [`origin`](Self::origin), or `None` for due work.
+    pub(super) fn topic(self) -> Option<usize> {
+        ((self.0 as u64 >> (16 + OFFSET_BITS)) as usize).checked_sub(1)
+    }
+
     #[inline]
     pub(super) fn new(time: i64, origin: u64, offset: i64) -> Self {
         let place = origin | (offset as u64 & ((1 << OFFSET_BITS) - 1));
