@@ -8,7 +8,7 @@ use crate::{
     serde::SharedSerde,
     stream::factory,
     table::{
-        KTable,
+        KTable, Planned,
         output::{RowsPlan, WindowPlan},
         view::StoredView,
     },
@@ -261,39 +261,19 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<K, A> {
         let (materialized, initial): (_, Initializer<A>) = (materialized.into(), Arc::new(initial));
-        let (store, planned) = {
-            let mut builder = self.builder.borrow_mut();
-            let store = materialized.store_name(&mut builder, AGGREGATE);
-            let planned = materialized.plan_aggregate(&mut builder, &store, None, None);
-            (store, planned)
-        };
-        let send_old = Rc::new(Cell::new(false));
-        let serdes = planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone()));
-        let view = StoredView {
-            store: store.clone(),
-            serdes: serdes.clone(),
-            send_old: send_old.clone(),
-            versioned: planned.as_ref().is_some_and(|p| p.plan.versioned),
-        };
-        let make = |member: &Rc<dyn Member<K, A>>| -> Option<MadeOperator> {
-            let planned = planned.clone()?;
-            let (member, initial, send_old) = (member.clone(), initial.clone(), send_old.clone());
-            let store = planned.store.clone();
-            let make = move || member.operator(&initial, planned.plan.clone(), send_old.get());
-            Some((store, Box::new(make)))
+        let store = materialized.store_name(&mut self.builder.borrow_mut(), AGGREGATE);
+        let planned = materialized.plan_aggregate(&mut self.builder.borrow_mut(), &store, None, None);
+        let view = StoredView::new(&planned.plan);
+        let make = |member: &Rc<dyn Member<K, A>>| -> MadeOperator {
+            let Planned { plan, store } = planned.clone();
+            let (member, initial, send_old) = (member.clone(), initial.clone(), view.send_old.clone());
+            let make = move || member.operator(&initial, plan.clone(), send_old.get());
+            (store, Box::new(make))
         };
         let name = materialized.operator.name();
         let (node, name) = self.add(name, (&store, None), make, together::<K, A>());
-        KTable {
-            builder: self.builder.clone(),
-            node,
-            sources: Arc::new(BTreeSet::from([name.clone()])),
-            name,
-            key_serde: serdes.as_ref().map(|(key, _)| key.clone()),
-            value_serde: serdes.map(|(_, value)| value),
-            queryable: materialized.name.clone(),
-            view: Rc::new(view),
-        }
+        let sources = Arc::new(BTreeSet::from([name.clone()]));
+        view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 
     /// Aggregates all streams per key and window.
@@ -316,15 +296,11 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let make = |member: &Rc<dyn Member<K, A>>| {
             let (member, initial) = (member.clone(), initial.clone());
             table.operator(move |cut, plan, emission| {
-                member.windowed(
-                    &initial,
-                    cut,
-                    plan,
-                    Emission {
-                        shares_clock,
-                        ..emission
-                    },
-                )
+                let emission = Emission {
+                    shares_clock,
+                    ..emission
+                };
+                member.windowed(&initial, cut, plan, emission)
             })
         };
         let place = (&table.store, Some(table.grace_ms()));
@@ -340,7 +316,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         &self,
         given: Option<&Arc<str>>,
         (store, grace_ms): (&Arc<str>, Option<i64>),
-        make: impl Fn(&Rc<dyn Member<K, A>>) -> Option<MadeOperator>,
+        make: impl Fn(&Rc<dyn Member<K, A>>) -> MadeOperator,
         together: Arc<dyn NodeFactory>,
     ) -> (GraphId, Arc<str>) {
         let mut parents = Vec::new();

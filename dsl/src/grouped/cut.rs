@@ -154,7 +154,7 @@ pub(super) struct WindowedTable<K, A> {
     pub(super) store: Arc<str>,
     cut: Cut<K, A>,
     strategy: EmitStrategy,
-    planned: Option<Planned<WindowPlan<K, A>>>,
+    planned: Planned<WindowPlan<K, A>>,
     queryable: Option<Arc<str>>,
     send_old: Rc<Cell<bool>>,
 }
@@ -191,15 +191,14 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         self.cut.grace_ms()
     }
 
-    /// Returns the store and the operator factory for one stream, or `None` after a missing serde was recorded.
+    /// Returns the store and the operator factory for one stream.
     ///
     /// The operator is created at build time, because a downstream operator may still enable old values.
     pub(super) fn operator(
         &self,
         make: impl Fn(&Cut<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
-    ) -> Option<MadeOperator> {
-        let planned = self.planned.clone()?;
-        let store = planned.store.clone();
+    ) -> MadeOperator {
+        let Planned { plan, store } = self.planned.clone();
         let (cut, strategy, send_old) = (self.cut.clone(), self.strategy, self.send_old.clone());
         let make = move || {
             let emission = Emission {
@@ -207,9 +206,9 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
                 send_old: send_old.get(),
                 shares_clock: false,
             };
-            make(&cut, planned.plan.clone(), emission)
+            make(&cut, plan.clone(), emission)
         };
-        Some((store, Box::new(make)))
+        (store, Box::new(make))
     }
 
     /// Returns the result table of the operators.
@@ -219,18 +218,16 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         (node, name): (GraphId, Arc<str>),
         sources: Arc<std::collections::BTreeSet<Arc<str>>>,
     ) -> KTable<Windowed<K>, A> {
-        let serdes = self.planned.map(|p| (p.plan.key, p.plan.value));
+        let WindowPlan { key, value, .. } = self.planned.plan;
         let Extent { size_ms, sessions, .. } = self.cut.extent();
-        let key_serde = serdes.as_ref().map(|(key, _)| -> SharedSerde<Windowed<K>> {
-            if sessions {
-                Arc::new(SessionWindowedSerde::new(key.clone()))
-            } else {
-                Arc::new(TimeWindowedSerde::new(key.clone(), size_ms))
-            }
-        });
+        let key_serde: SharedSerde<Windowed<K>> = if sessions {
+            Arc::new(SessionWindowedSerde::new(key.clone()))
+        } else {
+            Arc::new(TimeWindowedSerde::new(key.clone(), size_ms))
+        };
         let view = WindowStoredView {
             store: self.store,
-            serdes: serdes.clone(),
+            serdes: (key, value.clone()),
             sessions,
             send_old: self.send_old,
         };
@@ -238,8 +235,8 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
             builder: builder.clone(),
             node,
             name,
-            key_serde,
-            value_serde: serdes.map(|(_, value)| value),
+            key_serde: Some(key_serde),
+            value_serde: Some(value),
             sources,
             queryable: self.queryable,
             view: Rc::new(view),

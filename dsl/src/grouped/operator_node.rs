@@ -9,10 +9,9 @@ use crate::{
 /// A store, and a function that creates its operator's factory at build time.
 pub(super) type MadeOperator = (StoreBuilder, Box<dyn Fn() -> Arc<dyn NodeFactory>>);
 
-/// Creates the node of an operator and its store. `made` is `None` after a missing serde was recorded.
-pub(super) fn operator_node(name: Arc<str>, made: Option<MadeOperator>) -> GraphNode {
+/// Creates the node of an operator and its store.
+pub(super) fn operator_node(name: Arc<str>, (store, make): MadeOperator) -> GraphNode {
     let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-        let Some((store, make)) = &made else { return };
         writer.add_processor(name, parents, make());
         writer.add_store(store.clone(), std::slice::from_ref(name));
     };

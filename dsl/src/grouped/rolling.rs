@@ -48,9 +48,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             builder.argument(&name, problem);
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
-        let made = key.map(|key| features.into_operator(key, Box::new(output)));
+        let (store, factory) = features.into_operator(key, Box::new(output));
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some((store, factory)) = &made else { return };
             writer.add_processor(name, parents, factory.clone());
             writer.set_role(name, Role::Rolling);
             writer.add_store(store.clone(), std::slice::from_ref(name));

@@ -14,7 +14,7 @@ use crate::{
     options::{Grouped, Materialized},
     serde::{I64Serde, SharedSerde},
     stream::KStream,
-    table::{KTable, view::StoredView},
+    table::{KTable, Planned, view::StoredView},
     topology::GraphId,
     window::{EmitStrategy, Windowed},
 };
@@ -477,39 +477,18 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         inherited_value: Option<&SharedSerde<A>>,
     ) -> KTable<K, A> {
         let key = self.key_serde();
-        let (store, name, planned) = {
+        let (name, Planned { plan, store }) = {
             let mut builder = self.stream.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, prefix);
             let name = builder.name_burning(materialized.operator.name(), prefix);
             let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), inherited_value);
-            (store, name, planned)
+            (name, planned)
         };
-        let send_old = Rc::new(Cell::new(false));
-        let view = StoredView {
-            store: store.clone(),
-            serdes: planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone())),
-            send_old: send_old.clone(),
-            versioned: planned.as_ref().is_some_and(|p| p.plan.versioned),
-        };
-        let key_serde = planned.as_ref().map(|p| p.plan.key.clone());
-        let value_serde = planned.as_ref().map(|p| p.plan.value.clone());
-        let null_check = self.null_check();
-        let make = planned.map(|planned| -> MadeOperator {
-            let store = planned.store.clone();
-            let make = move || stream_aggregate(fold.clone(), null_check.clone(), planned.plan.clone(), send_old.get());
-            (store, Box::new(make))
-        });
-        let parent = self.attach(&store, &name, make, None);
-        KTable {
-            builder: self.stream.builder.clone(),
-            node: parent.1,
-            name,
-            key_serde,
-            value_serde,
-            sources: parent.0.sources.clone(),
-            queryable: materialized.name.clone(),
-            view: Rc::new(view),
-        }
+        let view = StoredView::new(&plan);
+        let (null_check, send_old) = (self.null_check(), view.send_old.clone());
+        let make = move || stream_aggregate(fold.clone(), null_check.clone(), plan.clone(), send_old.get());
+        let (parent, node) = self.attach(&name, (store, Box::new(make)), None);
+        view.into_table(&self.stream.builder, (node, name), parent.sources, materialized.name)
     }
 
     /// A table of windowed results.
@@ -532,7 +511,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let null_check = self.null_check();
         let made =
             table.operator(move |cut, plan, emission| cut.operator(null_check.clone(), fold.clone(), plan, emission));
-        let (parent, node) = self.attach(&table.store, &name, made, Some(table.grace_ms()));
+        let (parent, node) = self.attach(&name, made, Some(table.grace_ms()));
         if let Some(late) = self.late.take() {
             connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);
         }
@@ -541,14 +520,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 
     /// Adds the node of an aggregation, after a repartition topic if the key may have changed.
     #[track_caller]
-    fn attach(
-        &self,
-        store: &Arc<str>,
-        name: &Arc<str>,
-        made: Option<MadeOperator>,
-        grace_ms: Option<i64>,
-    ) -> (KStream<K, V>, GraphId) {
-        let parent = self.partitioned(store);
+    fn attach(&self, name: &Arc<str>, made: MadeOperator, grace_ms: Option<i64>) -> (KStream<K, V>, GraphId) {
+        let parent = self.partitioned(&made.0.spec.name);
         let mut node = operator_node(name.clone(), made);
         node.grace_ms = grace_ms;
         let node = self.stream.builder.borrow_mut().add(&[parent.node], node);

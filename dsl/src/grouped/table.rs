@@ -1,10 +1,5 @@
 //! Tables grouped by a new key: `group_by` and its aggregations.
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeSet,
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use crate::{
     engine::BoxError,
@@ -14,7 +9,7 @@ use crate::{
     },
     options::{Grouped, Materialized},
     serde::{GroupedChange, GroupedChangeSerde, I64Serde, SharedSerde},
-    stream::{SinkOptions, TimestampExtractor, sink_factory, source_factory},
+    stream::{Named, SinkOptions, TimestampExtractor, sink_factory, source_factory},
     table::{KTable, view::StoredView},
     topology::{BuilderRef, GraphId, GraphNode, InternalTopic, SinkTarget, SourceTopics, TopologyWriter, UpgradeFrom},
 };
@@ -29,7 +24,9 @@ type Repartitioned = (GraphId, Arc<str>);
 pub struct KGroupedTable<K, V> {
     builder: BuilderRef,
     node: GraphId,
-    grouped: Grouped<K, V>,
+    name: Named,
+    key: SharedSerde<K>,
+    value: SharedSerde<V>,
     /// The repartition topic that all aggregations of a named grouping share.
     repartitioned: Rc<RefCell<Option<Repartitioned>>>,
 }
@@ -38,7 +35,9 @@ impl<K, V> Clone for KGroupedTable<K, V> {
         Self {
             builder: self.builder.clone(),
             node: self.node,
-            grouped: self.grouped.clone(),
+            name: self.name.clone(),
+            key: self.key.clone(),
+            value: self.value.clone(),
             repartitioned: self.repartitioned.clone(),
         }
     }
@@ -127,17 +126,17 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         selector: impl Fn(&K, &V) -> Result<(K2, V2), E> + Send + Sync + 'static,
         grouped: impl Into<Grouped<K2, V2>>,
     ) -> KGroupedTable<K2, V2> {
-        let mut grouped = grouped.into();
+        let grouped = grouped.into();
         let selector: Selector<K, V, K2, V2> = Arc::new(move |k: &K, v: &V| selector(k, v).map_err(Into::into));
         let name = self.next_name(&grouped.name, "KTABLE-SELECT-");
         self.view.enable_old_values(true);
         let mut builder = self.builder.borrow_mut();
-        grouped.key = builder.resolve_serde(&name, grouped.key.as_ref(), None);
-        grouped.value = builder.resolve_serde(&name, grouped.value.as_ref(), None);
-        let serdes = grouped.key.clone().zip(grouped.value.clone());
+        let key = builder.resolve_serde(&name, grouped.key.as_ref(), None);
+        let value = builder.resolve_serde(&name, grouped.value.as_ref(), None);
+        let serdes = (key.clone(), value.clone());
         let versioned = self.view.is_versioned();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some((key, value)) = serdes.clone() else { return };
+            let (key, value) = serdes.clone();
             let combined = writer
                 .config
                 .upgrade_from
@@ -149,7 +148,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         KGroupedTable {
             builder: self.builder.clone(),
             node,
-            grouped,
+            name: grouped.name,
+            key,
+            value,
             repartitioned: Rc::default(),
         }
     }
@@ -305,14 +306,13 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let add: Step<K, V, V> = Arc::new(move |_, v, old| adder(old.ok_or_else(missing)?, v).map_err(Into::into));
         let subtract: Step<K, V, V> =
             Arc::new(move |_, v, old| subtractor(old.ok_or_else(missing)?, v).map_err(Into::into));
-        let value = self.grouped.value.clone();
         let fold = TableFold {
             add,
             subtract,
             first: Some(|value| value),
         };
         // Kafka Streams names the store of a reduction like that of an aggregation.
-        self.add(fold, materialized.into(), AGGREGATE, REDUCE, value.as_ref())
+        self.add(fold, materialized.into(), AGGREGATE, REDUCE, Some(&self.value))
     }
     /// Aggregates per group. `adder` adds a row's new value, and `subtractor` removes its old one.
     ///
@@ -446,46 +446,28 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
                            result: give the TTL to the table before `group_by`";
             builder.argument(&store, problem);
         }
-        let planned = materialized.plan_aggregate(&mut builder, &store, self.grouped.key.as_ref(), inherited_value);
+        let planned = materialized.plan_aggregate(&mut builder, &store, Some(&self.key), inherited_value);
         drop(builder);
         let (parent, source) = self.repartition(&store, sink, source);
-        let send_old = Rc::new(Cell::new(false));
-        let serdes = planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone()));
-        let view = StoredView {
-            store,
-            serdes: serdes.clone(),
-            send_old: send_old.clone(),
-            versioned: planned.as_ref().is_some_and(|p| p.plan.versioned),
-        };
+        let view = StoredView::new(&planned.plan);
+        let send_old = view.send_old.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(planned) = &planned else { return };
-            writer.add_processor(
-                name,
-                parents,
-                table_aggregate(fold.clone(), planned.plan.clone(), send_old.get()),
-            );
+            let factory = table_aggregate(fold.clone(), planned.plan.clone(), send_old.get());
+            writer.add_processor(name, parents, factory);
             writer.add_store(planned.store.clone(), std::slice::from_ref(name));
         };
         let node = self
             .builder
             .borrow_mut()
             .add(&[parent], GraphNode::new(name.clone(), write));
-        KTable {
-            builder: self.builder.clone(),
-            node,
-            name,
-            key_serde: serdes.as_ref().map(|(key, _)| key.clone()),
-            value_serde: serdes.map(|(_, value)| value),
-            sources: Arc::new(BTreeSet::from([source])),
-            queryable: materialized.name.clone(),
-            view: Rc::new(view),
-        }
+        let sources = Arc::new(BTreeSet::from([source]));
+        view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 
     /// The repartition topic: its own, or the one that a named grouping shares.
     #[track_caller]
     fn repartition(&self, store: &Arc<str>, sink: Arc<str>, source: Arc<str>) -> (GraphId, Arc<str>) {
-        if let Some(name) = self.grouped.name.name() {
+        if let Some(name) = self.name.name() {
             if let Some(shared) = self.repartitioned.borrow().clone() {
                 return shared;
             }
@@ -498,9 +480,9 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     #[track_caller]
     fn add_repartition(&self, topic: &str, sink: Arc<str>, source: Arc<str>) -> (GraphId, Arc<str>) {
         let topic = InternalTopic::repartition(&format!("{topic}-repartition"), None);
-        let serdes = self.grouped.key.clone().zip(self.grouped.value.clone());
+        let serdes = (self.key.clone(), self.value.clone());
         let write = move |source: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some((key, value)) = serdes.clone() else { return };
+            let (key, value) = serdes.clone();
             let value: SharedSerde<GroupedChange<V>> = Arc::new(GroupedChangeSerde::new(value));
             let options = SinkOptions {
                 key: key.clone(),

@@ -123,7 +123,7 @@ fn available_serde<T: 'static>(
     if inherited.is_none() && !builder.has_serde::<T>() {
         return None;
     }
-    builder.resolve_serde(name, None, inherited)
+    Some(builder.resolve_serde(name, None, inherited))
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {

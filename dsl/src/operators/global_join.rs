@@ -20,15 +20,14 @@ type Selector<K, V, KT> = Arc<dyn Fn(&K, &V) -> Result<Option<KT>, BoxError> + S
 struct SelectedKey<K, V, KT, VT> {
     node: Arc<str>,
     selector: Selector<K, V, KT>,
-    key: Option<SharedSerde<KT>>,
+    key: SharedSerde<KT>,
     table: Rc<dyn ValueGetter<KT, VT>>,
     is_versioned: bool,
 }
 impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
     fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>> {
         let selected = cx.try_call(&self.node, || (self.selector)(record.key, record.value))?;
-        let null = |key: &KT| self.key.as_ref().is_some_and(|serde| serde.is_null(key));
-        let Some(key) = selected.filter(|key| !null(key)) else {
+        let Some(key) = selected.filter(|key| !self.key.is_null(key)) else {
             return Ok(Found::NoKey);
         };
         if self.is_versioned && cx.versions.lack(record.timestamp) {
@@ -305,8 +304,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             builder.history.versioned_joins.insert(name.clone());
         }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(getter) = getter.clone() else { return };
-            let (selector, key) = (selector.clone(), key.clone());
+            let (getter, selector, key) = (getter.clone(), selector.clone(), key.clone());
             let (joiner, value) = (joiner.clone(), value.clone());
             let factory = factory(move |scope| {
                 let node = scope.name().clone();

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crate::{
     options::Materialized,
     stream::{Consumed, StreamsBuilder},
-    table::{GlobalKTable, getter::store_view},
-    topology::{Builder, GraphNode, SourceTopics, TopologyWriter},
+    table::GlobalKTable,
+    topology::{Builder, GraphNode, TopologyWriter},
 };
 
 use super::table_source::{TopicTable, topic_rows};
@@ -77,29 +77,17 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         consumed: &Consumed<K, V>,
         materialized: &Materialized<K, V>,
     ) -> GlobalKTable<K, V> {
-        let topic = match &consumed.topics {
-            SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
-            _ => None,
-        };
+        let topic = consumed.topics.single();
         if topic.is_none() {
             builder.violation(&self.name, "a global table must be read from one topic");
         }
-        let getter = self
-            .planned
-            .as_ref()
-            .map(|p| store_view(self.store.clone(), p.plan.key.clone(), p.plan.value.clone()).factory);
-        let is_versioned = self.planned.as_ref().is_some_and(|p| p.store.lead_ms.is_some());
+        let (getter, is_versioned) = (self.planned.plan.view().factory, self.planned.store.lead_ms.is_some());
         let (planned, source, make_source) = (self.planned, self.source, self.make_source);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
-            if let (Some(planned), Some(topic), Some(make_source)) = (&planned, &topic, &make_source) {
-                let rows = topic_rows(Some(planned.plan.clone()), false);
-                writer.add_global(
-                    planned.store.clone(),
-                    topic,
-                    (&source, make_source.clone()),
-                    (name, rows),
-                );
-            }
+            let Some(topic) = &topic else { return };
+            let rows = topic_rows(Some(planned.plan.clone()), false);
+            let source = (&source, make_source.clone());
+            writer.add_global(planned.store.clone(), topic, source, (name, rows));
         };
         builder.add(&[Builder::ROOT], GraphNode::new(self.name, write));
         GlobalKTable {

@@ -86,23 +86,20 @@ impl StreamsBuilder {
             let message = "the time of a version must come from its own record: use Consumed::event_time";
             builder.argument(&table.name, message);
         }
-        if let Some(planned) = &mut table.planned {
-            let store = &mut planned.store;
-            let is_persistent = !store.default_backend && store.spec.backend == StoreBackend::Persistent;
-            if is_persistent || !matches!(store.spec.kind, StoreKind::KeyValue { .. }) {
-                let message = "a versioned global table keeps all versions in memory: set only a name and serdes";
-                builder.argument(&table.name, message);
-            }
-            store.spec.kind = StoreKind::Versioned {
-                history_retention_ms: FOREVER_MS,
-                segment_interval_ms: FOREVER_MS,
-            };
-            (store.spec.backend, store.default_backend) = (StoreBackend::InMemory, false);
-            (store.lead_ms, planned.plan.versioned) = (Some(lead_ms), true);
+        let store = &mut table.planned.store;
+        let is_persistent = !store.default_backend && store.spec.backend == StoreBackend::Persistent;
+        if is_persistent || !matches!(store.spec.kind, StoreKind::KeyValue { .. }) {
+            let message = "a versioned global table keeps all versions in memory: set only a name and serdes";
+            builder.argument(&table.name, message);
         }
-        table.make_source = table
-            .make_source
-            .map(|inner| -> Arc<dyn SourceFactory> { Arc::new(Effective { inner, lead_ms }) });
+        store.spec.kind = StoreKind::Versioned {
+            history_retention_ms: FOREVER_MS,
+            segment_interval_ms: FOREVER_MS,
+        };
+        (store.spec.backend, store.default_backend) = (StoreBackend::InMemory, false);
+        (store.lead_ms, table.planned.plan.versioned) = (Some(lead_ms), true);
+        let inner = table.make_source;
+        table.make_source = Arc::new(Effective { inner, lead_ms });
         table.into_global(&mut builder, &consumed, &materialized)
     }
 }

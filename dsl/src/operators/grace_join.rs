@@ -23,48 +23,13 @@ use crate::{
         getter,
     },
     topology::{
-        Builder, StoreBuilder, TopologyWriter,
+        StoreBuilder, TopologyWriter,
         keys::{AnySerde, Content, KeyCodec, KeyFormat},
         manifest::{self, Setting, Settings},
     },
 };
 
 use super::row_join::{RowJoin, SameKey};
-
-/// The build-time definition of a join's grace period and buffer.
-pub(super) struct Grace {
-    store: Arc<str>,
-    grace_ms: i64,
-}
-impl Grace {
-    #[track_caller]
-    pub(super) fn new(builder: &mut Builder, join: &Arc<str>, grace_ms: i64, versioned: bool) -> Self {
-        if !versioned {
-            builder.argument(
-                join,
-                "a join with a grace period needs a table with history: make it versioned",
-            );
-        }
-        Self {
-            store: format!("{join}-Buffer").into(),
-            grace_ms,
-        }
-    }
-    pub(super) fn with_serdes<K, V>(
-        self,
-        (key, value): (SharedSerde<K>, SharedSerde<V>),
-        reuse_key_bytes: bool,
-    ) -> Waiting<K, V> {
-        let Self { store, grace_ms } = self;
-        Waiting {
-            store,
-            grace_ms,
-            reuse_key_bytes: KeyReuse::of(&key, reuse_key_bytes),
-            key,
-            value,
-        }
-    }
-}
 
 /// The buffer and the serdes for its records.
 pub(super) struct Waiting<K, V> {
@@ -74,18 +39,24 @@ pub(super) struct Waiting<K, V> {
     value: SharedSerde<V>,
     reuse_key_bytes: KeyReuse,
 }
-impl<K, V> Clone for Waiting<K, V> {
-    fn clone(&self) -> Self {
+impl<K: 'static, V: 'static> Waiting<K, V> {
+    /// `is_same_serde`: whether the key bytes of the join's input come from the serde `key`.
+    pub(super) fn new(
+        join: &str,
+        grace_ms: i64,
+        key: SharedSerde<K>,
+        value: SharedSerde<V>,
+        is_same_serde: bool,
+    ) -> Self {
         Self {
-            store: self.store.clone(),
-            grace_ms: self.grace_ms,
-            key: self.key.clone(),
-            value: self.value.clone(),
-            reuse_key_bytes: self.reuse_key_bytes,
+            store: format!("{join}-Buffer").into(),
+            grace_ms,
+            reuse_key_bytes: KeyReuse::of(&key, is_same_serde),
+            key,
+            value,
         }
     }
-}
-impl<K: 'static, V: 'static> Waiting<K, V> {
+
     pub(super) fn timing(&self) -> Timing {
         Timing {
             store: self.store.clone(),
@@ -133,7 +104,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
         }
     }
     pub(super) fn open<VT, VR>(
-        &self,
+        self: &Arc<Self>,
         scope: &NodeScope<'_>,
         join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
     ) -> Result<GraceJoin<K, V, VT, VR>, Box<ProcessError>> {
@@ -167,7 +138,7 @@ impl<K: 'static> KeyCodec for BufferedKeys<K> {
 /// A join that buffers its stream records.
 pub(super) struct GraceJoin<K, V, VT, VR> {
     join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
-    waiting: Waiting<K, V>,
+    waiting: Arc<Waiting<K, V>>,
     buffer: Rc<RecordBuffer>,
     clock: Clock,
     /// The time at which nothing was left to release.
@@ -222,7 +193,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             value: value_serde,
             reuse_key_bytes,
             ..
-        } = &self.waiting;
+        } = &*self.waiting;
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
         let key = match record.key_bytes {

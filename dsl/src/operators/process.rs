@@ -336,10 +336,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         mut processing: Processing,
     ) -> KStream<K2, V2> {
         let mut builder = self.builder.borrow_mut();
-        if let Some(name) = processing.timers.take()
-            && let Some(store) = timer_store(&mut builder, &name, self.key_serde.as_ref())
-        {
-            processing.add(store);
+        if let Some(name) = processing.timers.take() {
+            processing.add(timer_store(&mut builder, &name, self.key_serde.as_ref()));
         }
         let role = match processing.is_custom {
             true => Role::Processor(processing.hold.map(whole_millis)),

@@ -119,8 +119,8 @@ impl<K: 'static, V: 'static> MergeRepartition for Shared<K, V> {
             value = value.or_else(|| other.value.clone());
         }
         let names = Names::new(builder, &self.topic);
-        let key = builder.resolve_serde(&names.source, key.as_ref(), None)?;
-        let value = builder.resolve_serde(&names.source, value.as_ref(), None)?;
+        let key = builder.resolve_serde(&names.source, key.as_ref(), None);
+        let value = builder.resolve_serde(&names.source, value.as_ref(), None);
         let topic = InternalTopic::repartition(&names.topic, None);
         let source = names.source.clone();
         let plan = Plan {
@@ -137,7 +137,7 @@ impl<K: 'static, V: 'static> MergeRepartition for Shared<K, V> {
             key: None,
             value: None,
         };
-        let mut node = GraphNode::new(source, write_topic(names, topic, Some(plan)));
+        let mut node = GraphNode::new(source, write_topic(names, topic, plan));
         node.role = Role::Repartition(Rc::new(role));
         Some(node)
     }
@@ -155,10 +155,9 @@ struct Plan<K, V> {
 fn write_topic<K: 'static, V: 'static>(
     names: Names,
     topic: InternalTopic,
-    plan: Option<Plan<K, V>>,
+    plan: Plan<K, V>,
 ) -> impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static {
     move |source, parents, writer| {
-        let Some(plan) = &plan else { return };
         let key = plan.key.clone();
         let drop_null_keys = !writer.kept_null_keys.contains(source);
         let filter = factory(move |scope| {
@@ -216,13 +215,13 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
         key: parts.key.clone().or_else(|| stream.key_serde.clone()),
         value: parts.value.or_else(|| stream.value_serde.clone()),
     };
-    let plan = key.clone().zip(value.clone()).map(|(key, value)| Plan {
-        key,
-        value,
+    let plan = Plan {
+        key: key.clone(),
+        value: value.clone(),
         reuse_key_bytes: parts.key.is_none() && stream.key_serde.is_some(),
         lend_key_bytes: true,
         partitioner: parts.partitioner,
-    });
+    };
     let mut node = GraphNode::new(source.clone(), write_topic(names, topic, plan));
     node.role = Role::Repartition(Rc::new(role));
     let node = builder.add(&[stream.node], node);
@@ -230,8 +229,8 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
         builder: stream.builder.clone(),
         node,
         name: source.clone(),
-        key_serde: key,
-        value_serde: value,
+        key_serde: Some(key),
+        value_serde: Some(value),
         sources: Arc::new(BTreeSet::from([source])),
         repartition_required: false,
     }
@@ -256,7 +255,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         lend_key_bytes: true,
         partitioner: None,
     };
-    let write = write_topic(names, topic, Some(plan));
+    let write = write_topic(names, topic, plan);
     move |parent, writer| {
         writer.kept_null_keys.insert(source.clone());
         writer.added_sources.push(source.clone());

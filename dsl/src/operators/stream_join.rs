@@ -322,13 +322,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             builder: self.builder.clone(),
             node: this.node,
             name: names.merge.clone(),
-            key_serde: key.clone(),
+            key_serde: Some(key.clone()),
             value_serde: None,
             sources: Arc::new(sources.clone()),
             repartition_required: false,
-        };
-        let (Some(key), Some(value), Some(other_value)) = (key, value, other_value) else {
-            return stream;
         };
         // A record's key bytes come from its own stream's serde.
         let reuse = |own: &Option<SharedSerde<K>>| KeyReuse::of(&key, joined.key.is_none() && own.is_some());

@@ -15,7 +15,7 @@ use crate::{
 };
 
 use super::{
-    grace_join::Grace,
+    grace_join::Waiting,
     row_join::{Joiner, RowJoin, SameKey, inner_joiner},
 };
 
@@ -217,9 +217,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = stream.next_name(&joined.name, if left { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" });
         let view = table.view.view();
         let mut builder = stream.builder.borrow_mut();
-        let grace = joined
-            .grace_ms
-            .map(|grace_ms| Grace::new(&mut builder, &name, grace_ms, table.view.is_versioned()));
         let key = joined
             .key
             .clone()
@@ -228,11 +225,15 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let value = joined.value.clone().or_else(|| stream.value_serde.clone());
         let value = value.or_else(|| builder.default_serde::<V>());
         // A buffered record has to be serialized.
-        let waiting = grace.and_then(|grace| {
+        let waiting = joined.grace_ms.map(|grace_ms| {
+            if !table.view.is_versioned() {
+                let problem = "a join with a grace period needs a table with history: make it versioned";
+                builder.argument(&name, problem);
+            }
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
             let reuse_key_bytes = joined.key.is_none() && stream.key_serde.is_some();
-            Some(grace.with_serdes(key.zip(value)?, reuse_key_bytes))
+            Arc::new(Waiting::new(&name, grace_ms, key, value, reuse_key_bytes))
         });
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
         let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();

@@ -44,15 +44,6 @@ struct Rule<K> {
     wait_ms: i64,
     bounds: Bounds,
 }
-impl<K> Clone for Rule<K> {
-    fn clone(&self) -> Self {
-        Self {
-            until: self.until,
-            wait_ms: self.wait_ms,
-            bounds: self.bounds.clone(),
-        }
-    }
-}
 impl<K> Rule<K> {
     fn is_over(&self, totals: BufferTotals) -> bool {
         totals.records > self.bounds.max_records || totals.bytes > self.bounds.max_bytes
@@ -64,15 +55,6 @@ struct Serdes<K, V> {
     value: SharedSerde<V>,
     reuse_key_bytes: KeyReuse,
 }
-impl<K, V> Clone for Serdes<K, V> {
-    fn clone(&self) -> Self {
-        Self {
-            key: self.key.clone(),
-            value: self.value.clone(),
-            reuse_key_bytes: self.reuse_key_bytes,
-        }
-    }
-}
 
 #[derive(Default)]
 struct Buffers {
@@ -83,8 +65,8 @@ struct Buffers {
 
 struct Suppress<K, V> {
     node: Arc<str>,
-    rule: Rule<K>,
-    serdes: Serdes<K, V>,
+    rule: Arc<Rule<K>>,
+    serdes: Arc<Serdes<K, V>>,
     buffer: Rc<SuppressBuffer>,
     children: TableChildren<K, V>,
     clock: Clock,
@@ -247,7 +229,7 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
 /// Reads the table as seen downstream: a key with buffered updates still has its earlier value.
 struct SuppressGetter<K, V> {
     node: Arc<str>,
-    serdes: Serdes<K, V>,
+    serdes: Arc<Serdes<K, V>>,
     buffer: Rc<SuppressBuffer>,
     parent: Rc<dyn ValueGetter<K, V>>,
     buffers: RefCell<Buffers>,
@@ -273,7 +255,7 @@ impl<K, V> ValueGetter<K, V> for SuppressGetter<K, V> {
 struct SuppressView<K, V> {
     parent: KTable<K, V>,
     store: Arc<str>,
-    serdes: Option<Serdes<K, V>>,
+    serdes: Arc<Serdes<K, V>>,
     /// An operator downstream depends on the old values.
     is_retracted: Rc<Cell<bool>>,
 }
@@ -284,7 +266,7 @@ impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {
     }
     fn view(&self) -> Option<View<K, V>> {
         let View { factory, stores } = self.parent.view.view()?;
-        let serdes = self.serdes.clone()?;
+        let serdes = self.serdes.clone();
         let store = self.store.clone();
         let name = store.clone();
         Some(View {
@@ -367,18 +349,18 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         };
         let key = builder.resolve_serde(&name, None, self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, None, self.value_serde.as_ref());
-        let serdes = key.zip(value).map(|(key, value)| Serdes {
+        let serdes = Arc::new(Serdes {
             reuse_key_bytes: KeyReuse::of(&key, self.key_serde.is_some()),
             key,
             value,
         });
         // The value before the buffered updates is the old value of the first one.
         self.view.enable_old_values(true);
-        let rule = Rule {
+        let rule = Arc::new(Rule {
             until: suppressed.until,
             wait_ms,
             bounds: suppressed.bounds,
-        };
+        });
         let is_retracted = Rc::new(Cell::new(false));
         let view = SuppressView {
             is_retracted: is_retracted.clone(),
@@ -387,11 +369,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             serdes: serdes.clone(),
         };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(serdes) = serdes.clone() else { return };
             warn_of_retractions(writer, name, is_retracted.get());
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
             let built = store_builder(&store, &rule).with_keys(keys);
-            writer.add_processor(name, parents, suppress_factory(store.clone(), rule.clone(), serdes));
+            let factory = suppress_factory(store.clone(), rule.clone(), serdes.clone());
+            writer.add_processor(name, parents, factory);
             writer.add_store(built, std::slice::from_ref(name));
         };
         let node = builder.add(&[self.node], GraphNode::new(name.clone(), write));
@@ -426,8 +408,8 @@ fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, is_retracted: bo
 #[track_caller]
 fn suppress_factory<K: 'static, V: 'static>(
     store: Arc<str>,
-    rule: Rule<K>,
-    serdes: Serdes<K, V>,
+    rule: Arc<Rule<K>>,
+    serdes: Arc<Serdes<K, V>>,
 ) -> Arc<dyn NodeFactory> {
     let span_ms = matches!(rule.until, Until::TimeLimit(_)).then_some(rule.wait_ms);
     let timing = Timing {

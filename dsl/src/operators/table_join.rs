@@ -10,13 +10,12 @@ use crate::{
         TaskContext, backfill::TableRole, table_port,
     },
     options::Materialized,
-    serde::SharedSerde,
     store::Queryable,
     stream::factory,
     table::{
         KTable,
-        getter::{GetterFactory, RowOf, ValueGetter, View, store_view},
-        output::{OldValue, Output},
+        getter::{GetterFactory, RowOf, ValueGetter, View},
+        output::{OldValue, Output, RowsPlan},
         view::TableView,
     },
     topology::{GraphNode, TopologyWriter},
@@ -177,9 +176,8 @@ struct JoinView<K, V, VO, VR> {
     right: KTable<K, VO>,
     side: Side,
     joiner: Joiner<V, VO, VR>,
-    stored: Option<(Arc<str>, SharedSerde<K>, SharedSerde<VR>)>,
+    stored: Option<RowsPlan<K, VR>>,
     send_old: Cell<bool>,
-    versioned: bool,
 }
 impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for JoinView<K, V, VO, VR> {
     fn enable_old_values(&self, _force: bool) -> bool {
@@ -189,14 +187,14 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
         true
     }
     fn is_versioned(&self) -> bool {
-        self.versioned
+        self.stored.as_ref().is_some_and(|plan| plan.versioned)
     }
     fn queryable(&self) -> Option<Queryable<K, VR>> {
-        self.stored.as_ref().map(|(store, ..)| Queryable::of(store.clone()))
+        self.stored.as_ref().map(|plan| Queryable::of(plan.store.clone()))
     }
     fn view(&self) -> Option<View<K, VR>> {
-        if let Some((store, key, value)) = self.stored.clone() {
-            return Some(store_view(store, key, value));
+        if let Some(plan) = &self.stored {
+            return Some(plan.view());
         }
         let (left, right) = (self.left.view.view()?, self.right.view.view()?);
         // The order shows in `describe` if two names share a bucket of a Java set.
@@ -532,7 +530,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let other_name = builder.suffixed(given.as_ref(), "-join-other", "KTABLE-JOINOTHER-");
         let planned = wished
             .zip(store)
-            .and_then(|(m, store)| m.plan(&mut builder, &store, self.key_serde.as_ref(), None));
+            .map(|(m, store)| m.plan(&mut builder, &store, self.key_serde.as_ref(), None));
         let versioned = (self.view.is_versioned(), other.view.is_versioned());
         let views = self.view.view().zip(other.view.view());
         let view = Rc::new(JoinView {
@@ -540,11 +538,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             right: other.clone(),
             side,
             joiner: joiner.clone(),
-            stored: planned
-                .as_ref()
-                .map(|p| (p.plan.store.clone(), p.plan.key.clone(), p.plan.value.clone())),
+            stored: planned.as_ref().map(|p| p.plan.clone()),
             send_old: Cell::new(false),
-            versioned: planned.as_ref().is_some_and(|p| p.plan.versioned),
         });
         let key_serde = planned
             .as_ref()

@@ -2,7 +2,7 @@
 //!
 //! A record with a null key is dropped and counted, and a tombstone deletes the row. As in Kafka Streams, out-of-order
 //! updates are applied and logged.
-use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
 use crate::{
     engine::{
@@ -17,7 +17,6 @@ use crate::{
         KTable, Planned,
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
         store::Placed,
-        view::SourceView,
     },
     topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter, node::Role},
 };
@@ -200,10 +199,10 @@ pub(super) struct TopicTable<K, V> {
     pub(super) store: Arc<str>,
     pub(super) source: Arc<str>,
     pub(super) name: Arc<str>,
-    pub(super) key: Option<SharedSerde<K>>,
-    pub(super) value: Option<SharedSerde<V>>,
-    pub(super) planned: Option<Planned<RowsPlan<K, V>>>,
-    pub(super) make_source: Option<Arc<dyn SourceFactory>>,
+    pub(super) key: SharedSerde<K>,
+    pub(super) value: SharedSerde<V>,
+    pub(super) planned: Planned<RowsPlan<K, V>>,
+    pub(super) make_source: Arc<dyn SourceFactory>,
 }
 impl<K: 'static, V: 'static> TopicTable<K, V> {
     #[track_caller]
@@ -216,15 +215,12 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         let source = builder.suffixed(consumed.name.name(), "-source", "KSTREAM-SOURCE-");
         let name = builder.name_burning(consumed.name.name(), SOURCE);
         let (key, value) = consumed.serdes(&name, builder);
-        let planned = materialized.plan(builder, &store, key.as_ref(), value.as_ref());
-        let make_source = key.clone().zip(value.clone()).map(|(key, value)| {
-            let extractor = nullable_extractor(consumed.extractor.clone(), &key, &value);
-            source_factory::<Option<K>, Option<V>>(
-                Arc::new(OptionSerde::new(key)),
-                Arc::new(OptionSerde::new(value)),
-                extractor,
-            )
-        });
+        let planned = materialized.plan(builder, &store, Some(&key), Some(&value));
+        let make_source = source_factory::<Option<K>, Option<V>>(
+            Arc::new(OptionSerde::new(key.clone())),
+            Arc::new(OptionSerde::new(value.clone())),
+            nullable_extractor(consumed.extractor.clone(), &key, &value),
+        );
         Self {
             store,
             source,
@@ -232,7 +228,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
             key,
             value,
             planned,
-            make_source: make_source.map(|source| consumed.configure(source)),
+            make_source: consumed.configure(make_source),
         }
     }
 }
@@ -300,24 +296,15 @@ impl StreamsBuilder {
             planned,
             make_source,
         } = TopicTable::new(&mut builder, &consumed, &materialized);
-        let view = Rc::new(SourceView {
-            store,
-            serdes: planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone())),
-            materialized: Cell::new(materialized.name.is_some()),
-            versioned: materialized.is_versioned(),
-            send_old: Cell::new(false),
-        });
+        let view = materialized.source_view(store, Some(&planned.plan));
         // A restore from the source topic could not tell which records were ahead of the clock, or have expired,
         // and would lack the history.
         let is_replayable = consumed.max_ahead.is_none() && materialized.ttl.is_none() && consumed.cut_over.is_none();
         let (topics, reset, source_name, state) = (consumed.topics, consumed.reset, source.clone(), view.clone());
-        if !matches!(&topics, SourceTopics::Names(names) if names.len() == 1) {
+        if topics.single().is_none() {
             builder.violation(&name, "a table must be read from one topic");
         }
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
-            let (Some(planned), Some(make_source)) = (&planned, &make_source) else {
-                return;
-            };
             writer.add_source(&source_name, topics.clone(), reset, make_source.clone());
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
@@ -344,8 +331,8 @@ impl StreamsBuilder {
             builder: self.inner.clone(),
             node,
             name,
-            key_serde: key,
-            value_serde: value,
+            key_serde: Some(key),
+            value_serde: Some(value),
             sources: Arc::new(BTreeSet::from([source])),
             queryable: materialized.name.clone(),
             view,
@@ -463,27 +450,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         };
         let mut builder = self.builder.borrow_mut();
         let planned = materialized.plan(&mut builder, &store, parent.key_serde.as_ref(), inherited_value);
-        let view = Rc::new(SourceView {
-            store,
-            serdes: planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone())),
-            materialized: Cell::new(materialized.name.is_some()),
-            versioned: materialized.is_versioned(),
-            send_old: Cell::new(false),
-        });
-        let key_serde = planned.as_ref().map(|p| p.plan.key.clone());
-        let value_serde = planned.as_ref().map(|p| p.plan.value.clone());
-        let ready = planned.map(|planned| {
-            let key = planned.plan.key.clone();
-            let key: Present<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
-            let input = Input {
-                key,
-                value: present(planned.plan.value.clone()),
-            };
-            (planned, input)
-        });
+        let view = materialized.source_view(store, Some(&planned.plan));
+        let (key_serde, value_serde) = (Some(planned.plan.key.clone()), Some(planned.plan.value.clone()));
+        let key = planned.plan.key.clone();
+        let key: Present<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
+        let input = Input {
+            key,
+            value: present(planned.plan.value.clone()),
+        };
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some((planned, input)) = &ready else { return };
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
             writer.add_processor(name, parents, table_source(input.clone(), plan, state.send_old.get()));

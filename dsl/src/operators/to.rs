@@ -109,7 +109,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
         let key = builder.resolve_serde(&name, produced.key.as_ref(), self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, produced.value.as_ref(), self.value_serde.as_ref());
-        let (Some(key), Some(value)) = (key, value) else { return };
         builder.opt_in(&name, produced.takes_history);
         let target = if topic_fn.is_some() {
             SinkTarget::Dynamic(shown.into())

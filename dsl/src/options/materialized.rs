@@ -1,5 +1,5 @@
 //! How the rows of a table are stored.
-use std::{sync::Arc, time::Duration};
+use std::{cell::Cell, rc::Rc, sync::Arc, time::Duration};
 
 use millstream_state::{LoggedHeaders, RowOrder, StoreBackend, StoreKind, StoreSpec};
 
@@ -12,6 +12,7 @@ use crate::{
     table::{
         Planned,
         output::{RowsPlan, WindowPlan},
+        view::SourceView,
     },
     topology::{
         Builder, StoreBuilder, Ttl,
@@ -349,10 +350,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     ) -> Option<Planned<RowsPlan<K, V>>> {
         self.check_ttl_name(builder, &"table".into());
         let store = self.name.as_ref().filter(|_| self.stored)?;
-        self.plan(builder, store, inherited_key, inherited_value)
+        Some(self.plan(builder, store, inherited_key, inherited_value))
     }
 
-    /// Plans a timestamped key-value store. Returns `None` if a serde is missing, which the builder has recorded.
+    /// Plans a timestamped key-value store.
     #[track_caller]
     pub(crate) fn plan(
         &self,
@@ -360,10 +361,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         store: &Arc<str>,
         inherited_key: Option<&SharedSerde<K>>,
         inherited_value: Option<&SharedSerde<V>>,
-    ) -> Option<Planned<RowsPlan<K, V>>> {
+    ) -> Planned<RowsPlan<K, V>> {
         let key = builder.resolve_serde(store, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store, self.value.as_ref(), inherited_value);
-        let (key, value) = key.zip(value)?;
         self.check_ttl_name(builder, store);
         if self.is_versioned() && self.name.is_none() {
             builder.argument(store, "a versioned table needs a name");
@@ -382,14 +382,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         check_segments(builder, store, &kind);
         // A cache would merge out-of-order updates with the latest one, so versioned stores have none.
         let caching = self.caching.unwrap_or(true) && !self.is_versioned();
-        Some(Planned {
-            store: self.builder(
-                store,
-                (Settings::of(Kind::Table), kind),
-                key.clone(),
-                value.clone(),
-                caching,
-            ),
+        let settings = (Settings::of(Kind::Table), kind);
+        Planned {
+            store: self.builder(store, settings, key.clone(), value.clone(), caching),
             plan: RowsPlan {
                 store: store.clone(),
                 reuse_key_bytes: KeyReuse::of(&key, self.key.is_none() && inherited_key.is_some()),
@@ -397,7 +392,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 value,
                 versioned: self.is_versioned(),
             },
-        })
+        }
     }
 
     /// Works as [`plan`](Self::plan), for the results of an aggregation.
@@ -408,10 +403,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         store: &Arc<str>,
         inherited_key: Option<&SharedSerde<K>>,
         inherited_value: Option<&SharedSerde<V>>,
-    ) -> Option<Planned<RowsPlan<K, V>>> {
-        let mut planned = self.plan(builder, store, inherited_key, inherited_value)?;
+    ) -> Planned<RowsPlan<K, V>> {
+        let mut planned = self.plan(builder, store, inherited_key, inherited_value);
         planned.store.holds_aggregates();
-        Some(planned)
+        planned
     }
 
     /// An unnamed table may get no store at all.
@@ -426,6 +421,17 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         self.history_ms.is_some()
     }
 
+    /// Returns the view of a source table, which gets its store only if it has a name or an operator needs the rows.
+    pub(crate) fn source_view(&self, store: Arc<str>, plan: Option<&RowsPlan<K, V>>) -> Rc<SourceView<K, V>> {
+        Rc::new(SourceView {
+            store,
+            plan: plan.cloned(),
+            materialized: Cell::new(self.name.is_some()),
+            versioned: self.is_versioned(),
+            send_old: Cell::new(false),
+        })
+    }
+
     /// A store of windows with timestamps, or of sessions.
     #[track_caller]
     pub(crate) fn plan_windowed(
@@ -435,11 +441,10 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         inherited: (Option<&SharedSerde<K>>, Option<&SharedSerde<V>>),
         (extent, settings): (Extent, Settings),
         on_close: bool,
-    ) -> Option<Planned<WindowPlan<K, V>>> {
+    ) -> Planned<WindowPlan<K, V>> {
         let (inherited_key, inherited_value) = inherited;
         let key = builder.resolve_serde(store_name, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store_name, self.value.as_ref(), inherited_value);
-        let (key, value) = key.zip(value)?;
         let retention_ms = self.retention_ms.unwrap_or(extent.least_ms);
         if retention_ms < extent.least_ms {
             let message = format!(
@@ -476,7 +481,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
             store = store.topic_config("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
         }
-        Some(Planned {
+        Planned {
             store,
             plan: WindowPlan {
                 store: store_name.clone(),
@@ -492,7 +497,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                     RowOrder::ByStartOverAllKeys
                 },
             },
-        })
+        }
     }
 
     fn is_persistent(&self, builder: &Builder) -> bool {

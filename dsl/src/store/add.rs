@@ -709,15 +709,12 @@ impl<K: 'static, V: 'static> Store<K, V> {
                     "pass the serdes of a collection to `map_with` or `list_with`, not to `with`",
                 );
             }
-            return resolve(builder, store.clone()).unwrap_or(store);
+            return resolve(builder, store);
         }
         let key = builder.resolve_serde(&name, self.key.as_ref(), None);
         let value = builder.resolve_serde(&name, self.value.as_ref(), None);
-        match key.zip(value) {
-            Some((key, value)) => store
-                .with_keys(KeyFormat::of(&key, &value, self.content))
-                .with_serdes(StoreSerdes { key, value }),
-            None => store,
-        }
+        store
+            .with_keys(KeyFormat::of(&key, &value, self.content))
+            .with_serdes(StoreSerdes { key, value })
     }
 }

@@ -27,7 +27,7 @@ const MAX_QUERY_BYTES: usize = 16 << 20;
 type AnySerdes = Arc<dyn Any + Send + Sync>;
 
 /// Finds the serdes of a collection store, and completes its definition.
-pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> Option<StoreBuilder> + Send + Sync>;
+pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
 
 /// Takes the place of [`StoreSerdes`], so that a key-value handle cannot open the store.
 pub(super) struct Collection {
@@ -41,14 +41,14 @@ pub(super) struct Collection {
 
 impl Collection {
     pub(super) fn define<K: 'static, V: 'static, C: 'static>(
-        store: StoreBuilder,
+        mut store: StoreBuilder,
         element: StoreSerdes<K, V>,
         field: Option<AnySerdes>,
         value: SharedSerde<C>,
-    ) -> Option<StoreBuilder> {
+    ) -> StoreBuilder {
         let (key, codec) = (element.key.clone(), element.key.clone());
-        let mut store = store.with_serdes(StoreSerdes { key, value });
-        let (whole, element) = (store.serdes.take()?, Arc::new(element));
+        let (whole, element) = (Arc::new(StoreSerdes { key, value }), Arc::new(element));
+        store.text = Some(whole.clone());
         let collection = Arc::new(Self { whole, element, field });
         store.mover = Some(Arc::new(move |router, _| {
             let codec = codec.clone();
@@ -58,7 +58,7 @@ impl Collection {
         }));
         store.assembler = Some(collection.clone());
         store.serdes = Some(collection);
-        Some(store)
+        store
     }
 
     pub(super) fn field<F: 'static>(&self) -> Option<SharedSerde<F>> {

@@ -35,8 +35,8 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
             if store.spec.caching {
                 builder.argument(&name, "a list store has no record cache: leave out `caching(true)`");
             }
-            let key = builder.resolve_serde(&name, key.as_ref(), None)?;
-            let value = builder.resolve_serde(&name, value.as_ref(), None)?;
+            let key = builder.resolve_serde(&name, key.as_ref(), None);
+            let value = builder.resolve_serde(&name, value.as_ref(), None);
             let whole: SharedSerde<Vec<V>> = Arc::new(SequenceSerde(value.clone()));
             Collection::define(store, StoreSerdes { key, value }, None, whole)
         }));

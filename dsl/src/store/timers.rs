@@ -127,13 +127,15 @@ pub(crate) fn timer_store<K: 'static>(
     builder: &mut Builder,
     name: &Arc<str>,
     key: Option<&SharedSerde<K>>,
-) -> Option<StoreBuilder> {
-    let key = builder.resolve_serde(name, key, None)?;
+) -> StoreBuilder {
+    let key = builder.resolve_serde(name, key, None);
     let store = Store::<(K, String), At>::key_value(name.clone());
     let mut store = store.with(TimerKeys(key.clone()), TimerTimes).resolve(builder);
-    store.keys.as_mut()?.codec = Arc::new(TimerKeys(key.clone()));
+    if let Some(keys) = &mut store.keys {
+        keys.codec = Arc::new(TimerKeys(key.clone()));
+    }
     store.settings = Settings::of(Kind::Timers);
     store.timer_keys = Some(Arc::new(key));
     store.default_backend = true;
-    Some(store)
+    store
 }

@@ -85,15 +85,10 @@ impl StreamsBuilder {
         let mut inner = self.inner.borrow_mut();
         let name = inner.name_burning(consumed.name.name(), "KSTREAM-SOURCE-");
         let (key, value) = consumed.serdes(&name, &mut inner);
-        let source = key
-            .clone()
-            .zip(value.clone())
-            .map(|(k, v)| consumed.configure(source_factory(k, v, consumed.extractor.clone())));
+        let source = consumed.configure(source_factory(key.clone(), value.clone(), consumed.extractor.clone()));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
-            if let Some(source) = &source {
-                writer.add_source(name, topics.clone(), reset, source.clone());
-            }
+            writer.add_source(name, topics.clone(), reset, source.clone());
         };
         let node = inner.add(&[Builder::ROOT], GraphNode::new(name.clone(), write));
         let types = std::any::type_name::<(K, V)>();
@@ -110,8 +105,8 @@ impl StreamsBuilder {
             builder: self.inner.clone(),
             node,
             name: name.clone(),
-            key_serde: key,
-            value_serde: value,
+            key_serde: Some(key),
+            value_serde: Some(value),
             sources: Arc::new(BTreeSet::from([name])),
             repartition_required: false,
         }

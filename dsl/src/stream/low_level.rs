@@ -155,9 +155,8 @@ impl TopologyBuilder {
     #[track_caller]
     pub fn add_source<K: 'static, V: 'static>(&mut self, name: &str, consumed: impl Into<Consumed<K, V>>) {
         let (name, consumed): (Arc<str>, _) = (name.into(), consumed.into());
-        if let Some(source) = consumed.source(&name, &mut self.serdes) {
-            self.writer.add_source(&name, consumed.topics, consumed.reset, source);
-        }
+        let source = consumed.source(&name, &mut self.serdes);
+        self.writer.add_source(&name, consumed.topics, consumed.reset, source);
     }
     /// Adds a processor downstream of `parents`, which are sources or processors. `supplier` creates one per task. It
     /// forwards to the nodes that name it as a parent.
@@ -286,7 +285,6 @@ impl TopologyBuilder {
         let name: Arc<str> = name.into();
         let key = self.serdes.resolve_serde(&name, produced.key.as_ref(), None);
         let value = self.serdes.resolve_serde(&name, produced.value.as_ref(), None);
-        let (Some(key), Some(value)) = (key, value) else { return };
         self.serdes.opt_in(&name, produced.takes_history);
         let options = SinkOptions {
             key,
@@ -338,9 +336,8 @@ impl TopologyBuilder {
     /// the key type of its input.
     #[track_caller]
     pub fn add_timers<K: 'static>(&mut self, name: &str, processor: &str) {
-        if let Some(store) = crate::store::timers::timer_store::<K>(&mut self.serdes, &name.into(), None) {
-            self.writer.add_store(store, &[processor.into()]);
-        }
+        let store = crate::store::timers::timer_store::<K>(&mut self.serdes, &name.into(), None);
+        self.writer.add_store(store, &[processor.into()]);
     }
 
     /// Connects a processor to stores. Processors that share a store belong to the same sub-topology.

@@ -88,7 +88,6 @@ pub struct Consumed<K, V> {
     /// Registers the types' default serdes with the builder, if they are known to have them.
     learn: Option<fn(&mut Builder)>,
 }
-type SerdesOf<K, V> = (Option<SharedSerde<K>>, Option<SharedSerde<V>>);
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     fn of(topics: SourceTopics) -> Self {
@@ -235,39 +234,34 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// The source of exactly one topic; anything else is a violation.
     #[track_caller]
     pub(crate) fn single(&self, name: &Arc<str>, builder: &mut Builder) -> Option<(Arc<str>, Arc<dyn SourceFactory>)> {
-        let topic = match &self.topics {
-            SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
-            _ => None,
-        };
+        let topic = self.topics.single();
         if topic.is_none() {
             builder.violation(name, "it must read exactly one topic, by name");
         }
-        let source = self.source(name, builder)?;
+        let source = self.source(name, builder);
         Some((topic?, source))
     }
     /// The source with the serdes found for its types.
     #[track_caller]
-    pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Option<Arc<dyn SourceFactory>> {
+    pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Arc<dyn SourceFactory> {
         let (key, value) = self.serdes(name, builder);
-        Some(self.configure(source_factory(key?, value?, self.extractor.clone())))
+        self.configure(source_factory(key, value, self.extractor.clone()))
     }
     /// The serdes given, or those of the types.
     #[track_caller]
-    pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> SerdesOf<K, V> {
+    pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> (SharedSerde<K>, SharedSerde<V>) {
         self.check_global_limit(name, builder);
         if let Some(learn) = self.learn {
             learn(builder);
         }
         let key = builder.resolve_serde(name, self.key.as_ref(), None);
-        if let (Some(key), SourceTopics::Names(topics)) = (&key, &self.topics) {
+        if let SourceTopics::Names(topics) = &self.topics {
             topics.iter().for_each(|topic| key.reads_keys_of(topic));
         }
         let value = builder.resolve_serde(name, self.value.as_ref(), None);
-        if let Some((key, value)) = key.as_ref().zip(value.as_ref()) {
-            for topic in self.topics.refs() {
-                let serdes = builder.source_serdes.entry(topic.name().clone());
-                serdes.or_insert_with(|| crate::serde::TopicSerdes::new(key, value));
-            }
+        for topic in self.topics.refs() {
+            let serdes = builder.source_serdes.entry(topic.name().clone());
+            serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
         self.declare_history(name, builder);
         (key, value)

@@ -15,9 +15,8 @@ use super::getter::{GetterFactory, RowOf, ValueGetter};
 /// Created by [`StreamsBuilder::global_table`](crate::stream::StreamsBuilder::global_table).
 pub struct GlobalKTable<K, V> {
     pub(crate) store: Arc<str>,
-    pub(crate) key_serde: Option<SharedSerde<K>>,
-    /// `None` if a serde is missing, which the builder has recorded.
-    pub(crate) getter: Option<GetterFactory<K, V>>,
+    pub(crate) key_serde: SharedSerde<K>,
+    pub(crate) getter: GetterFactory<K, V>,
     pub(crate) is_versioned: bool,
     pub(crate) queryable: Option<Arc<str>>,
 }
@@ -99,13 +98,11 @@ impl<K: 'static, V: 'static> GlobalKTable<K, V> {
     /// ```
     #[must_use]
     pub fn with_timestamps(&self) -> GlobalKTable<K, ValueAndTimestamp<V>> {
-        let timed = |rows: GetterFactory<K, V>| -> GetterFactory<K, ValueAndTimestamp<V>> {
-            Arc::new(move |scope| Ok(Rc::new(WithTimestamps(rows(scope)?))))
-        };
+        let rows = self.getter.clone();
         GlobalKTable {
             store: self.store.clone(),
             key_serde: self.key_serde.clone(),
-            getter: self.getter.clone().map(timed),
+            getter: Arc::new(move |scope| Ok(Rc::new(WithTimestamps(rows(scope)?)))),
             is_versioned: self.is_versioned,
             queryable: self.queryable.clone(),
         }

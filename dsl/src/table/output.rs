@@ -240,6 +240,11 @@ impl<K, V> Clone for RowsPlan<K, V> {
 }
 
 impl<K: 'static, V: 'static> RowsPlan<K, V> {
+    /// Returns the view that looks rows up in the store.
+    pub(crate) fn view(&self) -> getter::View<K, V> {
+        getter::store_view(self.store.clone(), self.key.clone(), self.value.clone())
+    }
+
     /// Opens the store and arranges for its cache to be forwarded at commits.
     pub(crate) fn open(&self, scope: &mut NodeScope<'_>, send_old: bool) -> Result<OpenRows<K, V>, Box<ProcessError>> {
         let store = getter::table_store(scope, &self.store)?;

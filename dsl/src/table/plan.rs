@@ -2,15 +2,8 @@
 use crate::topology::StoreBuilder;
 
 /// A store definition, and the plan from which its operator opens it.
+#[derive(Clone)]
 pub(crate) struct Planned<P> {
     pub(crate) plan: P,
     pub(crate) store: StoreBuilder,
-}
-impl<P: Clone> Clone for Planned<P> {
-    fn clone(&self) -> Self {
-        Self {
-            plan: self.plan.clone(),
-            store: self.store.clone(),
-        }
-    }
 }

@@ -2,13 +2,17 @@
 //!
 //! Downstream operators may still change the first two, because a join needs lookups and a grouping needs old values.
 //! They are therefore cells, shared with the node's write function, which reads them at build time.
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
-use crate::{serde::SharedSerde, store::Queryable};
+use crate::{
+    serde::SharedSerde,
+    store::Queryable,
+    topology::{BuilderRef, GraphId},
+};
 
 use super::{
     KTable, Planned,
-    getter::{View, session_view, store_view, window_view},
+    getter::{View, session_view, window_view},
     output::RowsPlan,
 };
 
@@ -20,8 +24,8 @@ pub(crate) trait TableView<K, V> {
     fn is_versioned(&self) -> bool {
         false
     }
-    /// Returns the view for lookups, which materializes a source table. Returns `None` if a serde is missing, which the
-    /// builder has recorded.
+    /// Returns the view for lookups, which materializes a source table. Returns `None` for the result of a foreign-key join
+    /// without a serde, which that join reports.
     fn view(&self) -> Option<View<K, V>>;
     /// Returns the store for queries, which materializes a source table. Returns `None` if the table has no store.
     fn queryable(&self) -> Option<Queryable<K, V>> {
@@ -32,7 +36,7 @@ pub(crate) trait TableView<K, V> {
 /// A source table, materialized only on demand.
 pub(crate) struct SourceView<K, V> {
     pub(crate) store: Arc<str>,
-    pub(crate) serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
+    pub(crate) plan: Option<RowsPlan<K, V>>,
     pub(crate) materialized: Cell<bool>,
     pub(crate) versioned: bool,
     pub(crate) send_old: Cell<bool>,
@@ -51,8 +55,7 @@ impl<K: 'static, V: 'static> TableView<K, V> for SourceView<K, V> {
     }
     fn view(&self) -> Option<View<K, V>> {
         self.materialized.set(true);
-        let (key, value) = self.serdes.clone()?;
-        Some(store_view(self.store.clone(), key, value))
+        self.plan.as_ref().map(RowsPlan::view)
     }
     fn queryable(&self) -> Option<Queryable<K, V>> {
         self.materialized.set(true);
@@ -62,10 +65,36 @@ impl<K: 'static, V: 'static> TableView<K, V> for SourceView<K, V> {
 
 /// A table that always has a store: an aggregation.
 pub(crate) struct StoredView<K, V> {
-    pub(crate) store: Arc<str>,
-    pub(crate) serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
+    plan: RowsPlan<K, V>,
     pub(crate) send_old: Rc<Cell<bool>>,
-    pub(crate) versioned: bool,
+}
+impl<K: 'static, V: 'static> StoredView<K, V> {
+    pub(crate) fn new(plan: &RowsPlan<K, V>) -> Self {
+        Self {
+            plan: plan.clone(),
+            send_old: Rc::default(),
+        }
+    }
+
+    /// Returns the table of the node that writes the store.
+    pub(crate) fn into_table(
+        self,
+        builder: &BuilderRef,
+        (node, name): (GraphId, Arc<str>),
+        sources: Arc<BTreeSet<Arc<str>>>,
+        queryable: Option<Arc<str>>,
+    ) -> KTable<K, V> {
+        KTable {
+            builder: builder.clone(),
+            node,
+            name,
+            key_serde: Some(self.plan.key.clone()),
+            value_serde: Some(self.plan.value.clone()),
+            sources,
+            queryable,
+            view: Rc::new(self),
+        }
+    }
 }
 impl<K: 'static, V: 'static> TableView<K, V> for StoredView<K, V> {
     fn enable_old_values(&self, _force: bool) -> bool {
@@ -73,14 +102,13 @@ impl<K: 'static, V: 'static> TableView<K, V> for StoredView<K, V> {
         true
     }
     fn is_versioned(&self) -> bool {
-        self.versioned
+        self.plan.versioned
     }
     fn view(&self) -> Option<View<K, V>> {
-        let (key, value) = self.serdes.clone()?;
-        Some(store_view(self.store.clone(), key, value))
+        Some(self.plan.view())
     }
     fn queryable(&self) -> Option<Queryable<K, V>> {
-        Some(Queryable::of(self.store.clone()))
+        Some(Queryable::of(self.plan.store.clone()))
     }
 }
 
@@ -134,8 +162,8 @@ impl<K: 'static, V: 'static, V2: 'static> TableView<K, V2> for DerivedView<K, V,
         }
     }
     fn view(&self) -> Option<View<K, V2>> {
-        match self.stored.clone() {
-            Some(stored) => Some(store_view(stored.store, stored.key, stored.value)),
+        match &self.stored {
+            Some(stored) => Some(stored.view()),
             None => self.parent.view.view().map(&self.derive),
         }
     }
@@ -147,7 +175,7 @@ impl<K: 'static, V: 'static, V2: 'static> TableView<K, V2> for DerivedView<K, V,
 /// A windowed aggregation; the key serde is that of the key inside the window.
 pub(crate) struct WindowStoredView<K, V> {
     pub(crate) store: Arc<str>,
-    pub(crate) serdes: Option<(SharedSerde<K>, SharedSerde<V>)>,
+    pub(crate) serdes: (SharedSerde<K>, SharedSerde<V>),
     /// The store holds sessions.
     pub(crate) sessions: bool,
     pub(crate) send_old: Rc<Cell<bool>>,
@@ -159,7 +187,7 @@ impl<K: 'static, V: 'static> TableView<crate::window::Windowed<K>, V> for Window
     }
     fn view(&self) -> Option<View<crate::window::Windowed<K>, V>> {
         let read = if self.sessions { session_view } else { window_view };
-        Some(read(self.store.clone(), self.serdes.clone()?))
+        Some(read(self.store.clone(), self.serdes.clone()))
     }
     fn queryable(&self) -> Option<Queryable<crate::window::Windowed<K>, V>> {
         Some(Queryable::of_windows(self.store.clone()))

@@ -210,11 +210,11 @@ impl Builder {
         name: &Arc<str>,
         given: Option<&SharedSerde<T>>,
         inherited: Option<&SharedSerde<T>>,
-    ) -> Option<SharedSerde<T>> {
-        Some(match given.or(inherited) {
+    ) -> SharedSerde<T> {
+        match given.or(inherited) {
             Some(known) => known.clone(),
             None => self.serdes.get_or_late(name),
-        })
+        }
     }
     /// Writes the logical graph and checks every rule.
     pub(crate) fn build(&mut self) -> Result<Topology, BuildError> {

@@ -16,6 +16,13 @@ pub enum SourceTopics {
     Pattern(Arc<str>),
 }
 impl SourceTopics {
+    /// Returns the topic, if there is exactly one and it is given by name.
+    pub(crate) fn single(&self) -> Option<Arc<str>> {
+        match self {
+            Self::Names(names) if names.len() == 1 => names.first().cloned(),
+            _ => None,
+        }
+    }
     pub(crate) fn refs(&self) -> Vec<TopicRef> {
         match self {
             Self::Names(names) => names.iter().cloned().map(TopicRef::External).collect(),

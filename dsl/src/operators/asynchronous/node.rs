@@ -81,12 +81,9 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let key = builder.resolve_serde(&name, key.as_ref(), self.key_serde.as_ref());
         let value = builder.resolve_serde(&name, value.as_ref(), self.value_serde.as_ref());
         let mut stores = vec![held_store(&name)];
-        if let Some((key, state)) = key.clone().zip(kind.state.clone()) {
-            stores.push(
-                Store::<K, S>::key_value(name.clone())
-                    .with(key, state)
-                    .resolve(&mut builder),
-            );
+        if let Some(state) = kind.state.clone() {
+            let store = Store::<K, S>::key_value(name.clone()).with(key.clone(), state);
+            stores.push(store.resolve(&mut builder));
         }
         let holding = Holding {
             keeps_order: settings.order == CallOrder::Input,
@@ -94,19 +91,17 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         };
         let (store, forward, derived) = (stores[0].spec.name.clone(), kind.forward, kind.derived);
         let (state, function) = (kind.state, kind.function);
-        let plan = key.zip(value).map(|(key, value)| {
-            Arc::new(Plan {
-                settings,
-                store,
-                key,
-                value,
-                state,
-                function,
-                fallback,
-            })
+        let plan = Arc::new(Plan {
+            settings,
+            store,
+            key,
+            value,
+            state,
+            function,
+            fallback,
         });
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(plan) = plan.clone() else { return };
+            let plan = plan.clone();
             let open = crate::stream::factory(move |scope| {
                 let children = scope.children()?;
                 Operator::<K, V, W, S>::open(

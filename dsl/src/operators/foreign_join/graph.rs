@@ -1,10 +1,5 @@
 //! The nodes, topics and the store of a foreign-key join, in the order and with the names of Kafka Streams.
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeSet,
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
@@ -17,7 +12,6 @@ use crate::{
     table::{
         KTable,
         getter::{View, key_value},
-        view::SourceView,
     },
     topology::{
         Builder, GraphNode, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, TopologyWriter,
@@ -392,18 +386,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let has_format =
             materialized.name.is_some() || materialized.value.is_some() || builder.default_serde::<VR>().is_some();
         let planned = if has_format || materialized.ttl.is_some() || builder.has_serde::<VR>() {
-            materialized.plan(&mut builder, &store, self.key_serde.as_ref(), None)
+            Some(materialized.plan(&mut builder, &store, self.key_serde.as_ref(), None))
         } else {
             None
         };
         let serdes = planned.as_ref().map(|p| (p.plan.key.clone(), p.plan.value.clone()));
-        let view = Rc::new(SourceView {
-            store,
-            serdes: serdes.clone(),
-            materialized: Cell::new(materialized.name.is_some()),
-            versioned: materialized.is_versioned(),
-            send_old: Cell::new(false),
-        });
+        let view = materialized.source_view(store, planned.as_ref().map(|p| &p.plan));
         let parts = self.parts(&mut builder, other, (names, extractor, joiner, joined, left));
         let (primary_sources, foreign_sources) = (self.sources.clone(), other.sources.clone());
         let state = view.clone();
@@ -435,7 +423,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
     }
 
-    /// Returns `None` if a serde is missing, which the builder has recorded.
+    /// Returns `None` if a table has no view, which its own node reports.
     #[expect(clippy::type_complexity, reason = "what the caller has, unnamed")]
     #[track_caller]
     fn parts<KO: 'static, VO: 'static, VR: 'static>(
@@ -451,18 +439,14 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         ),
     ) -> Option<Parts<K, V, KO, VO, VR>> {
         let node = names.result.clone();
-        let key = builder.resolve_serde(&node, None, self.key_serde.as_ref());
-        let value = builder.resolve_serde(&node, None, self.value_serde.as_ref());
-        let foreign_key = builder.resolve_serde(&node, None, other.key_serde.as_ref());
-        let foreign_value = builder.resolve_serde(&node, None, other.value_serde.as_ref());
         Some(Parts {
             names,
             left,
-            key: key?,
+            key: builder.resolve_serde(&node, None, self.key_serde.as_ref()),
             reuse_key_bytes: self.key_serde.is_some(),
-            value: value?,
-            foreign_key: foreign_key?,
-            foreign_value: foreign_value?,
+            value: builder.resolve_serde(&node, None, self.value_serde.as_ref()),
+            foreign_key: builder.resolve_serde(&node, None, other.key_serde.as_ref()),
+            foreign_value: builder.resolve_serde(&node, None, other.value_serde.as_ref()),
             primary: self.view.view()?,
             foreign: other.view.view()?,
             extractor,

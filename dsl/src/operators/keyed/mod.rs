@@ -125,22 +125,22 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     }
 
     #[track_caller]
-    fn stores(&self, builder: &mut Builder, inherited: Option<&SharedSerde<K>>) -> Option<[StoreBuilder; 2]> {
-        let key = builder.resolve_serde(&self.name, self.key.as_ref(), inherited)?;
-        let value = builder.resolve_serde(&self.name, self.value.as_ref(), None)?;
-        let timers = timer_store(builder, &format!("{}-timers", self.name).into(), Some(&key))?;
+    fn stores(&self, builder: &mut Builder, inherited: Option<&SharedSerde<K>>) -> [StoreBuilder; 2] {
+        let key = builder.resolve_serde(&self.name, self.key.as_ref(), inherited);
+        let value = builder.resolve_serde(&self.name, self.value.as_ref(), None);
+        let timers = timer_store(builder, &format!("{}-timers", self.name).into(), Some(&key));
         let mut state = Store::<K, V>::timestamped_key_value(self.name.clone())
             .with(key, value)
             .caching(true);
         state.ttl = self.ttl;
-        Some([state.resolve(builder), timers].map(|mut store| {
+        [state.resolve(builder), timers].map(|mut store| {
             store.holds_aggregates();
             store.default_backend = !self.in_memory;
             if self.in_memory {
                 store.spec.backend = StoreBackend::InMemory;
             }
             store
-        }))
+        })
     }
 }
 
@@ -207,7 +207,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let input = keyed_input(self, &keyed.name, keyed.key.clone(), None);
         let mut processing = Processing::new();
         let stores = keyed.stores(&mut self.builder.borrow_mut(), input.key_serde.as_ref());
-        stores.into_iter().flatten().for_each(|store| processing.add(store));
+        stores.into_iter().for_each(|store| processing.add(store));
         let f: Function<K, V, S, O> = Arc::new(f);
         let factory = process_node::<K, V, K, O, _>(move || KeyedProcessor::new(f.clone()));
         let output = input.add_processor(keyed.name.clone(), input.new_value(), factory, processing);

@@ -29,7 +29,7 @@ use crate::{
     store::Store,
     stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
     topology::{
-        Builder, GraphNode, SourceTopics, StoreBuilder, TopologyWriter,
+        Builder, GraphNode, StoreBuilder, TopologyWriter,
         node::{NodeKind, Role},
         requests::RequestSource,
     },
@@ -128,10 +128,7 @@ impl StreamsBuilder {
         replies: impl Into<Replies>,
     ) -> KStream<K, V> {
         let (consumed, replies) = (consumed.into(), replies.into());
-        let topic = match &consumed.topics {
-            SourceTopics::Names(names) if names.len() == 1 => names.first().cloned(),
-            _ => None,
-        };
+        let topic = consumed.topics.single();
         let in_arrival_order = !matches!(consumed.extractor, TimestampExtractor::Custom(_));
         let max_ahead_ms = (in_arrival_order && consumed.max_ahead.is_none()).then_some(MAX_AHEAD_MS);
         let input = self.stream(consumed);
@@ -245,9 +242,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     #[track_caller]
     fn add_reply(&self, serde: Option<SharedSerde<V>>) {
         let (builder, name) = (&mut *self.builder.borrow_mut(), Arc::from("reply"));
-        let Some(value) = builder.resolve_serde(&name, serde.as_ref(), self.value_serde.as_ref()) else {
-            return;
-        };
+        let value = builder.resolve_serde(&name, serde.as_ref(), self.value_serde.as_ref());
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(source) = writer.requests_before(name, parents) else {
                 return;

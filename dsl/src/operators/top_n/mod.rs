@@ -8,7 +8,7 @@ mod local;
 mod merge;
 mod rank;
 
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::sync::Arc;
 
 use self::local::Ranking;
 use super::{Numeric, repartition::keyed_input};
@@ -66,12 +66,10 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
         let key = builder.resolve_serde(&name, None, self.key_serde.as_ref());
         let group_serde = builder.resolve_serde::<G>(&name, None, None);
-        let list = key
-            .clone()
-            .map(|key| -> SharedSerde<Vec<(K, N::Number)>> { Arc::new(PairsSerde(key, N::Number::default_serde())) });
-        let planned = Materialized::named(name.clone()).plan(&mut builder, &name, group_serde.as_ref(), list.as_ref());
+        let list: SharedSerde<Vec<(K, N::Number)>> = Arc::new(PairsSerde(key.clone(), N::Number::default_serde()));
+        let planned = Materialized::named(name.clone()).plan(&mut builder, &name, Some(&group_serde), Some(&list));
         drop(builder);
-        let ranking = key.zip(group_serde.clone()).map(|(key, group_serde)| Ranking {
+        let ranking = Ranking {
             name: name.clone(),
             n,
             is_float: N::IS_FLOAT,
@@ -79,18 +77,12 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             key,
             group: group_serde,
             select: Box::new(move |key: &K, value: &V| (group(key, value), score(value).number())),
-        });
-        let mover = ranking.as_ref().map(|ranking| growth::mover(ranking, true));
-        let lists = self.local_lists(&name, ranking);
-        let send_old = Rc::new(Cell::new(false));
-        let view = StoredView {
-            store: name.clone(),
-            serdes: group_serde.clone().zip(list.clone()),
-            send_old: send_old.clone(),
-            versioned: false,
         };
+        let mover = growth::mover(&ranking, true);
+        let lists = self.local_lists(&name, ranking);
+        let view = StoredView::new(&planned.plan);
+        let send_old = view.send_old.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(planned) = &planned else { return };
             let lists: Arc<str> = format!("{name}-lists").into();
             let merge = merge::operator(planned.plan.clone(), lists.clone(), n, N::IS_FLOAT, send_old.get());
             writer.add_processor(name, parents, merge);
@@ -100,36 +92,26 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 .with(Setting::N, n)
                 .with(Setting::ScoreType, scores);
             let mut store = operator_store(lists, settings);
-            store.mover = mover.clone();
+            store.mover = Some(mover.clone());
             writer.add_store(store, std::slice::from_ref(name));
         };
         let node = self
             .builder
             .borrow_mut()
             .add(&[lists.node], GraphNode::new(name.clone(), write));
-        KTable {
-            builder: self.builder.clone(),
-            node,
-            name: name.clone(),
-            key_serde: group_serde,
-            value_serde: list,
-            sources: lists.sources,
-            queryable: Some(name),
-            view: Rc::new(view),
-        }
+        view.into_table(&self.builder, (node, name.clone()), lists.sources, Some(name))
     }
 
     /// Returns the top lists of all tasks, partitioned by group.
     #[track_caller]
-    fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Option<Ranking<K, V, G>>) -> KStream<G, Vec<u8>> {
-        let (topic, key) = (name, ranking.as_ref().map(|ranking| ranking.group.clone()));
-        let mover = ranking.as_ref().map(|ranking| growth::mover(ranking, false));
-        let factory = ranking.map(local::operator);
+    fn local_lists<G: 'static>(&self, name: &Arc<str>, ranking: Ranking<K, V, G>) -> KStream<G, Vec<u8>> {
+        let (topic, key) = (name, Some(ranking.group.clone()));
+        let mover = growth::mover(&ranking, false);
+        let factory = local::operator(ranking);
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            let Some(factory) = &factory else { return };
             writer.add_processor(name, parents, factory.clone());
             let mut store = operator_store(name.clone(), Settings::of(Kind::Ranking)).repeating_output();
-            store.mover = mover.clone();
+            store.mover = Some(mover.clone());
             writer.add_store(store, std::slice::from_ref(name));
         };
         let name = ranks_name(name);
