@@ -1,9 +1,8 @@
 //! Several grouped streams that build one result per key and window.
-use std::sync::Arc;
 
 use crate::{
     engine::BoxError,
-    operators::session_aggregate::Merge,
+    operators::session_aggregate::merger,
     options::Materialized,
     table::KTable,
     window::{SessionWindows, Windowed},
@@ -166,11 +165,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
         merge: impl Fn(&K, A, A) -> Result<Option<A>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
-        let merge: Merge<K, A> = Arc::new(move |key: &K, one: Option<A>, two: A| match one {
-            None => Ok(Some(two)),
-            Some(one) => merge(key, one, two).map_err(Into::into),
-        });
-        let cut = Cut::Session(self.windows, merge);
+        let cut = Cut::Session(self.windows, merger(merge));
         self.cogrouped.aggregate_in(initial, &materialized.into(), cut)
     }
 }

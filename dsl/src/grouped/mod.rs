@@ -1,4 +1,5 @@
 //! Grouped streams and tables, the input of aggregations.
+mod aggregation;
 mod cogrouped;
 mod cogrouped_windowed;
 pub(crate) mod cut;

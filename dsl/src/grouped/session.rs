@@ -3,17 +3,20 @@ use std::sync::Arc;
 
 use crate::{
     engine::BoxError,
-    operators::{fold::Fold, session_aggregate::Merge},
+    operators::{
+        fold::Fold,
+        session_aggregate::{Merge, merger},
+    },
     options::Materialized,
-    serde::{I64Serde, SharedSerde},
     stream::KStream,
     table::KTable,
     window::{EmitStrategy, SessionWindows, Windowed},
 };
 
 use super::{
+    aggregation::{Aggregation, skip_count_index},
     cut::Cut,
-    stream::{AGGREGATE, KGroupedStream, REDUCE},
+    stream::KGroupedStream,
 };
 
 /// A grouped stream with session windows. Kafka Streams: `SessionWindowedKStream`.
@@ -156,17 +159,13 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
-        if materialized.name.is_none() {
-            // Kafka Streams wastes an index here, and later names depend on it.
-            self.grouped.builder().borrow_mut().new_store_name(AGGREGATE);
-        }
+        skip_count_index(self.grouped.builder(), &materialized);
         self.counted(materialized)
     }
     #[track_caller]
     fn counted(&self, materialized: Materialized<K, i64>) -> KTable<Windowed<K>, i64> {
-        let long: SharedSerde<i64> = Arc::new(I64Serde);
-        let merge: Merge<K, i64> = Arc::new(|_, one, two| Ok(Some(one.unwrap_or(0).wrapping_add(two))));
-        self.add((Fold::count(), merge), materialized, AGGREGATE, Some(&long))
+        let merge = merger(|_: &K, one: i64, two| Ok::<_, BoxError>(Some(one.wrapping_add(two))));
+        self.add(Aggregation::count(), merge, materialized)
     }
     /// Combines the values of each session, starting from the first value.
     ///
@@ -192,10 +191,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn reduce(&self, f: impl Fn(V, &V) -> V + Send + Sync + 'static) -> KTable<Windowed<K>, V> {
-        self.try_reduce_with(
-            move |old, value| Ok::<_, BoxError>(Some(f(old, value))),
-            Materialized::new(),
-        )
+        self.reduce_with(f, Materialized::new())
     }
     /// Like [`reduce`](Self::reduce), with options.
     ///
@@ -252,13 +248,10 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     ) -> KTable<Windowed<K>, V> {
         let f = Arc::new(f);
         let merge = f.clone();
-        let merge: Merge<K, V> = Arc::new(move |_: &K, one: Option<V>, two: V| match one {
-            None => Ok(Some(two)),
-            Some(one) => merge(one, &two).map_err(Into::into),
-        });
-        let fold = (Fold::reduce(move |old, value: &V| f(old, value)), merge);
-        let value = self.grouped.value_serde();
-        self.add(fold, materialized.into(), REDUCE, value.as_ref())
+        let merge = merger(move |_: &K, one: V, two| merge(one, &two));
+        let fold = Fold::reduce(move |old, value: &V| f(old, value));
+        let aggregation = Aggregation::reduce(fold, self.grouped.value_serde());
+        self.add(aggregation, merge, materialized.into())
     }
     /// Aggregates per session. `merge` combines the aggregates of two sessions that a record connects.
     ///
@@ -291,12 +284,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         f: impl Fn(&K, &V, A) -> A + Send + Sync + 'static,
         merge: impl Fn(&K, A, A) -> A + Send + Sync + 'static,
     ) -> KTable<Windowed<K>, A> {
-        self.try_aggregate_with(
-            initial,
-            move |k, v, a| Ok::<_, BoxError>(Some(f(k, v, a))),
-            move |k, one, two| Ok::<_, BoxError>(Some(merge(k, one, two))),
-            Materialized::new(),
-        )
+        self.aggregate_with(initial, f, merge, Materialized::new())
     }
     /// Like [`aggregate`](Self::aggregate), with options.
     ///
@@ -372,28 +360,18 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         merge: impl Fn(&K, A, A) -> Result<Option<A>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
-        let merge: Merge<K, A> = Arc::new(move |key: &K, one: Option<A>, two: A| match one {
-            None => Ok(Some(two)),
-            Some(one) => merge(key, one, two).map_err(Into::into),
-        });
-        self.add(
-            (Fold::aggregate(initial, f), merge),
-            materialized.into(),
-            AGGREGATE,
-            None,
-        )
+        self.add(Aggregation::aggregate(initial, f), merger(merge), materialized.into())
     }
 
     #[track_caller]
     fn add<A: 'static>(
         &self,
-        (fold, merge): (Fold<K, V, A>, Merge<K, A>),
+        aggregation: Aggregation<K, V, A>,
+        merge: Merge<K, A>,
         materialized: Materialized<K, A>,
-        prefix: &str,
-        value: Option<&SharedSerde<A>>,
     ) -> KTable<Windowed<K>, A> {
         let cut = (Cut::Session(self.windows, merge), self.strategy);
-        self.grouped.aggregate_in(cut, fold, &materialized, prefix, value)
+        self.grouped.aggregate_in(cut, aggregation, &materialized)
     }
 }
 
@@ -464,11 +442,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, Option<V>> {
     ) -> KTable<Windowed<K>, V> {
         let f = Arc::new(f);
         let merge = f.clone();
-        let merge: Merge<K, V> = Arc::new(move |_: &K, one: Option<V>, two: V| match one {
-            None => Ok(Some(two)),
-            Some(one) => merge(one, Some(&two)).map_err(Into::into),
-        });
-        let fold = (Fold::reduce_opt(move |old, value: Option<&V>| f(old, value)), merge);
-        self.add(fold, materialized.into(), REDUCE, None)
+        let merge = merger(move |_: &K, one: V, two| merge(one, Some(&two)));
+        let fold = Fold::reduce_opt(move |old, value: Option<&V>| f(old, value));
+        self.add(Aggregation::reduce(fold, None), merge, materialized.into())
     }
 }

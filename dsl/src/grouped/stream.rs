@@ -12,7 +12,7 @@ use crate::{
         RepartitionParts, burn_names, fold::Fold, late::connect_late, repartition, stream_aggregate::stream_aggregate,
     },
     options::{Grouped, Materialized},
-    serde::{I64Serde, SharedSerde},
+    serde::SharedSerde,
     stream::KStream,
     table::{KTable, Planned, view::StoredView},
     topology::GraphId,
@@ -20,6 +20,7 @@ use crate::{
 };
 
 use super::{
+    aggregation::{Aggregation, skip_count_index},
     cut::{Cut, WindowedTable},
     operator_node::{MadeOperator, operator_node},
 };
@@ -212,7 +213,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn count(&self) -> KTable<K, i64> {
-        self.counted(Materialized::new())
+        self.add(Aggregation::count(), Materialized::new())
     }
     /// Like [`count`](Self::count), with options.
     ///
@@ -233,16 +234,8 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<K, i64> {
         let materialized = materialized.into();
-        if materialized.name.is_none() {
-            // Kafka Streams wastes an index here, and later names depend on it.
-            self.stream.builder.borrow_mut().new_store_name(AGGREGATE);
-        }
-        self.counted(materialized)
-    }
-    #[track_caller]
-    fn counted(&self, materialized: Materialized<K, i64>) -> KTable<K, i64> {
-        let long: SharedSerde<i64> = Arc::new(I64Serde);
-        self.add(Fold::count(), materialized, AGGREGATE, Some(&long))
+        skip_count_index(self.builder(), &materialized);
+        self.add(Aggregation::count(), materialized)
     }
 
     /// Combines the values of each key, starting from the first value.
@@ -316,8 +309,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         f: impl Fn(V, &V) -> Result<Option<V>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<K, V> {
-        let value = self.value_serde();
-        self.add(Fold::reduce(f), materialized.into(), REDUCE, value.as_ref())
+        self.add(
+            Aggregation::reduce(Fold::reduce(f), self.value_serde()),
+            materialized.into(),
+        )
     }
 
     /// Aggregates per key, starting from `initial`. `f` receives the key, the value and the current aggregate.
@@ -465,23 +460,18 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         f: impl Fn(&K, &V, A) -> Result<Option<A>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<K, A> {
-        self.add(Fold::aggregate(initial, f), materialized.into(), AGGREGATE, None)
+        self.add(Aggregation::aggregate(initial, f), materialized.into())
     }
 
     #[track_caller]
-    fn add<A: 'static>(
-        &self,
-        fold: Fold<K, V, A>,
-        materialized: Materialized<K, A>,
-        prefix: &str,
-        inherited_value: Option<&SharedSerde<A>>,
-    ) -> KTable<K, A> {
+    fn add<A: 'static>(&self, aggregation: Aggregation<K, V, A>, materialized: Materialized<K, A>) -> KTable<K, A> {
+        let Aggregation { fold, prefix, value } = aggregation;
         let key = self.key_serde();
         let (name, Planned { plan, store }) = {
             let mut builder = self.stream.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, prefix);
             let name = builder.name_burning(materialized.operator.name(), prefix);
-            let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), inherited_value);
+            let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), value.as_ref());
             (name, planned)
         };
         let view = StoredView::new(&plan);
@@ -496,15 +486,13 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     pub(super) fn aggregate_in<A: 'static>(
         &self,
         cut: (Cut<K, A>, EmitStrategy),
-        fold: Fold<K, V, A>,
+        Aggregation { fold, prefix, value }: Aggregation<K, V, A>,
         materialized: &Materialized<K, A>,
-        prefix: &str,
-        inherited_value: Option<&SharedSerde<A>>,
     ) -> KTable<Windowed<K>, A> {
         let key = self.key_serde();
         let (table, name) = {
             let mut builder = self.stream.builder.borrow_mut();
-            let inherited = (key.as_ref(), inherited_value);
+            let inherited = (key.as_ref(), value.as_ref());
             let table = WindowedTable::new(&mut builder, materialized, prefix, inherited, cut);
             (table, builder.name_burning(materialized.operator.name(), prefix))
         };
@@ -652,9 +640,6 @@ impl<K: 'static, V: 'static> KGroupedStream<K, Option<V>> {
     ) -> KTable<K, V> {
         // Records with a null value never reach this function.
         let fold = Fold::reduce_opt(move |old, value: Option<&V>| value.map_or(Ok(None), |value| f(old, value)));
-        self.add(fold, materialized.into(), REDUCE, None)
+        self.add(Aggregation::reduce(fold, None), materialized.into())
     }
 }
-
-pub(super) const AGGREGATE: &str = "KSTREAM-AGGREGATE-";
-pub(super) const REDUCE: &str = "KSTREAM-REDUCE-";

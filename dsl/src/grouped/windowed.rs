@@ -1,19 +1,18 @@
 //! A grouped stream in windows of time, and its aggregations.
-use std::sync::Arc;
 
 use crate::{
     engine::BoxError,
     operators::fold::Fold,
     options::Materialized,
-    serde::{I64Serde, SharedSerde},
     stream::KStream,
     table::KTable,
     window::{EmitStrategy, Windowed},
 };
 
 use super::{
+    aggregation::{Aggregation, skip_count_index},
     cut::{Cut, TimeCut},
-    stream::{AGGREGATE, KGroupedStream, REDUCE},
+    stream::KGroupedStream,
 };
 
 /// A grouped stream with time windows. Kafka Streams: `TimeWindowedKStream`.
@@ -124,7 +123,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
-        self.counted(Materialized::new())
+        self.add(Aggregation::count(), Materialized::new())
     }
     /// Like [`count`](Self::count), with options.
     ///
@@ -153,16 +152,11 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
-        if materialized.name.is_none() && matches!(self.cut, TimeCut::Aligned(_)) {
-            // Kafka Streams wastes an index here (but not with sliding windows), and later names depend on it.
-            self.grouped.builder().borrow_mut().new_store_name(AGGREGATE);
+        // Kafka Streams wastes no index with sliding windows.
+        if matches!(self.cut, TimeCut::Aligned(_)) {
+            skip_count_index(self.grouped.builder(), &materialized);
         }
-        self.counted(materialized)
-    }
-    #[track_caller]
-    fn counted(&self, materialized: Materialized<K, i64>) -> KTable<Windowed<K>, i64> {
-        let long: SharedSerde<i64> = Arc::new(I64Serde);
-        self.add(Fold::count(), materialized, AGGREGATE, Some(&long))
+        self.add(Aggregation::count(), materialized)
     }
 
     /// Combines the values of each key and window, starting from the first value.
@@ -255,7 +249,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<Windowed<K>, V> {
         let value = self.grouped.value_serde();
-        self.add(Fold::reduce(f), materialized.into(), REDUCE, value.as_ref())
+        self.add(Aggregation::reduce(Fold::reduce(f), value), materialized.into())
     }
 
     /// Aggregates per key and window; see [`KGroupedStream::aggregate`].
@@ -357,19 +351,17 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         f: impl Fn(&K, &V, A) -> Result<Option<A>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
-        self.add(Fold::aggregate(initial, f), materialized.into(), AGGREGATE, None)
+        self.add(Aggregation::aggregate(initial, f), materialized.into())
     }
 
     #[track_caller]
     fn add<A: 'static>(
         &self,
-        fold: Fold<K, V, A>,
+        aggregation: Aggregation<K, V, A>,
         materialized: Materialized<K, A>,
-        prefix: &str,
-        value: Option<&SharedSerde<A>>,
     ) -> KTable<Windowed<K>, A> {
         let cut = (Cut::Time(self.cut.clone()), self.strategy);
-        self.grouped.aggregate_in(cut, fold, &materialized, prefix, value)
+        self.grouped.aggregate_in(cut, aggregation, &materialized)
     }
 }
 
@@ -434,6 +426,6 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, Option<V>> {
         f: impl Fn(V, Option<&V>) -> Result<Option<V>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<Windowed<K>, V> {
-        self.add(Fold::reduce_opt(f), materialized.into(), REDUCE, None)
+        self.add(Aggregation::reduce(Fold::reduce_opt(f), None), materialized.into())
     }
 }

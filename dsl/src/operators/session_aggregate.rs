@@ -32,6 +32,16 @@ use super::{
 /// Joins the results of two sessions that a record has connected.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Result<Option<A>, BoxError> + Send + Sync>;
 
+/// Returns the merger that calls `f` only if there are two aggregates.
+pub(crate) fn merger<K: 'static, A: 'static, E: Into<BoxError>>(
+    f: impl Fn(&K, A, A) -> Result<Option<A>, E> + Send + Sync + 'static,
+) -> Merge<K, A> {
+    Arc::new(move |key: &K, one: Option<A>, two: A| match one {
+        None => Ok(Some(two)),
+        Some(one) => f(key, one, two).map_err(Into::into),
+    })
+}
+
 struct SessionAggregate<K, V, A> {
     node: Arc<str>,
     windows: SessionWindows,
