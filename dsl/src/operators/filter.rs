@@ -68,7 +68,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> Self {
-        self.add_filter(move |k: &K, v: &V| Ok(predicate(k, v)), &named.into())
+        self.try_filter_with(move |k: &K, v: &V| Ok::<_, BoxError>(predicate(k, v)), named)
     }
     /// Like [`filter`](Self::filter), with a fallible function; errors go to the processing handler.
     ///
@@ -119,7 +119,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         predicate: impl Fn(&K, &V) -> Result<bool, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> Self {
-        self.add_filter(move |k: &K, v: &V| predicate(k, v).map_err(Into::into), &named.into())
+        let predicate = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-FILTER-");
+        self.chain(name, self.same(), move |scope, children| Filter {
+            name: scope.name().clone(),
+            predicate: predicate.clone(),
+            children,
+        })
     }
     /// Keeps the records for which `predicate` is false.
     ///
@@ -210,23 +216,5 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         named: impl Into<Named>,
     ) -> Self {
         self.try_filter_with(move |k, v| predicate(k, v).map(|found| !found), named)
-    }
-
-    #[track_caller]
-    fn add_filter(
-        &self,
-        predicate: impl Fn(&K, &V) -> Result<bool, BoxError> + Send + Sync + 'static,
-        named: &Named,
-    ) -> Self {
-        let predicate = Arc::new(predicate);
-        self.chain(
-            self.next_name(named, "KSTREAM-FILTER-"),
-            self.same(),
-            move |scope, children| Filter {
-                name: scope.name().clone(),
-                predicate: predicate.clone(),
-                children,
-            },
-        )
     }
 }

@@ -18,13 +18,12 @@ where
     I: IntoIterator<Item = (K2, V2)>,
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let items = match cx.try_call(&self.name, || {
+        let mut items = match cx.try_call(&self.name, || {
             (self.function)(record.key, record.value).map(IntoIterator::into_iter)
         }) {
             Ok(items) => items,
             Err(error) => return cx.processing_failed(error, record.timestamp, record.headers),
         };
-        let mut items = items;
         loop {
             match cx.call(&self.name, || items.next()) {
                 Ok(None) => return Ok(()),
@@ -64,7 +63,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> I + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
-        self.add_flat_map(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
+        self.try_flat_map_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), Named::default())
     }
 
     /// Like [`flat_map`](Self::flat_map), with a name.
@@ -92,7 +91,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> I + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V2> {
-        self.add_flat_map(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
+        self.try_flat_map_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), named)
     }
 
     /// Like [`flat_map`](Self::flat_map), with a fallible function; errors go to the processing handler.
@@ -116,10 +115,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<I, E> + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
-        self.add_flat_map(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_flat_map_with(function, Named::default())
     }
 
     /// Like [`try_flat_map`](Self::try_flat_map), with a name.
@@ -147,26 +143,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<I, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V2> {
-        self.add_flat_map(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_flat_map<K2, V2, I, F>(&self, function: F, named: &Named) -> KStream<K2, V2>
-    where
-        F: Fn(&K, &V) -> Result<I, BoxError> + Send + Sync + 'static,
-        I: IntoIterator<Item = (K2, V2)> + 'static,
-        K2: 'static,
-        V2: 'static,
-    {
-        let function = Arc::new(function);
-        self.chain(
-            self.next_name(named, "KSTREAM-FLATMAP-"),
-            Self::new_both(),
-            move |scope, children| FlatMap {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            },
-        )
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-FLATMAP-");
+        self.chain(name, Self::new_both(), move |scope, children| FlatMap {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
+        })
     }
 }

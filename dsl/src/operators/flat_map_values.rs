@@ -19,13 +19,12 @@ where
     I: IntoIterator<Item = V2>,
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let items = match cx.try_call(&self.name, || {
+        let mut items = match cx.try_call(&self.name, || {
             (self.function)(record.key, record.value).map(IntoIterator::into_iter)
         }) {
             Ok(items) => items,
             Err(error) => return cx.processing_failed(error, record.timestamp, record.headers),
         };
-        let mut items = items;
         loop {
             match cx.call(&self.name, || items.next()) {
                 Ok(None) => return Ok(()),
@@ -66,7 +65,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&V) -> I + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |_: &K, v: &V| Ok(function(v)), &Named::default())
+        self.try_flat_map_values_with_key_named(move |_: &K, v: &V| Ok::<_, BoxError>(function(v)), Named::default())
     }
 
     /// Like [`flat_map_values`](Self::flat_map_values), with a name.
@@ -88,7 +87,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&V) -> I + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |_: &K, v: &V| Ok(function(v)), &named.into())
+        self.try_flat_map_values_with_key_named(move |_: &K, v: &V| Ok::<_, BoxError>(function(v)), named)
     }
 
     /// Like [`flat_map_values`](Self::flat_map_values), with a fallible function; errors go to the processing handler.
@@ -112,7 +111,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&V) -> Result<I, E> + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &Named::default())
+        self.try_flat_map_values_with_key_named(move |_: &K, v: &V| function(v), Named::default())
     }
 
     /// Like [`try_flat_map_values`](Self::try_flat_map_values), with a name.
@@ -140,7 +139,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&V) -> Result<I, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &named.into())
+        self.try_flat_map_values_with_key_named(move |_: &K, v: &V| function(v), named)
     }
 
     /// Like [`flat_map_values`](Self::flat_map_values), with a function that also receives the key.
@@ -163,7 +162,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> I + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
+        self.try_flat_map_values_with_key_named(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), Named::default())
     }
 
     /// Like [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a name.
@@ -191,7 +190,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> I + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
+        self.try_flat_map_values_with_key_named(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), named)
     }
 
     /// Like [`flat_map_values_with_key`](Self::flat_map_values_with_key), with a fallible function; errors go to the
@@ -216,10 +215,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<I, E> + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_flat_map_values_with_key_named(function, Named::default())
     }
 
     /// Like [`try_flat_map_values_with_key`](Self::try_flat_map_values_with_key), with a name.
@@ -247,26 +243,15 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<I, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_flat_map_values(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_flat_map_values<V2, I, F>(&self, function: F, named: &Named) -> KStream<K, V2>
-    where
-        F: Fn(&K, &V) -> Result<I, BoxError> + Send + Sync + 'static,
-        I: IntoIterator<Item = V2> + 'static,
-        V2: 'static,
-    {
-        let function = Arc::new(function);
-        self.chain_as(
-            Role::FlatMapValues,
-            self.next_name(named, "KSTREAM-FLATMAPVALUES-"),
-            self.new_value(),
-            move |scope, children| FlatMapValues {
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-FLATMAPVALUES-");
+        let derived = self.new_value();
+        self.chain_as(Role::FlatMapValues, name, derived, move |scope, children| {
+            FlatMapValues {
                 name: scope.name().clone(),
                 function: function.clone(),
                 children,
-            },
-        )
+            }
+        })
     }
 }

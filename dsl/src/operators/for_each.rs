@@ -67,12 +67,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// ```
     #[track_caller]
     pub fn for_each_with(&self, function: impl Fn(&K, &V) + Send + Sync + 'static, named: impl Into<Named>) {
-        self.add_for_each(
+        self.try_for_each_with(
             move |k: &K, v: &V| {
                 function(k, v);
-                Ok(())
+                Ok::<_, BoxError>(())
             },
-            &named.into(),
+            named,
         );
     }
     /// Like [`for_each`](Self::for_each), with a fallible function; errors go to the processing handler.
@@ -134,13 +134,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<(), E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) {
-        self.add_for_each(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into());
-    }
-    #[track_caller]
-    fn add_for_each(&self, function: impl Fn(&K, &V) -> Result<(), BoxError> + Send + Sync + 'static, named: &Named) {
-        let function = Arc::new(function);
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let nothing: Derived<(), ()> = Self::new_both();
-        let name = self.next_name(named, "KSTREAM-FOREACH-");
+        let name = self.next_name(&named.into(), "KSTREAM-FOREACH-");
         self.builder.borrow_mut().history.terminals.insert(name.clone());
         self.chain(name, nothing, move |scope, _| ForEach {
             name: scope.name().clone(),

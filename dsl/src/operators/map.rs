@@ -43,7 +43,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> (K2, V2) + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
-        self.add_map(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
+        self.try_map_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), Named::default())
     }
 
     /// Like [`map`](Self::map), with a name.
@@ -65,7 +65,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> (K2, V2) + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V2> {
-        self.add_map(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
+        self.try_map_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), named)
     }
 
     /// Like [`map`](Self::map), with a fallible function; errors go to the processing handler.
@@ -89,10 +89,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<(K2, V2), E> + Send + Sync + 'static,
     ) -> KStream<K2, V2> {
-        self.add_map(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_map_with(function, Named::default())
     }
 
     /// Like [`try_map`](Self::try_map), with a name.
@@ -120,25 +117,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<(K2, V2), E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V2> {
-        self.add_map(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_map<K2, V2, F>(&self, function: F, named: &Named) -> KStream<K2, V2>
-    where
-        F: Fn(&K, &V) -> Result<(K2, V2), BoxError> + Send + Sync + 'static,
-        K2: 'static,
-        V2: 'static,
-    {
-        let function = Arc::new(function);
-        self.chain(
-            self.next_name(named, "KSTREAM-MAP-"),
-            Self::new_both(),
-            move |scope, children| Map {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            },
-        )
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-MAP-");
+        self.chain(name, Self::new_both(), move |scope, children| Map {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
+        })
     }
 }

@@ -45,7 +45,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn map_values<V2: 'static>(&self, function: impl Fn(&V) -> V2 + Send + Sync + 'static) -> KStream<K, V2> {
-        self.add_map_values(move |_: &K, v: &V| Ok(function(v)), &Named::default())
+        self.try_map_values_with_key_named(move |_: &K, v: &V| Ok::<_, BoxError>(function(v)), Named::default())
     }
 
     /// Like [`map_values`](Self::map_values), with a name.
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&V) -> V2 + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |_: &K, v: &V| Ok(function(v)), &named.into())
+        self.try_map_values_with_key_named(move |_: &K, v: &V| Ok::<_, BoxError>(function(v)), named)
     }
 
     /// Like [`map_values`](Self::map_values), with a fallible function; errors go to the processing handler.
@@ -88,7 +88,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&V) -> Result<V2, E> + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &Named::default())
+        self.try_map_values_with_key_named(move |_: &K, v: &V| function(v), Named::default())
     }
 
     /// Like [`try_map_values`](Self::try_map_values), with a name.
@@ -110,7 +110,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&V) -> Result<V2, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |_: &K, v: &V| function(v).map_err(Into::into), &named.into())
+        self.try_map_values_with_key_named(move |_: &K, v: &V| function(v), named)
     }
 
     /// Like [`map_values`](Self::map_values), with a function that also receives the key.
@@ -131,7 +131,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> V2 + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
+        self.try_map_values_with_key_named(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), Named::default())
     }
 
     /// Like [`map_values_with_key`](Self::map_values_with_key), with a name.
@@ -153,7 +153,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> V2 + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
+        self.try_map_values_with_key_named(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), named)
     }
 
     /// Like [`map_values_with_key`](Self::map_values_with_key), with a fallible function; errors go to the processing
@@ -175,10 +175,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<V2, E> + Send + Sync + 'static,
     ) -> KStream<K, V2> {
-        self.add_map_values(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_map_values_with_key_named(function, Named::default())
     }
 
     /// Like [`try_map_values_with_key`](Self::try_map_values_with_key), with a name.
@@ -203,24 +200,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<V2, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V2> {
-        self.add_map_values(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_map_values<V2, F>(&self, function: F, named: &Named) -> KStream<K, V2>
-    where
-        F: Fn(&K, &V) -> Result<V2, BoxError> + Send + Sync + 'static,
-        V2: 'static,
-    {
-        let function = Arc::new(function);
-        self.chain(
-            self.next_name(named, "KSTREAM-MAPVALUES-"),
-            self.new_value(),
-            move |scope, children| MapValues {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            },
-        )
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-MAPVALUES-");
+        self.chain(name, self.new_value(), move |scope, children| MapValues {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
+        })
     }
 }

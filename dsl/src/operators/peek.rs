@@ -44,13 +44,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn peek(&self, function: impl Fn(&K, &V) + Send + Sync + 'static) -> KStream<K, V> {
-        self.add_peek(
-            move |k: &K, v: &V| {
-                function(k, v);
-                Ok(())
-            },
-            &Named::default(),
-        )
+        self.peek_with(function, Named::default())
     }
 
     /// Like [`peek`](Self::peek), with a name.
@@ -82,12 +76,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V> {
-        self.add_peek(
+        self.try_peek_with(
             move |k: &K, v: &V| {
                 function(k, v);
-                Ok(())
+                Ok::<_, BoxError>(())
             },
-            &named.into(),
+            named,
         )
     }
 
@@ -122,10 +116,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<(), E> + Send + Sync + 'static,
     ) -> KStream<K, V> {
-        self.add_peek(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_peek_with(function, Named::default())
     }
 
     /// Like [`try_peek`](Self::try_peek), with a name.
@@ -163,23 +154,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<(), E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K, V> {
-        self.add_peek(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_peek<F>(&self, function: F, named: &Named) -> KStream<K, V>
-    where
-        F: Fn(&K, &V) -> Result<(), BoxError> + Send + Sync + 'static,
-    {
-        let function = Arc::new(function);
-        self.chain(
-            self.next_name(named, "KSTREAM-PEEK-"),
-            self.same(),
-            move |scope, children| Peek {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            },
-        )
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-PEEK-");
+        self.chain(name, self.same(), move |scope, children| Peek {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
+        })
     }
 }

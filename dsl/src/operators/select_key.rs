@@ -41,7 +41,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn select_key<K2: 'static>(&self, function: impl Fn(&K, &V) -> K2 + Send + Sync + 'static) -> KStream<K2, V> {
-        self.add_select_key(move |k: &K, v: &V| Ok(function(k, v)), &Named::default())
+        self.try_select_key_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), Named::default())
     }
 
     /// Like [`select_key`](Self::select_key), with a name.
@@ -63,7 +63,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> K2 + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V> {
-        self.add_select_key(move |k: &K, v: &V| Ok(function(k, v)), &named.into())
+        self.try_select_key_with(move |k: &K, v: &V| Ok::<_, BoxError>(function(k, v)), named)
     }
 
     /// Like [`select_key`](Self::select_key), with a fallible function; errors go to the processing handler.
@@ -84,10 +84,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         &self,
         function: impl Fn(&K, &V) -> Result<K2, E> + Send + Sync + 'static,
     ) -> KStream<K2, V> {
-        self.add_select_key(
-            move |k: &K, v: &V| function(k, v).map_err(Into::into),
-            &Named::default(),
-        )
+        self.try_select_key_with(function, Named::default())
     }
 
     /// Like [`try_select_key`](Self::try_select_key), with a name.
@@ -112,24 +109,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         function: impl Fn(&K, &V) -> Result<K2, E> + Send + Sync + 'static,
         named: impl Into<Named>,
     ) -> KStream<K2, V> {
-        self.add_select_key(move |k: &K, v: &V| function(k, v).map_err(Into::into), &named.into())
-    }
-
-    #[track_caller]
-    fn add_select_key<K2, F>(&self, function: F, named: &Named) -> KStream<K2, V>
-    where
-        F: Fn(&K, &V) -> Result<K2, BoxError> + Send + Sync + 'static,
-        K2: 'static,
-    {
-        let function = Arc::new(function);
-        self.chain(
-            self.next_name(named, "KSTREAM-KEY-SELECT-"),
-            self.new_key(),
-            move |scope, children| SelectKey {
-                name: scope.name().clone(),
-                function: function.clone(),
-                children,
-            },
-        )
+        let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
+        let name = self.next_name(&named.into(), "KSTREAM-KEY-SELECT-");
+        self.chain(name, self.new_key(), move |scope, children| SelectKey {
+            name: scope.name().clone(),
+            function: function.clone(),
+            children,
+        })
     }
 }
