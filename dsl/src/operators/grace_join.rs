@@ -17,8 +17,9 @@ use crate::{
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
-    serde::{SerdeError, SharedSerde, write, write_key},
+    serde::{SerdeError, SharedSerde, write},
     table::{
+        encode,
         faults::{self, Failed},
         getter,
     },
@@ -196,14 +197,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         } = &*self.waiting;
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
-        let key = match record.key_bytes {
-            Some(bytes) if reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&**key_serde, record.key, key_buffer)
-                    .map_err(|e| faults::write("key", &self.join.node, e))?;
-                key_buffer.as_slice()
-            }
-        };
+        let reusable = record.key_bytes.filter(|_| reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.join.node, key_serde, record.key, reusable, key_buffer)?;
         write(&**value_serde, record.value, value_buffer).map_err(|e| faults::write("value", &self.join.node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
         // The clock has decided that the record waits. Unlike the time of the buffer, it can be advanced and rewound.

@@ -15,10 +15,9 @@ use crate::{
         port,
         time::{Clock, Emitted, HasTime, TimedOperator},
     },
-    serde::{write, write_key},
     stream::factory,
     table::{
-        faults,
+        encode, faults,
         output::{Forwarder, WindowPlan},
     },
     window::{Emission, EmitStrategy, SessionWindows, Window, Windowed},
@@ -115,13 +114,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             value: value_buffer,
             found,
         } = buffers;
-        let key = match record.key_bytes {
-            Some(bytes) if self.plan.reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&*self.plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                key_buffer.as_slice()
-            }
-        };
+        let reusable = record.key_bytes.filter(|_| self.plan.reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.node, &self.plan.key, record.key, reusable, key_buffer)?;
         let clock = &self.closed.clock;
         clock.observe(record.timestamp);
         if self.closed.is_due() {
@@ -183,13 +177,9 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         let deferred = extended
             .map(|row| row.value)
             .filter(|stored| decoded.is_some_and(|decoded| decoded.can_defer(cx, new.owned(), key, stored)));
-        let bytes = match new.as_ref() {
-            Some(value) if deferred.is_none() => {
-                let written = write(&*self.plan.value, value, buffer);
-                let has_bytes = written.map_err(|e| faults::write("value", &self.node, e))?;
-                has_bytes.then_some(buffer.as_slice())
-            }
-            _ => deferred,
+        let bytes = match deferred {
+            None => encode::value(&self.node, &self.plan.value, new.as_ref(), buffer)?,
+            Some(_) => deferred,
         };
         let failed = |error| faults::store(&self.node, error);
         if bytes.is_some() {

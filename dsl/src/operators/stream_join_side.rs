@@ -16,9 +16,9 @@ use crate::{
         receiver::settle,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
-    serde::{SharedSerde, read_into, write, write_key},
+    serde::{SharedSerde, read_into},
     stream::factory,
-    table::{faults, getter},
+    table::{encode, faults, getter},
     window::JoinWindows,
 };
 
@@ -167,13 +167,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             read,
             ..
         } = buffers;
-        let key = match record.key_bytes {
-            Some(bytes) if plan.reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                key_buffer.as_slice()
-            }
-        };
+        let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
         let from = self.first_partner_time(record.timestamp);
         let to = record.timestamp.saturating_add(plan.windows.after_ms).max(0);
         let mut alone = true;
@@ -513,17 +508,10 @@ impl<K, V> Remember<K, V> {
     fn put(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<(), Box<ProcessError>> {
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
-        let key = match record.key_bytes {
-            Some(bytes) if self.reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&*self.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                key_buffer.as_slice()
-            }
-        };
-        let some =
-            write(&*self.value, record.value, value_buffer).map_err(|e| faults::write("value", &self.node, e))?;
+        let reusable = record.key_bytes.filter(|_| self.reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.node, &self.key, record.key, reusable, key_buffer)?;
+        let value = encode::value(&self.node, &self.value, Some(record.value), value_buffer)?;
         let context = cx.update_context(record.timestamp, record.headers);
-        let value = some.then_some(value_buffer.as_slice());
         let kept = self
             .store
             .put(key, value, record.timestamp, record.timestamp, &context)

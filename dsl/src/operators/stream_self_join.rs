@@ -10,9 +10,9 @@ use crate::{
         Children, DropReason, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext, port,
     },
-    serde::{SharedSerde, read_into, write_key},
+    serde::{SharedSerde, read_into},
     stream::factory,
-    table::{faults, getter},
+    table::{encode, faults, getter},
     window::JoinWindows,
 };
 
@@ -115,13 +115,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let with_itself = self.call(cx, record.key, record.value, as_other)?;
         let expired = record.timestamp <= now.saturating_sub(plan.windows.retention_ms()).saturating_add(1);
         let mut itself_is_out = expired;
-        let key = match record.key_bytes {
-            Some(bytes) if plan.reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&*plan.key, record.key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                key_buffer.as_slice()
-            }
-        };
+        let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
         let (before, after) = (plan.windows.before_ms, plan.windows.after_ms);
         self.fetch(key, record.timestamp, (before, after), others)?;
         for (time, value) in others.iter() {

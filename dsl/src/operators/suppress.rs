@@ -24,7 +24,7 @@ use crate::{
     serde::{SharedSerde, write, write_key},
     stream::factory,
     table::{
-        KTable,
+        KTable, encode,
         faults::{self, Failed},
         getter::{self, RowOf, ValueGetter, View},
         view::TableView,
@@ -99,27 +99,16 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
 
 impl<K: 'static, V: 'static> Suppress<K, V> {
     fn keep(&self, cx: &TaskContext, change: &Change<'_, K, V>, buffers: &mut Buffers) -> ProcessResult {
-        let key = match change.key_bytes {
-            Some(bytes) if self.serdes.reuse_key_bytes.applies(cx) => bytes,
-            _ => {
-                write_key(&*self.serdes.key, change.key, &mut buffers.key)
-                    .map_err(|e| faults::write("key", &self.node, e))?;
-                buffers.key.as_slice()
-            }
-        };
-        let new = self.bytes(change.new, &mut buffers.new)?;
-        let old = self.bytes(change.old, &mut buffers.old)?;
+        let reusable = change.key_bytes.filter(|_| self.serdes.reuse_key_bytes.applies(cx));
+        let key = encode::key(&self.node, &self.serdes.key, change.key, reusable, &mut buffers.key)?;
+        let new = encode::value(&self.node, &self.serdes.value, change.new, &mut buffers.new)?;
+        let old = encode::value(&self.node, &self.serdes.value, change.old, &mut buffers.old)?;
         let context = cx.update_context(change.timestamp, change.headers);
         let kept = match self.rule.until {
             Until::WindowCloses(end) => self.buffer.put_at_time_of_key(key, end(change.key), new, old, &context),
             Until::TimeLimit(_) => self.buffer.put(key, change.timestamp, new, old, &context),
         };
         kept.map_err(|e| faults::store(&self.node, e))
-    }
-    fn bytes<'a>(&self, value: Option<&V>, buffer: &'a mut Vec<u8>) -> Result<Option<&'a [u8]>, Box<ProcessError>> {
-        let Some(value) = value else { return Ok(None) };
-        let some = write(&*self.serdes.value, value, buffer).map_err(|e| faults::write("value", &self.node, e))?;
-        Ok(some.then_some(buffer.as_slice()))
     }
 
     /// Forwards the updates that are due or exceed the buffer's bounds.

@@ -9,9 +9,8 @@ use super::{
 };
 use crate::{
     engine::{Change, Children, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
-    serde::{write, write_key},
     table::{
-        faults,
+        encode, faults,
         output::{Forwarder, Scratch, ScratchCell, WindowPlan},
     },
     window::{Emission, EmitStrategy, Window, Windowed},
@@ -95,7 +94,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let Scratch { key, value } = &mut *scratch;
         self.last_is_current.set(false);
         self.taken.set(false);
-        let mut result = self.key_bytes(cx, record, key).and_then(|key| {
+        let reusable = record.key_bytes.filter(|_| self.plan.reuse_key_bytes.applies(cx));
+        let mut result = encode::key(&self.node, &self.plan.key, record.key, reusable, key).and_then(|key| {
             self.closed.clock.observe(record.timestamp);
             f(key, value)
         });
@@ -107,20 +107,6 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             }
         }
         result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
-    }
-    fn key_bytes<'a>(
-        &self,
-        cx: &TaskContext,
-        record: &Record<'a, K, V>,
-        buffer: &'a mut Vec<u8>,
-    ) -> Result<&'a [u8], Box<ProcessError>> {
-        match record.key_bytes {
-            Some(bytes) if self.plan.reuse_key_bytes.applies(cx) => Ok(bytes),
-            _ => {
-                write_key(&*self.plan.key, record.key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                Ok(buffer)
-            }
-        }
     }
 
     /// Handles a record for a window that has closed.
@@ -182,14 +168,9 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             (Some(decoded), Base::Result(bytes, _)) => decoded.can_defer(cx, new.owned(), key, bytes).then_some(bytes),
             _ => None,
         };
-        let bytes = match new.as_ref() {
-            None => None,
-            Some(_) if deferred.is_some() => deferred,
-            Some(value) => {
-                let some =
-                    write(&*self.plan.value, value, buffer).map_err(|e| faults::write("value", &self.node, e))?;
-                some.then_some(buffer.as_slice())
-            }
+        let bytes = match deferred {
+            None => encode::value(&self.node, &self.plan.value, new.as_ref(), buffer)?,
+            Some(_) => deferred,
         };
         self.put(cx, record, (key, window), bytes, timestamp)?;
         if let Some(decoded) = decoded {

@@ -5,11 +5,11 @@ use millstream_state::{KeyValueStore, RecordBuffer, SessionStore, StateError, Su
 
 use crate::{
     engine::{NodeScope, ProcessError, ProcessErrorKind, TaskContext, Upcoming},
-    serde::{SharedSerde, write_key},
+    serde::SharedSerde,
     window::{Window, Windowed},
 };
 
-use super::{faults, store::TableStore};
+use super::{encode, faults, store::TableStore};
 
 /// A row of a table, with its timestamp.
 pub(crate) type RowOf<V> = Option<(V, i64)>;
@@ -122,13 +122,8 @@ impl<S, K, V> Getter<S, K, V> {
         key_buffer: &mut Vec<u8>,
         find: impl FnOnce(&[u8]) -> Result<Option<i64>, StateError>,
     ) -> Found {
-        let bytes = match key_bytes {
-            Some(bytes) if self.reuse_key_bytes => bytes,
-            _ => {
-                write_key(&*self.key, key, key_buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                key_buffer
-            }
-        };
+        let reusable = key_bytes.filter(|_| self.reuse_key_bytes);
+        let bytes = encode::key(&self.node, &self.key, key, reusable, key_buffer)?;
         find(bytes).map_err(|e| faults::store(&self.node, e))
     }
 

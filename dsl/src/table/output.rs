@@ -15,13 +15,13 @@ use crate::{
         Change, DropReason, KeyReuse, NodeScope, ProcessError, ProcessResult, TableChildren, TaskContext,
         deadlines::Expiry,
     },
-    serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into, write, write_key},
+    serde::{Serde, SerdeError, SessionWindowedSerde, SharedSerde, read_into},
     window::{Emission, EmitStrategy, SharedWindows, Window, Windowed},
 };
 
 use super::{
     decoded::Decoded,
-    faults, getter,
+    encode, faults, getter,
     store::{Placed, TableStore},
 };
 
@@ -296,13 +296,13 @@ impl<K, V> Rows<K, V> {
         bytes: Option<&'a [u8]>,
         buffer: &'a mut Vec<u8>,
     ) -> Result<&'a [u8], Box<ProcessError>> {
-        match bytes {
-            Some(bytes) if self.reuse_key_bytes => Ok(bytes),
-            _ => {
-                write_key(&*self.key, key, buffer).map_err(|e| faults::write("key", &self.node, e))?;
-                Ok(buffer)
-            }
-        }
+        encode::key(
+            &self.node,
+            &self.key,
+            key,
+            bytes.filter(|_| self.reuse_key_bytes),
+            buffer,
+        )
     }
     /// Reads a row into `buffer` and returns its timestamp.
     #[inline]
@@ -332,13 +332,7 @@ impl<K, V> Rows<K, V> {
         origin: (i64, &millstream_state::Headers),
         buffer: &mut Vec<u8>,
     ) -> Result<Placed, Box<ProcessError>> {
-        let bytes = match value {
-            None => None,
-            Some(value) => {
-                let some = write(&*self.value, value, buffer).map_err(|e| faults::write("value", &self.node, e))?;
-                some.then_some(buffer.as_slice())
-            }
-        };
+        let bytes = encode::value(&self.node, &self.value, value, buffer)?;
         self.put_bytes(cx, key, bytes, timestamp, origin)
     }
     /// [`put`](Self::put) for a value that is serialized already.
