@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    engine::{Children, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    engine::{Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     stream::{KStream, Named, factory},
     topology::{GraphNode, TopologyWriter},
 };
@@ -19,6 +19,14 @@ impl<K, V> Receiver<K, V> for PassThrough<K, V> {
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         self.children.expect(next)
     }
+}
+
+/// Creates the operator that forwards every record unchanged.
+pub(super) fn pass_through<K: 'static, V: 'static>() -> Arc<dyn NodeFactory> {
+    factory(|scope| {
+        let children = scope.children()?;
+        Ok(port(PassThrough::<K, V> { children }))
+    })
 }
 
 impl<K: 'static, V: 'static> KStream<K, V> {
@@ -59,11 +67,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     #[track_caller]
     pub fn merge_with(&self, other: &Self, named: impl Into<Named>) -> Self {
         let name = self.next_name(&named.into(), "KSTREAM-MERGE-");
-        let factory = factory(|scope| {
-            Ok(port(PassThrough::<K, V> {
-                children: scope.children()?,
-            }))
-        });
+        let factory = pass_through::<K, V>();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             writer.add_processor(name, parents, factory.clone());
         };

@@ -8,11 +8,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use crate::{
-    engine::{BoxError, KeyReuse, port},
+    engine::{BoxError, KeyReuse},
     options::StreamJoined,
     serde::SharedSerde,
     store::StoreSerdes,
-    stream::{KStream, factory},
+    stream::KStream,
     topology::{
         GraphNode, Role, StoreBuilder, TopologyWriter,
         keys::{Content, KeyFormat},
@@ -23,10 +23,10 @@ use crate::{
 
 use super::{
     late::connect_late,
-    merge::PassThrough,
+    merge::pass_through,
     stream_join_outer::JoinSide,
     stream_join_side::{Joiner, SidePlan, remember_factory, side_factory},
-    stream_self_join::{SelfJoinPlan, self_join_factory},
+    stream_self_join::self_join_factory,
 };
 
 /// The sides that emit unmatched records.
@@ -34,6 +34,20 @@ use super::{
 struct Kind {
     left_outer: bool,
     right_outer: bool,
+}
+impl Kind {
+    const INNER: Self = Self {
+        left_outer: false,
+        right_outer: false,
+    };
+    const LEFT: Self = Self {
+        left_outer: true,
+        ..Self::INNER
+    };
+    const OUTER: Self = Self {
+        right_outer: true,
+        ..Self::LEFT
+    };
 }
 
 /// Names of operators and stores, in the order in which Kafka Streams takes them from the counter.
@@ -118,16 +132,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             (Some(left), Some(right)) => joiner(key, left, right).map_err(Into::into),
             _ => Err("an inner join has no result without a matching record".into()),
         });
-        self.add_stream_join(
-            other,
-            joiner,
-            windows,
-            joined.into(),
-            Kind {
-                left_outer: false,
-                right_outer: false,
-            },
-        )
+        self.add_stream_join(other, joiner, windows, joined.into(), Kind::INNER)
     }
     /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of this stream.
     ///
@@ -198,16 +203,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             Some(left) => joiner(key, left, right).map_err(Into::into),
             None => Err("a left join has no result without a left record".into()),
         });
-        self.add_stream_join(
-            other,
-            joiner,
-            windows,
-            joined.into(),
-            Kind {
-                left_outer: true,
-                right_outer: false,
-            },
-        )
+        self.add_stream_join(other, joiner, windows, joined.into(), Kind::LEFT)
     }
     /// Like [`join_stream`](Self::join_stream), but also emits unmatched records of either stream.
     ///
@@ -276,16 +272,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         joined: impl Into<StreamJoined<K, V, VO>>,
     ) -> KStream<K, VR> {
         let joiner: Joiner<K, V, VO, VR> = Arc::new(move |k, l, r| joiner(k, l, r).map_err(Into::into));
-        self.add_stream_join(
-            other,
-            joiner,
-            windows,
-            joined.into(),
-            Kind {
-                left_outer: true,
-                right_outer: true,
-            },
-        )
+        self.add_stream_join(other, joiner, windows, joined.into(), Kind::OUTER)
     }
 
     #[expect(
@@ -330,42 +317,10 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         // A record's key bytes come from its own stream's serde.
         let reuse = |own: &Option<SharedSerde<K>>| KeyReuse::of(&key, joined.key.is_none() && own.is_some());
         let (reuse_this, reuse_other) = (reuse(&this.key_serde), reuse(&other.key_serde));
-        let time = |windows| (names.this_store.clone(), windows);
-        let remember = remember_factory(
-            key.clone(),
-            reuse_this,
-            value.clone(),
-            names.this_store.clone(),
-            time(windows),
-        );
-        let this_windowed = builder.add(
-            &[this.node],
-            GraphNode::new(names.this_windowed.clone(), processor(remember)),
-        );
-        let remember = remember_factory(
-            key.clone(),
-            reuse_other,
-            other_value.clone(),
-            names.other_store.clone(),
-            time(windows.reversed()),
-        );
-        let other_windowed = builder.add(
-            &[other.node],
-            GraphNode::new(names.other_windowed.clone(), processor(remember)),
-        );
         let stores = Stores::new(&joined, &names, windows, (&key, &value, &other_value));
-        let self_join = self_join_factory(SelfJoinPlan {
-            windows,
-            key: key.clone(),
-            reuse_key_bytes: reuse_this,
-            value: value.clone(),
-            other_value: other_value.clone(),
-            store: names.this_store.clone(),
-            joiner: joiner.clone(),
-        });
         let mirrored = joiner.clone();
         let mirrored: Joiner<K, VO, V, VR> = Arc::new(move |key, own, other| mirrored(key, other, own));
-        let this_side = side_factory(SidePlan {
+        let this_plan = Arc::new(SidePlan {
             side: JoinSide::Left,
             outer: kind.left_outer,
             other_is_outer: kind.right_outer,
@@ -379,7 +334,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             join: names.this_store.clone(),
             joiner,
         });
-        let other_side = side_factory(SidePlan {
+        let other_plan = Arc::new(SidePlan {
             side: JoinSide::Right,
             outer: kind.right_outer,
             other_is_outer: kind.left_outer,
@@ -393,11 +348,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             join: names.this_store.clone(),
             joiner: mirrored,
         });
-        let merge = factory(|scope| {
-            Ok(port(PassThrough::<K, VR> {
-                children: scope.children()?,
-            }))
-        });
+        let remember = processor(remember_factory(this_plan.clone(), names.this_store.clone()));
+        let this_windowed = builder.add(&[this.node], GraphNode::new(names.this_windowed.clone(), remember));
+        let remember = processor(remember_factory(other_plan.clone(), names.other_store.clone()));
+        let other_windowed = builder.add(&[other.node], GraphNode::new(names.other_windowed.clone(), remember));
+        let self_join = self_join_factory(this_plan.clone());
+        let (this_side, other_side) = (side_factory(this_plan), side_factory(other_plan));
+        let merge = pass_through::<K, VR>();
         let copartitioned: Vec<_> = sources.into_iter().collect();
         let name = names.merge.clone();
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -435,28 +392,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     fn join_names<VO>(&self, joined: &StreamJoined<K, V, VO>, kind: Kind) -> Names {
         let mut builder = self.builder.borrow_mut();
         let given = joined.name.name();
-        let this_suffix = if kind.right_outer {
-            "-outer-this-join"
-        } else {
-            "-this-join"
+        let (this_suffix, this_prefix, shared) = match kind.right_outer {
+            true => ("-outer-this-join", "KSTREAM-OUTERTHIS-", "-outer-shared-join"),
+            false => ("-this-join", "KSTREAM-JOINTHIS-", "-left-shared-join"),
         };
-        let other_suffix = if kind.left_outer {
-            "-outer-other-join"
-        } else {
-            "-other-join"
+        let (other_suffix, other_prefix) = match kind.left_outer {
+            true => ("-outer-other-join", "KSTREAM-OUTEROTHER-"),
+            false => ("-other-join", "KSTREAM-JOINOTHER-"),
         };
         let this_windowed = builder.suffixed(given, "-this-windowed", "KSTREAM-WINDOWED-");
         let other_windowed = builder.suffixed(given, "-other-windowed", "KSTREAM-WINDOWED-");
-        let this_prefix = if kind.right_outer {
-            "KSTREAM-OUTERTHIS-"
-        } else {
-            "KSTREAM-JOINTHIS-"
-        };
-        let other_prefix = if kind.left_outer {
-            "KSTREAM-OUTEROTHER-"
-        } else {
-            "KSTREAM-JOINOTHER-"
-        };
         let this_generated = builder.new_processor_name(this_prefix);
         let other_generated = builder.new_processor_name(other_prefix);
         let operator = |suffix: &str, generated: &Arc<str>| -> Arc<str> {
@@ -468,11 +413,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .as_ref()
                 .map_or_else(|| generated.to_owned(), |n| format!("{n}{suffix}"));
             format!("{base}-store").into()
-        };
-        let shared = if kind.right_outer {
-            "-outer-shared-join"
-        } else {
-            "-left-shared-join"
         };
         let number = this_generated.strip_prefix(this_prefix).unwrap_or_default();
         Names {

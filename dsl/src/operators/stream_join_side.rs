@@ -47,9 +47,8 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
 }
 
 pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
-    plan: SidePlan<K, V, VO, VR>,
+    plan: Arc<SidePlan<K, V, VO, VR>>,
 ) -> Arc<dyn NodeFactory> {
-    let plan = Arc::new(plan);
     let JoinWindows {
         before_ms,
         after_ms,
@@ -140,10 +139,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for Side<K
         let mut buffers = self.buffers.take().unwrap_or_default();
         let result = self.join(cx, &record, &mut buffers);
         self.buffers.set(Some(buffers));
-        match result {
-            Ok(()) => Ok(()),
-            Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-        }
+        result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
 }
 
@@ -481,23 +477,20 @@ struct Remember<K, V> {
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
 
-pub(crate) fn remember_factory<K: 'static, V: 'static>(
-    key: SharedSerde<K>,
-    reuse_key_bytes: KeyReuse,
-    value: SharedSerde<V>,
+pub(crate) fn remember_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
+    plan: Arc<SidePlan<K, V, VO, VR>>,
     store: Arc<str>,
-    (join, windows): (Arc<str>, JoinWindows),
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
         Ok(port(Remember {
             node: scope.name().clone(),
-            key: key.clone(),
-            reuse_key_bytes,
-            value: value.clone(),
+            key: plan.key.clone(),
+            reuse_key_bytes: plan.reuse_key_bytes,
+            value: plan.value.clone(),
             store: getter::window(scope, &store)?,
             late: scope.take_late(),
-            time: scope.context().shared(&join),
-            open_ms: windows.after_ms.max(windows.grace_ms.saturating_neg()),
+            time: scope.context().shared(&plan.join),
+            open_ms: plan.windows.after_ms.max(plan.windows.grace_ms.saturating_neg()),
             children: scope.children()?,
             buffers: RefCell::default(),
         }))

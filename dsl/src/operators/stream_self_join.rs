@@ -7,37 +7,25 @@ use millstream_state::{WindowList, WindowStore};
 
 use crate::{
     engine::{
-        Children, DropReason, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
+        Children, DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
         TaskContext, port,
     },
-    serde::{SharedSerde, read_into},
+    serde::read_into,
     stream::factory,
     table::{encode, faults, getter},
-    window::JoinWindows,
 };
 
-use super::stream_join_side::Joiner;
+use super::stream_join_side::SidePlan;
 
-/// The definition of a self-join. `V` and `VO` are the same type, which the generic join code cannot express.
-pub(crate) struct SelfJoinPlan<K, V, VO, VR> {
-    pub(crate) windows: JoinWindows,
-    pub(crate) key: SharedSerde<K>,
-    pub(crate) reuse_key_bytes: KeyReuse,
-    pub(crate) value: SharedSerde<V>,
-    pub(crate) other_value: SharedSerde<VO>,
-    pub(crate) store: Arc<str>,
-    pub(crate) joiner: Joiner<K, V, VO, VR>,
-}
-
+/// Takes the plan of the left side. `V` and `VO` are the same type, which the generic join code cannot express.
 pub(crate) fn self_join_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
-    plan: SelfJoinPlan<K, V, VO, VR>,
+    plan: Arc<SidePlan<K, V, VO, VR>>,
 ) -> Arc<dyn NodeFactory> {
-    let plan = Arc::new(plan);
     factory(move |scope| {
         Ok(port(SelfJoin {
             node: scope.name().clone(),
             plan: plan.clone(),
-            store: getter::window(scope, &plan.store)?,
+            store: getter::window(scope, &plan.join)?,
             stream_time: Cell::new(i64::MIN),
             children: scope.children()?,
             buffers: Cell::default(),
@@ -67,7 +55,7 @@ impl<V, VO> Default for Buffers<V, VO> {
 
 struct SelfJoin<K, V, VO, VR> {
     node: Arc<str>,
-    plan: Arc<SelfJoinPlan<K, V, VO, VR>>,
+    plan: Arc<SidePlan<K, V, VO, VR>>,
     store: Rc<WindowStore>,
     stream_time: Cell<i64>,
     children: Children<K, VR>,
@@ -84,10 +72,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Receiver<K, V> for SelfJo
         let mut buffers = self.buffers.take().unwrap_or_default();
         let result = self.join(cx, &record, &mut buffers);
         self.buffers.set(Some(buffers));
-        match result {
-            Ok(()) => Ok(()),
-            Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-        }
+        result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
     }
 }
 

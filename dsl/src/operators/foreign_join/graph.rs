@@ -22,7 +22,7 @@ use crate::{
 
 use super::{
     keys::{Router, SubscriptionKeys},
-    recheck::{Recheck, SubscriptionSink},
+    recheck::SubscriptionSink,
     resolve::{Joiner, Resolve},
     respond::{Keep, RespondAll, RespondNow},
     subscribe::{Extractor, Subscribe},
@@ -324,14 +324,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 foreign_key: foreign_key.clone(),
                 joiner: joiner.clone(),
                 children: scope.children::<K, Option<VR>>()?,
-                recheck: Recheck {
-                    node: scope.name().clone(),
-                    extractor: extractor.clone(),
-                    key: key.clone(),
-                    value: value.clone(),
-                    foreign_key: foreign_key.clone(),
-                    sink: scope.context().shared(&subscribe),
-                },
+                sink: scope.context().shared(&subscribe),
                 buffer: RefCell::default(),
             }))
         });
@@ -370,10 +363,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         other: &KTable<KO, VO>,
         extractor: Extractor<K, V, KO>,
         joiner: Joiner<V, VO, VR>,
-        joined: TableJoined<K, KO>,
-        materialized: Materialized<K, VR>,
+        joined: impl Into<TableJoined<K, KO>>,
+        materialized: impl Into<Materialized<K, VR>>,
         left: bool,
     ) -> KTable<K, VR> {
+        let (joined, materialized) = (joined.into(), materialized.into());
         // Old values identify the subscription to cancel, and both tables must be materialized for lookups.
         other.view.enable_old_values(true);
         self.view.enable_old_values(true);

@@ -168,14 +168,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     {
         let joiner: Joiner<V, VO, VR> =
             Arc::new(move |v, vo| vo.map_or(Ok(None), |vo| joiner(v, vo).map_err(Into::into)));
-        self.add_join_on(
-            other,
-            extractor(foreign_key),
-            joiner,
-            joined.into(),
-            materialized.into(),
-            false,
-        )
+        self.add_join_on(other, extractor(foreign_key), joiner, joined, materialized, false)
     }
     /// Performs a left foreign-key join. The joiner receives `None` if `foreign_key` matches no row of `other`.
     ///
@@ -305,14 +298,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         F: Into<BoxError>,
     {
         let joiner: Joiner<V, VO, VR> = Arc::new(move |v, vo| joiner(v, vo).map_err(Into::into));
-        self.add_join_on(
-            other,
-            extractor(foreign_key),
-            joiner,
-            joined.into(),
-            materialized.into(),
-            true,
-        )
+        self.add_join_on(other, extractor(foreign_key), joiner, joined, materialized, true)
     }
 }
 

@@ -6,20 +6,20 @@
 //!
 //! A recheck is a subscription with a header. It is never stored: it may show a row that is still in the record cache,
 //! and no later update would cancel it.
-use std::{cell::OnceCell, rc::Rc, sync::Arc};
+use std::{cell::OnceCell, rc::Rc};
 
 use millstream_state::Headers;
 
 use crate::{
     engine::{Children, ProcessError, ProcessErrorKind, Record, TaskContext},
     operators::key_pair::KeyPair,
-    serde::{SharedSerde, write, write_key},
-    table::{faults, getter::ValueGetter},
+    serde::{write, write_key},
+    table::faults,
 };
 
 use super::{
     hash::hash128,
-    subscribe::Extractor,
+    resolve::Resolve,
     wire::{Instruction, Subscription, SubscriptionResponse},
 };
 
@@ -40,26 +40,16 @@ pub(super) fn take_rechecked(headers: &Headers) -> Option<Rc<[u8]>> {
     header.value
 }
 
-pub(super) struct Recheck<K, V, KO> {
-    pub(super) node: Arc<str>,
-    pub(super) extractor: Extractor<K, V, KO>,
-    pub(super) key: SharedSerde<K>,
-    pub(super) value: SharedSerde<V>,
-    pub(super) foreign_key: SharedSerde<KO>,
-    pub(super) sink: Rc<SubscriptionSink<KO>>,
-}
-
-impl<K: 'static, V: 'static, KO: 'static> Recheck<K, V, KO> {
+impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
     /// Handles an outdated response without a foreign row. Returns true if the current row has no result either.
     /// If that is unknown, sends a recheck.
     pub(super) fn confirm(
         &self,
         cx: &TaskContext,
-        primary: &dyn ValueGetter<K, V>,
         record: &Record<'_, K, SubscriptionResponse>,
         rechecked: Option<&[u8]>,
     ) -> Result<bool, Box<ProcessError>> {
-        let Some((row, _)) = primary.get(cx, record.key, record.key_bytes)? else {
+        let Some((row, _)) = self.primary.get(cx, record.key, record.key_bytes)? else {
             return Ok(true);
         };
         // A failure of the extractor is reported when the row subscribes.

@@ -11,7 +11,7 @@ use crate::{
 use super::{
     hash::hash128,
     latest::Latest,
-    recheck::{Recheck, take_rechecked},
+    recheck::{SubscriptionSink, take_rechecked},
     subscribe::Extractor,
     wire::{FOREIGN_KEY_HEADER, SubscriptionResponse},
 };
@@ -31,7 +31,8 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
     pub(super) children: Children<K, Option<VR>>,
-    pub(super) recheck: Recheck<K, V, KO>,
+    /// Where rechecks go.
+    pub(super) sink: Rc<SubscriptionSink<KO>>,
     pub(super) buffer: RefCell<Vec<u8>>,
 }
 
@@ -117,7 +118,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, 
         let rechecked = take_rechecked(record.headers);
         let resolved = match self.resolve(cx, &record) {
             Ok(None) if !self.left && record.value.foreign.is_empty() => {
-                let confirmed = self.recheck.confirm(cx, &*self.primary, &record, rechecked.as_deref());
+                let confirmed = self.confirm(cx, &record, rechecked.as_deref());
                 confirmed.map(|has_no_result| has_no_result.then_some(None))
             }
             resolved => resolved,

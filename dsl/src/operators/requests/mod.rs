@@ -22,9 +22,8 @@ use self::{
     format::{Outcome, OutcomeSerde},
     source::{Checks, MAX_AHEAD_MS},
 };
-use super::{merge::PassThrough, repartition::added_repartition};
+use super::{merge::pass_through, repartition::added_repartition};
 use crate::{
-    engine::port,
     serde::{BytesSerde, Serde, SharedSerde},
     store::Store,
     stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
@@ -193,10 +192,7 @@ fn write_requests<K: 'static, V: 'static>(
     let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
     writer.add_processor(&source.admit, parents, admit);
     writer.set_role(&source.admit, Role::Requests);
-    let retries = factory(|scope| {
-        let children = scope.children()?;
-        Ok(port(PassThrough::<Vec<u8>, Outcome> { children }))
-    });
+    let retries = pass_through::<Vec<u8>, Outcome>();
     writer.add_processor(&source.retries, std::slice::from_ref(&source.admit), retries);
     writer.requests.push(source.clone());
 }
