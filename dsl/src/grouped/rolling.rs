@@ -60,14 +60,6 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         if let Some(late) = self.late.take() {
             connect_late(&mut builder, node, late, &parent.sources);
         }
-        KStream {
-            builder: parent.builder,
-            node,
-            name,
-            key_serde: parent.key_serde,
-            value_serde: None,
-            sources: parent.sources,
-            repartition_required: false,
-        }
+        parent.derived(node, name, parent.new_value())
     }
 }

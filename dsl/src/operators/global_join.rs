@@ -328,16 +328,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         };
         let mut node = GraphNode::new(name.clone(), write);
         node.joins_null_keys = left;
-        let node = builder.add(&[self.node], node);
-        KStream {
-            builder: self.builder.clone(),
-            node,
-            name,
-            key_serde: self.key_serde.clone(),
-            value_serde: None,
-            sources: self.sources.clone(),
-            repartition_required: self.repartition_required,
-        }
+        self.derived(builder.add(&[self.node], node), name, self.new_value())
     }
 }
 

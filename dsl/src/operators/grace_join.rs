@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{LoggedHeaders, RecordBuffer, StoreBackend, StoreKind, StoreSpec, Waited};
+use millstream_state::{RecordBuffer, StoreKind, Waited};
 
 use crate::{
     engine::{
@@ -69,24 +69,14 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
     }
     /// Adds the buffer, and checks that the history retention of the `tables` stores covers the grace period.
     pub(super) fn write(&self, join: &Arc<str>, tables: &[Arc<str>], writer: &mut TopologyWriter) {
-        let spec = StoreSpec {
-            name: self.store.clone(),
-            kind: StoreKind::RecordBuffer,
-            backend: StoreBackend::Persistent,
-            caching: false,
-            logging: true,
-            logged_headers: LoggedHeaders::Never,
-        };
         let settings = Settings::of(manifest::Kind::JoinBuffer).with_ms(Setting::Delay, self.grace_ms);
         let keys = KeyFormat {
             codec: Arc::new(BufferedKeys(self.key.clone())),
             content: Content::Table,
             value: None,
         };
-        writer.add_store(
-            StoreBuilder::new(settings, spec).with_keys(keys),
-            std::slice::from_ref(join),
-        );
+        let store = StoreBuilder::persistent(self.store.clone(), StoreKind::RecordBuffer, settings);
+        writer.add_store(store.with_keys(keys), std::slice::from_ref(join));
         for table in tables {
             let kind = writer.stores.iter().find(|s| s.spec.name == *table);
             match kind.map(|store| &store.spec.kind) {

@@ -366,15 +366,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         // As in Kafka Streams, a downstream repartition topic may move upstream of the processor. It must not if the
         // processor can change keys, which would misplace records, or if it changes the record type.
         node.value_changing = derived.key_changing || TypeId::of::<V>() != TypeId::of::<V2>();
-        let node = builder.add(&[self.node], node);
-        KStream {
-            builder: self.builder.clone(),
-            node,
-            name,
-            key_serde: derived.key_serde,
-            value_serde: derived.value_serde,
-            sources: self.sources.clone(),
-            repartition_required: self.repartition_required || derived.key_changing,
-        }
+        self.derived(builder.add(&[self.node], node), name, derived)
     }
 }

@@ -5,7 +5,7 @@
 //! grace period have passed.
 use std::{collections::BTreeSet, sync::Arc};
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 
 use crate::{
     engine::{BoxError, KeyReuse},
@@ -469,18 +469,11 @@ impl Stores {
                 StoreKind::Raw => Settings::of(manifest::Kind::UnmatchedRecords),
                 _ => settings(windows),
             };
-            let mut store = StoreBuilder::new(
-                settings,
-                StoreSpec {
-                    name,
-                    kind,
-                    // The writer substitutes the application's default.
-                    backend: joined.backend.unwrap_or(StoreBackend::Persistent),
-                    caching: false,
-                    logging: joined.logging,
-                    logged_headers: headers,
-                },
-            );
+            let mut store = StoreBuilder::persistent(name, kind, settings);
+            // The writer substitutes the application's default.
+            store.spec.backend = joined.backend.unwrap_or(StoreBackend::Persistent);
+            store.spec.logging = joined.logging;
+            store.spec.logged_headers = headers;
             store.keys = Some(match store.spec.kind {
                 StoreKind::Raw => super::stream_join_keys::unmatched_keys(serdes.0),
                 _ => KeyFormat {
@@ -490,9 +483,7 @@ impl Stores {
                 },
             });
             store.default_backend = joined.backend.is_none();
-            for (key, value) in &joined.topic_config {
-                store = store.topic_config(key.clone(), value.clone());
-            }
+            store.topic_config.clone_from(&joined.topic_config);
             store
         };
         let (key, value, other_value) = serdes;

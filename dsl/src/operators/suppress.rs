@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{BufferTotals, Evicted, LoggedHeaders, StoreBackend, StoreKind, StoreSpec, SuppressBuffer};
+use millstream_state::{BufferTotals, Evicted, StoreKind, SuppressBuffer};
 
 use crate::{
     engine::{
@@ -21,7 +21,7 @@ use crate::{
         time::{Clock, HasTime, TimedOperator, Timing},
     },
     options::{Bounds, Suppressed, Until, WhenFull},
-    serde::{SharedSerde, write, write_key},
+    serde::{SharedSerde, write_key},
     stream::factory,
     table::{
         KTable, encode,
@@ -463,17 +463,8 @@ fn store_builder<K>(name: &Arc<str>, rule: &Rule<K>) -> StoreBuilder {
             .with(Setting::Emit, "after a time limit")
             .with_ms(Setting::Delay, ms),
     };
-    let spec = StoreSpec {
-        name: name.clone(),
-        kind: StoreKind::Suppress,
-        backend: StoreBackend::Persistent,
-        caching: false,
-        logging: bounds.logging,
-        logged_headers: LoggedHeaders::Never,
-    };
-    let mut store = StoreBuilder::new(settings, spec);
-    for (key, value) in &bounds.topic_config {
-        store = store.topic_config(key.clone(), value.clone());
-    }
+    let mut store = StoreBuilder::persistent(name.clone(), StoreKind::Suppress, settings);
+    store.spec.logging = bounds.logging;
+    store.topic_config.clone_from(&bounds.topic_config);
     store
 }

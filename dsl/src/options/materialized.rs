@@ -532,9 +532,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         store.default_backend = self.backend.is_none();
         store.default_caching = self.caching.is_none();
         (store.ttl, store.retracts) = (self.ttl, true);
-        for (key, value) in &self.topic_config {
-            store = store.topic_config(key.clone(), value.clone());
-        }
+        store.topic_config.clone_from(&self.topic_config);
         store
     }
 }

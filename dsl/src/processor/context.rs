@@ -298,11 +298,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
             Some((_, port)) => deliver(self.cx, port, record).map_err(ForwardError::new),
             None => {
                 let message = format!("there is no child {child}");
-                Err(ForwardError::new(ProcessError::new(
-                    ProcessErrorKind::UnknownChild,
-                    &self.node.name,
-                    message,
-                )))
+                Err(self.node.error(ProcessErrorKind::UnknownChild, message))
             }
         }
     }
@@ -311,11 +307,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
             return Ok(());
         }
         let message = format!("a record with the timestamp {} cannot be forwarded", record.timestamp);
-        Err(ForwardError::new(ProcessError::new(
-            ProcessErrorKind::InvalidTimestamp,
-            &self.node.name,
-            message,
-        )))
+        Err(self.node.error(ProcessErrorKind::InvalidTimestamp, message))
     }
     /// Schedules `punctuate` every `interval`. Stream-time punctuation fires on the first record, then at multiples of
     /// the interval. Wall-clock punctuation first fires one interval from now. Missed runs collapse into one. As in
@@ -360,11 +352,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
         let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
         if interval_ms < 1 {
             let what = "the punctuation interval must be at least a millisecond";
-            return Err(ForwardError::new(ProcessError::new(
-                ProcessErrorKind::InvalidArgument,
-                &self.node.name,
-                what,
-            )));
+            return Err(self.node.error(ProcessErrorKind::InvalidArgument, what));
         }
         let id = self.node.next_schedule.get();
         self.node.next_schedule.set(id + 1);
@@ -559,13 +547,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// Fails if the store is not connected, or has a different kind or different types.
     #[doc(alias = "getStateStore")]
     pub fn store<S: Handle>(&self, name: &str) -> Result<S, BoxError> {
-        let fail = |message: String| {
-            ForwardError::new(ProcessError::new(
-                ProcessErrorKind::StoreNotConnected,
-                &self.node.name,
-                message,
-            ))
-        };
+        let fail = |message: String| self.node.error(ProcessErrorKind::StoreNotConnected, message);
         let access = self.node.stores.iter().find(|s| *s.name == *name);
         let Some(access) = access else {
             return Err(fail(format!("the processor is not connected to a store {name}")).into());

@@ -236,6 +236,11 @@ impl<K: 'static, V: 'static> Connected<K, V> {
             .iter()
             .try_for_each(|store| store.flush().map_err(|e| cx.store_failed(&self.name, e)))
     }
+
+    /// Returns an error of this processor.
+    pub(super) fn error(&self, kind: ProcessErrorKind, message: impl Into<String>) -> ForwardError {
+        ForwardError::new(ProcessError::new(kind, &self.name, message))
+    }
     /// Runs user code and classifies its errors.
     pub(crate) fn run<P, T>(
         &self,
@@ -244,11 +249,7 @@ impl<K: 'static, V: 'static> Connected<K, V> {
         f: impl FnOnce(&mut P) -> Result<T, BoxError>,
     ) -> Result<T, ForwardError> {
         let Ok(mut processor) = processor.try_borrow_mut() else {
-            return Err(ForwardError::new(ProcessError::new(
-                ProcessErrorKind::Other,
-                &self.name,
-                "the processor was called recursively",
-            )));
+            return Err(self.error(ProcessErrorKind::Other, "the processor was called recursively"));
         };
         let result = cx.call(&self.name, || f(&mut processor)).map_err(ForwardError::new)?;
         result.map_err(|error| sort(&self.name, error))

@@ -9,7 +9,9 @@ use crate::{
         Builder, StoreBuilder, Ttl,
         keys::{Content, KeyFormat},
         manifest::{Kind, Settings},
+        persistent_spec,
     },
+    window::whole_millis,
 };
 
 use super::StoreSerdes;
@@ -93,22 +95,10 @@ pub(crate) fn check_segments(builder: &mut Builder, store: &Arc<str>, kind: &Sto
     }
 }
 
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}
-
 impl<K: 'static, V: 'static> Store<K, V> {
     fn of(name: impl Into<Arc<str>>, kind: StoreKind) -> Self {
-        let spec = StoreSpec {
-            name: name.into(),
-            kind,
-            backend: StoreBackend::Persistent,
-            caching: false,
-            logging: true,
-            logged_headers: LoggedHeaders::Never,
-        };
         Self {
-            spec,
+            spec: persistent_spec(name.into(), kind),
             ttl: None,
             topic_config: Vec::new(),
             key: None,
@@ -227,9 +217,9 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "persistentWindowStore")]
     #[doc(alias = "windowStoreBuilder")]
     pub fn window(name: impl Into<Arc<str>>, retention: Duration, window_size: Duration, duplicates: bool) -> Self {
-        let retention_ms = millis(retention);
+        let retention_ms = whole_millis(retention);
         let segment_interval_ms = (retention_ms / 2).max(60_000);
-        let window_size_ms = millis(window_size);
+        let window_size_ms = whole_millis(window_size);
         Self::of(
             name,
             StoreKind::Window {
@@ -375,7 +365,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "persistentSessionStore")]
     #[doc(alias = "sessionStoreBuilder")]
     pub fn session(name: impl Into<Arc<str>>, retention: Duration) -> Self {
-        let retention_ms = millis(retention);
+        let retention_ms = whole_millis(retention);
         Self::of(
             name,
             StoreKind::Session {
@@ -405,7 +395,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     #[doc(alias = "persistentVersionedKeyValueStore")]
     #[doc(alias = "versionedKeyValueStoreBuilder")]
     pub fn versioned(name: impl Into<Arc<str>>, history: Duration) -> Self {
-        let history_retention_ms = millis(history);
+        let history_retention_ms = whole_millis(history);
         Self::of(
             name,
             StoreKind::Versioned {
@@ -616,7 +606,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
             }
             | StoreKind::Versioned {
                 segment_interval_ms, ..
-            } => *segment_interval_ms = millis(interval),
+            } => *segment_interval_ms = whole_millis(interval),
             StoreKind::KeyValue { .. }
             | StoreKind::Lru { .. }
             | StoreKind::Raw

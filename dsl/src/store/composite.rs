@@ -1,7 +1,7 @@
 //! Stores that keep several rows per key: their row keys, and how a query assembles one value from the rows.
 use std::{ops::Bound, rc::Rc, sync::Arc};
 
-use millstream_state::{KeyValueStore, LoggedHeaders, StateError, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{KeyValueStore, StateError, StoreKind};
 
 use crate::topology::{Assemble, StoreBuilder, manifest::Settings};
 
@@ -66,17 +66,7 @@ pub(crate) fn malformed(store: &KeyValueStore) -> StateError {
 
 /// A store for the rows of an operator. It has no record cache, so the changelog has the writes in their order.
 pub(crate) fn operator_store(name: Arc<str>, settings: Settings) -> StoreBuilder {
-    let mut store = StoreBuilder::new(
-        settings,
-        StoreSpec {
-            name,
-            kind: StoreKind::KeyValue { timestamped: false },
-            backend: StoreBackend::Persistent,
-            caching: false,
-            logging: true,
-            logged_headers: LoggedHeaders::Never,
-        },
-    );
+    let mut store = StoreBuilder::persistent(name, StoreKind::KeyValue { timestamped: false }, settings);
     store.default_backend = true;
     store
 }

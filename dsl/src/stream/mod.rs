@@ -129,9 +129,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         node.key_changing = derived.key_changing;
         node.value_changing = derived.value_changing;
         let id = self.builder.borrow_mut().add(&[self.node], node);
+        self.derived(id, name, derived)
+    }
+
+    /// Returns the stream of a child node that has the same sources.
+    pub(crate) fn derived<K2, V2>(&self, node: GraphId, name: Arc<str>, derived: Derived<K2, V2>) -> KStream<K2, V2> {
         KStream {
             builder: self.builder.clone(),
-            node: id,
+            node,
             name,
             key_serde: derived.key_serde,
             value_serde: derived.value_serde,

@@ -121,9 +121,8 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
             writer.site = Some(node.site);
             let repartitioned = node.write_repartitioned.as_ref();
             let repartitioned = repartitioned.filter(|_| draft.is_some_and(|draft| can_repartition(draft, &node.name)));
-            repartitioned
-                .unwrap_or(&node.write)
-                .write(&node.name, &parent_names(builder, id), writer);
+            let write = repartitioned.unwrap_or(&node.write);
+            write(&node.name, &parent_names(builder, id), writer);
             writer.site = None;
         }
         if let Some(flag) = written.get_mut(id.0) {

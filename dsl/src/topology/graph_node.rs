@@ -8,16 +8,9 @@ use super::{Builder, CallSite, TopologyWriter};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct GraphId(pub(crate) usize);
 
-/// How a logical node becomes nodes of the topology.
-pub(crate) trait WriteNode {
-    /// Adds nodes, stores and topics. `parents`: names of the nodes whose output this one takes.
-    fn write(&self, name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter);
-}
-impl<F: Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static> WriteNode for F {
-    fn write(&self, name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter) {
-        self(name, parents, writer);
-    }
-}
+/// How a logical node becomes nodes of the topology. It is given the node's name and the names of the nodes whose
+/// output it takes.
+pub(crate) type WriteNode = Box<dyn Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter)>;
 
 /// The role of a node in optimization.
 pub(crate) enum Role {
@@ -45,9 +38,9 @@ pub(crate) struct GraphNode {
     pub(crate) grace_ms: Option<i64>,
     pub(crate) parents: Vec<GraphId>,
     pub(crate) children: Vec<GraphId>,
-    pub(crate) write: Box<dyn WriteNode>,
+    pub(crate) write: WriteNode,
     /// Replaces `write` where the operator can get a repartition topic without harm to a running application.
-    pub(crate) write_repartitioned: Option<Box<dyn WriteNode>>,
+    pub(crate) write_repartitioned: Option<WriteNode>,
     pub(crate) removed: bool,
     /// Nodes are written in this order, once their parents are.
     pub(crate) priority: usize,
@@ -56,7 +49,7 @@ pub(crate) struct GraphNode {
 }
 impl GraphNode {
     /// A node that neither changes keys nor merges.
-    pub(crate) fn new(name: Arc<str>, write: impl WriteNode + 'static) -> Self {
+    pub(crate) fn new(name: Arc<str>, write: impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static) -> Self {
         Self {
             name,
             key_changing: false,

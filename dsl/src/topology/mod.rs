@@ -82,8 +82,8 @@ pub use returning::OutdatedEntries;
 pub use routes::KeyRoute;
 pub(crate) use serdes::no_serde;
 pub(crate) use source_table::StoreSource;
-pub(crate) use store::StoreBuilder;
 pub use store::StoreDefinition;
+pub(crate) use store::{StoreBuilder, persistent_spec};
 #[doc(hidden)]
 pub use time_dependence::InterleavingPlan;
 // Re-exported for compatibility.

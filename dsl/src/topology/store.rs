@@ -1,7 +1,7 @@
 //! Stores of a topology and the configs of their changelogs.
 use std::{any::Any, sync::Arc};
 
-use millstream_state::{StoreKind, StoreSpec};
+use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
 use super::{InternalTopic, StoreSource, manifest::Settings};
 use crate::serde::RowText;
@@ -79,6 +79,10 @@ impl StoreBuilder {
             repeats_output: false,
             timer_keys: None,
         }
+    }
+    /// A store with a [`persistent_spec`].
+    pub(crate) fn persistent(name: Arc<str>, kind: StoreKind, settings: Settings) -> Self {
+        Self::new(settings, persistent_spec(name, kind))
     }
     /// Returns whether both are the same definition added twice, rather than two definitions with one name.
     pub(crate) fn is(&self, other: &Self) -> bool {
@@ -166,5 +170,17 @@ impl StoreBuilder {
         }
         config.sort();
         config
+    }
+}
+
+/// Returns the specification that stores start from: logged and persistent, without a record cache or headers.
+pub(crate) fn persistent_spec(name: Arc<str>, kind: StoreKind) -> StoreSpec {
+    StoreSpec {
+        name,
+        kind,
+        backend: StoreBackend::Persistent,
+        caching: false,
+        logging: true,
+        logged_headers: LoggedHeaders::Never,
     }
 }

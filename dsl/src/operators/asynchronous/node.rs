@@ -1,7 +1,7 @@
 //! Adds an async operator and its stores to the topology.
 use std::sync::Arc;
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::StoreKind;
 
 use super::{
     Async, CallOrder,
@@ -41,18 +41,9 @@ impl NodeFactory for Factory {
 }
 
 fn held_store(operator: &str) -> StoreBuilder {
-    StoreBuilder::new(
-        manifest::Settings::of(manifest::Kind::HeldRecords),
-        StoreSpec {
-            name: format!("{operator}{}", manifest::HELD_RECORDS).into(),
-            kind: StoreKind::Raw,
-            backend: StoreBackend::Persistent,
-            caching: false,
-            logging: true,
-            logged_headers: LoggedHeaders::Never,
-        },
-    )
-    .repeating_output()
+    let name = format!("{operator}{}", manifest::HELD_RECORDS).into();
+    let settings = manifest::Settings::of(manifest::Kind::HeldRecords);
+    StoreBuilder::persistent(name, StoreKind::Raw, settings).repeating_output()
 }
 
 impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
@@ -118,14 +109,6 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
         let mut node = GraphNode::new(name.clone(), write);
         // Keeps the optimizer from moving a repartition upstream of the operator.
         node.value_changing = true;
-        KStream {
-            builder: self.builder.clone(),
-            node: builder.add(&[self.node], node),
-            name,
-            key_serde: derived.key_serde,
-            value_serde: derived.value_serde,
-            sources: self.sources.clone(),
-            repartition_required: self.repartition_required || derived.key_changing,
-        }
+        self.derived(builder.add(&[self.node], node), name, derived)
     }
 }

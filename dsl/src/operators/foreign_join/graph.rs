@@ -1,7 +1,7 @@
 //! The nodes, topics and the store of a foreign-key join, in the order and with the names of Kafka Streams.
 use std::{cell::RefCell, collections::BTreeSet, sync::Arc};
 
-use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
+use millstream_state::{LoggedHeaders, StoreKind};
 
 use crate::{
     engine::{KeyReuse, backfill::TableRole, partition_of_hash, port, table_port},
@@ -336,18 +336,10 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
 }
 
 fn subscription_store(name: &Arc<str>, keys: Arc<SubscriptionKeys>) -> StoreBuilder {
-    let mut store = StoreBuilder::new(
-        Settings::of(manifest::Kind::Subscriptions),
-        StoreSpec {
-            name: name.clone(),
-            kind: StoreKind::KeyValue { timestamped: true },
-            backend: StoreBackend::Persistent,
-            // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
-            caching: false,
-            logging: true,
-            logged_headers: LoggedHeaders::Always,
-        },
-    );
+    let kind = StoreKind::KeyValue { timestamped: true };
+    // Never cached: a foreign row update must see every subscription, and no operator consumes the store's updates.
+    let mut store = StoreBuilder::persistent(name.clone(), kind, Settings::of(manifest::Kind::Subscriptions));
+    store.spec.logged_headers = LoggedHeaders::Always;
     store.default_backend = true;
     store.with_keys(KeyFormat {
         codec: keys,

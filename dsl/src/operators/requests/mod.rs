@@ -26,7 +26,7 @@ use super::{merge::pass_through, repartition::added_repartition};
 use crate::{
     serde::{BytesSerde, Serde, SharedSerde},
     store::Store,
-    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor, factory},
+    stream::{Consumed, KStream, StreamsBuilder, TimestampExtractor},
     topology::{
         Builder, GraphNode, StoreBuilder, TopologyWriter,
         node::{NodeKind, Role},
