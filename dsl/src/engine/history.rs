@@ -6,8 +6,8 @@ use std::{cell::RefCell, rc::Rc};
 use millstream_state::Headers;
 
 use super::{
-    Around, DropReason, ProcessError, ProcessResult, RawRecord, SourceIndex, SourcePort, TaskContext, TaskGraph,
-    Upcoming, WrappedRecord, mutants::is_injected, warnings::Throttle,
+    Around, DropReason, ProcessResult, RawRecord, SourceIndex, SourcePort, SourceWrapper, TaskContext, TaskGraph,
+    WrappedRecord, WrappedSource, mutants::is_injected, warnings::Throttle,
 };
 
 /// Wraps an operator that skips history.
@@ -42,29 +42,12 @@ struct AfterHistory {
     late: RefCell<Throttle>,
 }
 
-impl SourcePort for AfterHistory {
-    fn extract_timestamp(
-        &self,
-        cx: &TaskContext,
-        raw: &RawRecord<'_>,
-        partition_time: i64,
-    ) -> Result<i64, Box<ProcessError>> {
-        self.inner.extract_timestamp(cx, raw, partition_time)
+impl SourceWrapper for AfterHistory {
+    fn inner(&self) -> &dyn SourcePort {
+        &*self.inner
     }
 
-    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.inner.expect(next)
-    }
-
-    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
-        self.inner.reencoded_key(cx, raw)
-    }
-
-    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        self.inner.can_read(cx, raw)
-    }
-
-    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if !(0..self.cut_over).contains(&timestamp) || is_injected("OverlapProcessedTwice") {
             return self.inner.process(cx, raw, timestamp, headers);
         }
@@ -96,12 +79,12 @@ impl TaskGraph {
     /// Makes a source skip records from before the cut-over. They are expected only below the offset `end`.
     pub fn skip_input_before(&mut self, source: SourceIndex, cut_over: i64, end: i64) {
         if let Some(entry) = self.entries.get_mut(source.0 as usize) {
-            entry.port = Rc::new(AfterHistory {
+            entry.port = Rc::new(WrappedSource(AfterHistory {
                 inner: entry.port.clone(),
                 cut_over,
                 end,
                 late: RefCell::default(),
-            });
+            }));
         }
     }
 }

@@ -64,6 +64,7 @@ pub(crate) use key_reuse::KeyReuse;
 pub use punctuation::{Cancellable, PunctuationType, Punctuator};
 pub use raw::{HeaderSource, RawHeaders, RawRecord};
 pub use record::{Change, Record};
+pub(crate) use source::{SourceWrapper, WrappedSource};
 pub(crate) use source_errors::ErrorsByTopic;
 pub use topic::{InternalTopic, OffsetReset, TopicRef};
 pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};

@@ -29,6 +29,36 @@ pub trait SourcePort {
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
 
+/// A source around another one, which gets every call that the wrapper does not intercept.
+pub(crate) trait SourceWrapper {
+    fn inner(&self) -> &dyn SourcePort;
+    fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
+        self.inner().extract_timestamp(cx, raw, partition_time)
+    }
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
+}
+
+/// Makes a [`SourceWrapper`] a source.
+pub(crate) struct WrappedSource<W>(pub(crate) W);
+
+impl<W: SourceWrapper> SourcePort for WrappedSource<W> {
+    fn extract_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, time: i64) -> Result<i64, Box<ProcessError>> {
+        self.0.timestamp(cx, raw, time)
+    }
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        self.0.inner().expect(next)
+    }
+    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
+        self.0.inner().reencoded_key(cx, raw)
+    }
+    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
+        self.0.inner().can_read(cx, raw)
+    }
+    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+        self.0.intercept(cx, raw, timestamp, headers)
+    }
+}
+
 /// Creates the source of one node for one task.
 pub trait SourceFactory: Send + Sync {
     /// Creates the source; its children exist already.

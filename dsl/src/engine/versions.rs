@@ -13,7 +13,8 @@ use std::{
 use millstream_state::Headers;
 
 use super::{
-    Asked, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, TaskContext, TaskGraph, Upcoming,
+    Asked, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext, TaskGraph,
+    WrappedSource,
 };
 
 /// The time up to which the versioned global tables of an instance have all versions.
@@ -65,7 +66,7 @@ impl TaskGraph {
         let versions = &self.context.versions;
         if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {
             for entry in self.entries.iter_mut().filter(|entry| !entry.global) {
-                entry.port = Rc::new(Waiting(entry.port.clone()));
+                entry.port = Rc::new(WrappedSource(Waiting(entry.port.clone())));
             }
         }
     }
@@ -91,29 +92,12 @@ impl TaskGraph {
 /// A source that defers records before they have any effect.
 struct Waiting(Rc<dyn SourcePort>);
 
-impl SourcePort for Waiting {
-    fn extract_timestamp(
-        &self,
-        cx: &TaskContext,
-        raw: &RawRecord<'_>,
-        partition_time: i64,
-    ) -> Result<i64, Box<ProcessError>> {
-        self.0.extract_timestamp(cx, raw, partition_time)
+impl SourceWrapper for Waiting {
+    fn inner(&self) -> &dyn SourcePort {
+        &*self.0
     }
 
-    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.0.expect(next)
-    }
-
-    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
-        self.0.reencoded_key(cx, raw)
-    }
-
-    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        self.0.can_read(cx, raw)
-    }
-
-    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if !cx.versions.lack(timestamp) {
             return self.0.process(cx, raw, timestamp, headers);
         }

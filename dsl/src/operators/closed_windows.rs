@@ -15,7 +15,7 @@ use crate::{
         NodeScope, ProcessError, ProcessResult, TaskContext,
         backfill::TableRole,
         grace::Grace,
-        time::{Clock, Emitted, HasTime, Timing},
+        time::{Clock, Emitted, HasTime, TimedOperator, Timing},
     },
     window::{Emission, EmitStrategy, Window},
 };
@@ -34,6 +34,44 @@ pub(crate) trait ClosedRows {
     /// Returns the rows of these times (inclusive), by time and always in the same order.
     fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>>;
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult;
+}
+
+/// A windowed aggregation. Its [`ClosedWindows`] do all its work that depends on time.
+pub(crate) trait WindowOperator {
+    fn closed(&self) -> &ClosedWindows;
+    fn rows(&self) -> &dyn ClosedRows;
+    /// See [`TimedOperator::stored_time`].
+    fn stored_bounds(&self) -> (i64, i64);
+}
+
+impl<W: WindowOperator> TimedOperator for W {
+    fn clock(&self) -> &Clock {
+        &self.closed().clock
+    }
+    fn stored_time(&self) -> (i64, i64) {
+        self.stored_bounds()
+    }
+    fn grace(&self) -> Option<&Grace> {
+        Some(&self.closed().grace)
+    }
+    fn is_due(&self) -> bool {
+        self.closed().is_due()
+    }
+    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.closed().emit_due(cx, self.rows(), has_time)
+    }
+    fn next_due(&self) -> i64 {
+        self.closed().next_due()
+    }
+    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
+        self.closed().settle(cx, self.rows(), time)
+    }
+    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
+        self.closed().emit_next(cx, self.rows(), has_time)
+    }
+    fn emitted(&self) -> Option<&Emitted> {
+        Some(&self.closed().emitted)
+    }
 }
 
 /// Describes an aggregation whose rows close `span_ms` after their time.

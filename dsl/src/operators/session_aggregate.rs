@@ -10,10 +10,7 @@ use millstream_state::{Headers, SessionStore, WindowList};
 use crate::{
     engine::{
         BoxError, Change, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
-        TaskContext,
-        grace::Grace,
-        port,
-        time::{Clock, Emitted, HasTime, TimedOperator},
+        TaskContext, port,
     },
     stream::factory,
     table::{
@@ -24,7 +21,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, timing},
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, timing},
     fold::Fold,
 };
 
@@ -286,32 +283,14 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for SessionAggregate<K, V, A
     }
 }
 
-impl<K: 'static, V: 'static, A: 'static> TimedOperator for SessionAggregate<K, V, A> {
-    fn clock(&self) -> &Clock {
-        &self.closed.clock
+impl<K: 'static, V: 'static, A: 'static> WindowOperator for SessionAggregate<K, V, A> {
+    fn closed(&self) -> &ClosedWindows {
+        &self.closed
     }
-    fn stored_time(&self) -> (i64, i64) {
+    fn rows(&self) -> &dyn ClosedRows {
+        self
+    }
+    fn stored_bounds(&self) -> (i64, i64) {
         (self.store.observed_time(), self.store.observed_time())
-    }
-    fn grace(&self) -> Option<&Grace> {
-        Some(&self.closed.grace)
-    }
-    fn is_due(&self) -> bool {
-        self.closed.is_due()
-    }
-    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.closed.emit_due(cx, self, has_time)
-    }
-    fn next_due(&self) -> i64 {
-        self.closed.next_due()
-    }
-    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        self.closed.settle(cx, self, time)
-    }
-    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.closed.emit_next(cx, self, has_time)
-    }
-    fn emitted(&self) -> Option<&Emitted> {
-        Some(&self.closed.emitted)
     }
 }

@@ -13,10 +13,7 @@ use millstream_state::{ListedRow, WindowList};
 
 use crate::{
     engine::{
-        DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
-        grace::Grace,
-        port,
-        time::{Clock, Emitted, HasTime, TimedOperator},
+        DropReason, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port,
     },
     serde::SharedSerde,
     stream::factory,
@@ -25,7 +22,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::timing,
+    closed_windows::{ClosedRows, ClosedWindows, WindowOperator, timing},
     fold::Fold,
     window_results::{Base, WindowResults},
 };
@@ -288,33 +285,15 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     }
 }
 
-impl<K: 'static, V: 'static, A: 'static> TimedOperator for SlidingAggregate<K, V, A> {
-    fn clock(&self) -> &Clock {
-        &self.results.closed.clock
+impl<K: 'static, V: 'static, A: 'static> WindowOperator for SlidingAggregate<K, V, A> {
+    fn closed(&self) -> &ClosedWindows {
+        &self.results.closed
     }
-    fn stored_time(&self) -> (i64, i64) {
+    fn rows(&self) -> &dyn ClosedRows {
+        &self.results
+    }
+    fn stored_bounds(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.difference_ms)
-    }
-    fn grace(&self) -> Option<&Grace> {
-        Some(&self.results.closed.grace)
-    }
-    fn is_due(&self) -> bool {
-        self.results.closed.is_due()
-    }
-    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.results.closed.emit_due(cx, &self.results, has_time)
-    }
-    fn next_due(&self) -> i64 {
-        self.results.closed.next_due()
-    }
-    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        self.results.closed.settle(cx, &self.results, time)
-    }
-    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.results.closed.emit_next(cx, &self.results, has_time)
-    }
-    fn emitted(&self) -> Option<&Emitted> {
-        Some(&self.results.closed.emitted)
     }
 }
 

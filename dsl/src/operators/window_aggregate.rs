@@ -8,10 +8,7 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming,
-        grace::Grace,
-        port,
-        time::{Clock, Emitted, HasTime, TimedOperator},
+        DropReason, KeyReuse, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port,
     },
     stream::factory,
     table::{faults, output::WindowPlan},
@@ -19,7 +16,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, timing},
+    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, timing},
     fold::Fold,
     window_results::{Base, WindowResults},
 };
@@ -148,32 +145,14 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowAggregate<K, V, A>
     }
 }
 
-impl<K: 'static, V: 'static, A: 'static> TimedOperator for WindowAggregate<K, V, A> {
-    fn clock(&self) -> &Clock {
-        &self.results.closed.clock
+impl<K: 'static, V: 'static, A: 'static> WindowOperator for WindowAggregate<K, V, A> {
+    fn closed(&self) -> &ClosedWindows {
+        &self.results.closed
     }
-    fn stored_time(&self) -> (i64, i64) {
+    fn rows(&self) -> &dyn ClosedRows {
+        self
+    }
+    fn stored_bounds(&self) -> (i64, i64) {
         self.results.stored_time(self.windows.size_ms().saturating_sub(1))
-    }
-    fn grace(&self) -> Option<&Grace> {
-        Some(&self.results.closed.grace)
-    }
-    fn is_due(&self) -> bool {
-        self.results.closed.is_due()
-    }
-    fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.results.closed.emit_due(cx, self, has_time)
-    }
-    fn next_due(&self) -> i64 {
-        self.results.closed.next_due()
-    }
-    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        self.results.closed.settle(cx, self, time)
-    }
-    fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
-        self.results.closed.emit_next(cx, self, has_time)
-    }
-    fn emitted(&self) -> Option<&Emitted> {
-        Some(&self.results.closed.emitted)
     }
 }

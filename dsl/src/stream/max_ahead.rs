@@ -6,8 +6,8 @@ use millstream_state::Headers;
 use super::Consumed;
 use crate::{
     engine::{
-        NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, TaskContext,
-        Upcoming, warnings::unit_hint,
+        NodeScope, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourceFactory, SourcePort, SourceWrapper,
+        TaskContext, WrappedSource, warnings::unit_hint,
     },
     topology::Builder,
     window::whole_millis,
@@ -45,12 +45,12 @@ impl<K, V> Consumed<K, V> {
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
                 let (name, inner) = (scope.name().clone(), source.instantiate(scope)?);
-                Ok(Rc::new(Bounded {
+                Ok(Rc::new(WrappedSource(Bounded {
                     name,
                     inner,
                     limit_ms,
                     is_custom,
-                }))
+                })))
             },
         )
     }
@@ -74,14 +74,13 @@ struct Bounded {
     is_custom: bool,
 }
 
-impl SourcePort for Bounded {
+impl SourceWrapper for Bounded {
+    fn inner(&self) -> &dyn SourcePort {
+        &*self.inner
+    }
+
     /// Returns the complement of a rejected timestamp: callers ignore negative times, and pass them on to `process`.
-    fn extract_timestamp(
-        &self,
-        cx: &TaskContext,
-        raw: &RawRecord<'_>,
-        partition_time: i64,
-    ) -> Result<i64, Box<ProcessError>> {
+    fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let by_clock = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
         let mut latest = cx.restores_until.get().unwrap_or(by_clock);
@@ -91,19 +90,7 @@ impl SourcePort for Bounded {
         Ok(if timestamp > latest { !timestamp } else { timestamp })
     }
 
-    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.inner.expect(next)
-    }
-
-    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
-        self.inner.reencoded_key(cx, raw)
-    }
-
-    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        self.inner.can_read(cx, raw)
-    }
-
-    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if timestamp >= -1 {
             return self.inner.process(cx, raw, timestamp, headers);
         }

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     engine::{
         DropReason, NodeScope, ProcessError, ProcessResult, RawRecord, SinkTopic, SourceFactory, SourcePort,
-        TaskContext, Upcoming, murmur2, partition_of_hash, warnings::Throttle,
+        SourceWrapper, TaskContext, WrappedSource, murmur2, partition_of_hash, warnings::Throttle,
     },
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
@@ -41,14 +41,14 @@ impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
             true => &[],
             false => &self.1.reply_topics,
         };
-        Ok(Rc::new(Checked {
+        Ok(Rc::new(WrappedSource(Checked {
             outbox: Outbox::take(scope, topics)?,
             inner: self.0.instantiate(scope)?,
             name: scope.name().clone(),
             checks: self.1.clone(),
             warning: RefCell::default(),
             misplaced: RefCell::default(),
-        }))
+        })))
     }
 
     fn errors(&self) -> Option<&crate::engine::SourceErrors> {
@@ -134,13 +134,12 @@ where
     }
 }
 
-impl<K: 'static, V: 'static> SourcePort for Checked<K, V> {
-    fn extract_timestamp(
-        &self,
-        cx: &TaskContext,
-        raw: &RawRecord<'_>,
-        partition_time: i64,
-    ) -> Result<i64, Box<ProcessError>> {
+impl<K: 'static, V: 'static> SourceWrapper for Checked<K, V> {
+    fn inner(&self) -> &dyn SourcePort {
+        &*self.inner
+    }
+
+    fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let is_request = || {
             let headers = Headers::new();
             raw.headers.read_into(&headers);
@@ -157,19 +156,7 @@ impl<K: 'static, V: 'static> SourcePort for Checked<K, V> {
         }
     }
 
-    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.inner.expect(next)
-    }
-
-    fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
-        self.inner.reencoded_key(cx, raw)
-    }
-
-    fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        self.inner.can_read(cx, raw)
-    }
-
-    fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
+    fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         if let Some(id) = request_id(headers) {
             let mut address = Address::of(headers, &id);
             let checked = (address.check_ids(&id))
