@@ -9,8 +9,7 @@ use std::{
 
 use super::{
     Topology, TopologyData,
-    node::{Node, users},
-    ordering::{internal_sink, reachable},
+    node::{Node, ancestors, internal_sink, users},
 };
 use crate::engine::{
     ProcessError, ProcessErrorKind, TaskGraph,
@@ -137,7 +136,7 @@ impl Planner<'_> {
                 || self.replayed.contains(&rows.store)
                 || stores.any(|store| store.source_changelog.is_some())
         });
-        let topics = reachable(index, |n| nodes[n].parents.clone())
+        let topics = ancestors(nodes, index)
             .into_iter()
             .flat_map(|n| nodes[n].source_topics());
         if !is_kept && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {

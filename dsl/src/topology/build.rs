@@ -2,8 +2,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter, holding::holding, optimize,
-    ordering::reachable,
+    BuildError, Builder, GraphId, SourceTopics, Topology, TopologyWriter,
+    holding::holding,
+    node::{ancestors, descendants},
+    optimize,
 };
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
@@ -94,12 +96,12 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     let (nodes, Some(&index)) = (&draft.nodes, draft.by_name.get(name)) else {
         return false;
     };
-    let below = reachable(index, |n| nodes[n].children.clone());
+    let below = descendants(nodes, index);
     // Another input would move to the new sub-topology too, which can change partition counts.
     let is_own = |parent: &usize| *parent == index || below.contains(parent);
     let can_move = |n: &usize| nodes[*n].stores.is_empty() && nodes[*n].parents.iter().all(is_own);
     // An ordered topic rejects the results of async calls that other records can overtake.
-    let above = reachable(index, |n| nodes[n].parents.clone());
+    let above = ancestors(nodes, index);
     let merges = above.iter().any(|n| nodes[*n].parents.len() > 1);
     let mut calls = above.iter().filter_map(|n| holding(&nodes[*n]));
     let reorders = calls.any(|call| !call.allows_reordering && (merges || !call.keeps_order));

@@ -8,7 +8,11 @@ use std::sync::Arc;
 
 use millstream_state::StoreKind;
 
-use super::{StoreBuilder, Topology, holding::holding, node::users, ordering::reachable};
+use super::{
+    StoreBuilder, Topology,
+    holding::holding,
+    node::{owner, reachable, users},
+};
 use crate::engine::mutants::is_injected;
 
 impl Topology {
@@ -42,7 +46,7 @@ impl Topology {
             nodes[n]
                 .stores
                 .iter()
-                .filter(move |store| users(nodes, store).next() == Some(n))
+                .filter(move |store| owner(nodes, store) == Some(n))
         };
         let next = |n: usize| {
             written(n)
@@ -51,7 +55,7 @@ impl Topology {
                 .collect()
         };
         let mut affected = Vec::new();
-        for n in reachable(users(nodes, store).next()?, next) {
+        for n in reachable(owner(nodes, store)?, next) {
             for other in written(n).filter_map(|name| self.store_named(name)) {
                 if other.timer_keys.is_some() || other.spec.kind == StoreKind::Suppress || holding(&nodes[n]).is_some()
                 {

@@ -7,8 +7,7 @@ use super::{
     StoreBuilder, Topology, TopologyData, TopologyWriter,
     holding::holding,
     manifest::{Kind, Settings},
-    node::{Node, NodeKind, users},
-    ordering::reachable,
+    node::{Node, NodeKind, ancestors, descendants, owner, reachable, users},
 };
 use crate::{
     engine::{
@@ -117,13 +116,13 @@ pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<
             .collect()
     };
     let site = |store: &'a StoreBuilder| {
-        let owner = users(nodes, &store.spec.name).next()?;
+        let owner = owner(nodes, &store.spec.name)?;
         let feeding = reachable(owner, inputs).into_iter();
         Some(Site {
             store,
             owner,
-            ancestors: reachable(owner, |n| nodes[n].parents.clone()),
-            descendants: reachable(owner, |n| nodes[n].children.clone()),
+            ancestors: ancestors(nodes, owner),
+            descendants: descendants(nodes, owner),
             sources: feeding
                 .filter(|n| matches!(nodes[*n].kind, NodeKind::Source { .. }))
                 .collect(),

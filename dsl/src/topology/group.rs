@@ -223,11 +223,7 @@ fn topics<'a>(
         .iter()
         .filter_map(|name| writer.by_name.get(name).copied())
         .filter(move |index| wanted(*index))
-        .filter_map(|index| match &writer.nodes.get(index)?.kind {
-            NodeKind::Source { topics, .. } => Some(topics.refs()),
-            _ => None,
-        })
-        .flatten()
+        .flat_map(|index| writer.nodes[index].source_topics())
 }
 
 /// Merges overlapping groups, because all their members must have the same partition count.

@@ -8,8 +8,7 @@ use super::{
     deadlines::sites,
     keys::{AnySerde, AsStored, Content, KeyCodec},
     manifest::Kind,
-    node::{Role, users},
-    ordering::reachable,
+    node::{Role, descendants, owner, users},
     time_flow::{parts, timing},
 };
 use crate::{
@@ -181,7 +180,7 @@ impl Topology {
         let store = self.inner.stores.iter().find(|store| *store.spec.name == *name);
         // Tasks rebuild indexes, and a move requires that no record is held.
         let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
-        let Some((store, owner)) = store.zip(users(nodes, name).next()) else {
+        let Some((store, owner)) = store.zip(owner(nodes, name)) else {
             return Ok(None);
         };
         let router = self.router(owner, application_id, growths);
@@ -215,7 +214,7 @@ impl Topology {
 
     fn router(&self, node: usize, application_id: &str, growths: &[Growth]) -> Router {
         let part = self.subtopologies().iter().position(|part| part.nodes.contains(&node));
-        let upstream = self.ancestors(node).into_iter();
+        let upstream = self.with_ancestors(node).into_iter();
         let sources = upstream.filter_map(|n| self.source_route(&self.inner.nodes[n], application_id));
         Router {
             growth: growths[part.unwrap_or(0)],
@@ -226,7 +225,7 @@ impl Topology {
 
     fn check_movable(&self, store: &StoreBuilder, router: &Router, accepts_loss: bool) -> Result<(), Obstacle> {
         let (nodes, growth, spec) = (&self.inner.nodes, router.growth, &store.spec);
-        let mut upstream = users(nodes, &spec.name).flat_map(|n| self.ancestors(n));
+        let mut upstream = users(nodes, &spec.name).flat_map(|n| self.with_ancestors(n));
         let may_hash_other_bytes = match &store.keys {
             Some(keys) => {
                 matches!(keys.content, Content::Custom) || (router.route.is_none() && !keys.codec.is_unique())
@@ -267,7 +266,7 @@ impl Topology {
         let operators = stores.flat_map(|store| users(nodes, &store.spec.name));
         let upstream = operators
             .filter(|n| part.nodes.contains(n))
-            .flat_map(|n| self.ancestors(n));
+            .flat_map(|n| self.with_ancestors(n));
         upstream.flat_map(|n| nodes[n].source_topics()).collect()
     }
 
@@ -286,7 +285,7 @@ impl Topology {
             is_windowed || store.has_deadlines() || history_ms(store).is_some()
         };
         for n in part.nodes.iter().copied() {
-            let mut downstream = reachable(n, |n| nodes[n].children.clone()).into_iter();
+            let mut downstream = descendants(nodes, n).into_iter();
             let feeds_clock = downstream.any(|n| timing(&nodes[n]).is_some() || stores_of(n).any(expires));
             let mut add = |store: &Arc<str>, suffix: String, tolerance_ms: Option<i64>| {
                 let tolerance_ms = feeds_clock.then_some(0).or(tolerance_ms);

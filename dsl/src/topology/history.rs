@@ -6,8 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::{
     Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
     holding::{beyond, holding},
-    node::{Node, NodeKind},
-    ordering::reachable,
+    node::{Node, NodeKind, descendants},
 };
 
 const BEFORE_VERSIONS: &str =
@@ -79,7 +78,7 @@ impl Topology {
     pub fn keeps_state_by_partition(&self, topic: &Arc<str>) -> bool {
         let (nodes, topic) = (&self.inner.nodes, TopicRef::External(topic.clone()));
         let sources = (0..nodes.len()).filter(|n| nodes[*n].source_topics().contains(&topic));
-        let mut below = sources.flat_map(|source| reachable(source, |n| nodes[n].children.clone()));
+        let mut below = sources.flat_map(|source| descendants(nodes, source));
         below.any(|n| has_state(&nodes[n]))
     }
 }

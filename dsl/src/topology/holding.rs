@@ -3,8 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind, users},
-    ordering::{internal_sink, reachable},
+    node::{Node, NodeKind, descendants, internal_sink, owner, reachable, users},
     time_flow::timing,
 };
 use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::HolderNode, time::TimedNode};
@@ -23,11 +22,6 @@ fn holders(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
         .filter_map(|(index, node)| Some((index, holding(node)?)))
 }
 
-/// Returns the nodes downstream in the same task.
-fn below(nodes: &[Node], index: usize) -> BTreeSet<usize> {
-    reachable(index, |n| nodes[n].children.clone())
-}
-
 /// Returns the nodes downstream, also through repartition topics.
 pub(super) fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
     let reads = |node: &Node, topic: &TopicRef| node.source_topics().contains(topic);
@@ -40,22 +34,23 @@ pub(super) fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
 /// Whether records reach `target`, or another part of the same join or cogroup, without passing through `holder`.
 fn is_bypassed(nodes: &[Node], holder: usize, target: usize) -> bool {
     let store = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
-    let parts = (0..nodes.len()).filter(|n| *n == target || (store(target).is_some() && store(*n) == store(target)));
-    let parents = |n: usize| {
-        if n == holder {
-            Vec::new()
-        } else {
-            nodes[n].parents.clone()
-        }
+    let mut parts =
+        (0..nodes.len()).filter(|n| *n == target || (store(target).is_some() && store(*n) == store(target)));
+    parts.any(|part| has_other_path(nodes, holder, part))
+}
+
+/// Whether a source reaches `target` without passing `holder`.
+fn has_other_path(nodes: &[Node], holder: usize, target: usize) -> bool {
+    let parents = |n: usize| match n == holder {
+        true => Vec::new(),
+        false => nodes[n].parents.clone(),
     };
-    parts
-        .flat_map(|part| reachable(part, parents))
-        .any(|n| nodes[n].parents.is_empty())
+    reachable(target, parents).iter().any(|n| nodes[*n].parents.is_empty())
 }
 
 pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
     holders(nodes)
-        .flat_map(|(index, _)| below(nodes, index))
+        .flat_map(|(index, _)| descendants(nodes, index))
         .map(|n| nodes[n].name.clone())
         .collect()
 }
@@ -106,7 +101,7 @@ impl TopologyWriter {
                 nodes[target].name
             ));
         }
-        let target = below(nodes, index)
+        let target = descendants(nodes, index)
             .into_iter()
             .find(|n| self.needs_order(*n) && is_bypassed(nodes, index, *n))?;
         Some(format!(
@@ -117,27 +112,15 @@ impl TopologyWriter {
     }
 
     fn latency_warning(&self, index: usize) -> Option<String> {
-        let (nodes, name, below) = (&self.nodes, &self.nodes[index].name, below(&self.nodes, index));
-        let is_shared = |store: &&Arc<str>| {
-            let writer = users(nodes, store).next();
-            writer.is_some_and(|writer| !below.contains(&writer))
-        };
+        let (nodes, name, below) = (&self.nodes, &self.nodes[index].name, descendants(&self.nodes, index));
+        let is_shared = |store: &&Arc<str>| owner(nodes, store).is_some_and(|writer| !below.contains(&writer));
         if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_shared) {
             return Some(format!(
                 "the store {store} is read downstream of {name} and changes while records wait for their calls; join first and \
                  call afterwards"
             ));
         }
-        let bypasses = |user: &usize| {
-            let parents = |n: usize| {
-                if n == index {
-                    Vec::new()
-                } else {
-                    nodes[n].parents.clone()
-                }
-            };
-            reachable(*user, parents).iter().any(|n| nodes[*n].parents.is_empty())
-        };
+        let bypasses = |user: &usize| has_other_path(nodes, index, *user);
         let is_raced = |store: &&Arc<str>| users(nodes, store).any(|n| bypasses(&n));
         if let Some(store) = below.iter().flat_map(|n| &nodes[*n].stores).find(is_raced) {
             return Some(format!(

@@ -34,7 +34,7 @@ impl Topology {
     /// Returns whether each record of a sink is written while the source record with its key is being processed.
     fn is_direct(&self, sink: usize) -> bool {
         let nodes = &self.inner.nodes;
-        self.ancestors(sink).into_iter().all(|index| {
+        self.with_ancestors(sink).into_iter().all(|index| {
             let writes = |store: &Arc<str>| node::users(nodes, store).next() == Some(index);
             let mut topics = nodes[index].source_topics().into_iter();
             !nodes[index].stores.iter().any(writes) && !topics.any(|topic| matches!(topic, TopicRef::Internal(_)))

@@ -14,7 +14,7 @@ use crate::engine::{
 
 use super::{
     Topology, TopologyData,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, users},
 };
 
 pub(super) fn assemble_task(
@@ -67,15 +67,11 @@ pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) ->
 
 fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
     let nodes = data.globals.iter().flat_map(|(_, nodes)| nodes);
-    let topics = nodes.filter_map(|index| match data.nodes.get(*index).map(|n| &n.kind) {
-        Some(NodeKind::Source { topics, .. }) => Some(topics.refs()),
-        _ => None,
-    });
-    topics.flatten().collect()
+    nodes.flat_map(|index| data.nodes[*index].source_topics()).collect()
 }
 
 fn has_one_node(data: &TopologyData, store: &Arc<str>) -> bool {
-    data.nodes.iter().filter(|node| node.stores.contains(store)).count() == 1
+    users(&data.nodes, store).count() == 1
 }
 
 pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessError>> {
@@ -117,7 +113,7 @@ pub(super) fn assemble(
             sink_topic: sink_topic(&node.kind, &application_id),
             by_input: &topology.by_input,
             hooks: node_hooks,
-            reachable: &reachable(data, &node.stores),
+            reachable: &reachable_stores(data, &node.stores),
         };
         match &node.kind {
             NodeKind::Source {
@@ -229,7 +225,7 @@ fn in_order(per_node: Vec<Hooks>) -> Hooks {
 }
 
 /// Returns the stores that a node connected to `stores` may use: those and all global stores.
-fn reachable<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<ReachableStore<'a>> {
+fn reachable_stores<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<ReachableStore<'a>> {
     let connected = data.stores.iter().filter(|s| stores.contains(&s.spec.name));
     let all = connected.chain(&data.global_stores_built);
     all.map(|store| ReachableStore {

@@ -208,11 +208,11 @@ impl Topology {
     pub(super) fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
         let nodes = &self.inner.nodes;
         let writer = users(nodes, store).take(1);
-        writer.flat_map(|n| self.ancestors(n)).map(|n| &nodes[n]).collect()
+        writer.flat_map(|n| self.with_ancestors(n)).map(|n| &nodes[n]).collect()
     }
 
-    /// Returns a node and all its ancestors in its task.
-    pub(super) fn ancestors(&self, node: usize) -> Vec<usize> {
+    /// Returns a node and all its ancestors in its task. The order is depth-first, and selects the route of a key.
+    pub(super) fn with_ancestors(&self, node: usize) -> Vec<usize> {
         let (mut pending, mut seen, mut found) = (vec![node], BTreeSet::new(), Vec::new());
         while let Some(index) = pending.pop() {
             if let Some(node) = self.inner.nodes.get(index).filter(|_| seen.insert(index)) {

@@ -1,5 +1,5 @@
 //! Nodes of a topology: sources, processors, sinks.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::engine::{NodeFactory, SourceFactory};
 
@@ -84,15 +84,47 @@ pub(crate) fn users<'a>(nodes: &'a [Node], store: &'a str) -> impl Iterator<Item
     (0..nodes.len()).filter(move |n| nodes[*n].stores.iter().any(|name| **name == *store))
 }
 
+/// Returns the first user of a store, which is the one that writes it.
+pub(super) fn owner(nodes: &[Node], store: &str) -> Option<usize> {
+    users(nodes, store).next()
+}
+
+/// Returns the nodes downstream of a node in its task.
+pub(super) fn descendants(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+    reachable(index, |n| nodes[n].children.clone())
+}
+
+/// Returns the nodes upstream of a node in its task.
+pub(super) fn ancestors(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+    reachable(index, |n| nodes[n].parents.clone())
+}
+
+/// Returns what can be reached in one or more steps.
+pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
+    let (mut found, mut open) = (BTreeSet::new(), next(from));
+    while let Some(n) = open.pop() {
+        if found.insert(n) {
+            open.extend(next(n));
+        }
+    }
+    found
+}
+
+pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
+    match &node.kind {
+        NodeKind::Sink { target, .. } => target.topic().filter(is_internal),
+        _ => None,
+    }
+}
+
+pub(super) fn is_internal(topic: &TopicRef) -> bool {
+    matches!(topic, TopicRef::Internal(_))
+}
+
 /// The parents of a repartition source are the sinks of its topic.
 pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
     let read = nodes[index].source_topics();
-    let writes = |n: &usize| match &nodes[*n].kind {
-        NodeKind::Sink { target, .. } => target
-            .topic()
-            .is_some_and(|t| matches!(t, TopicRef::Internal(_)) && read.contains(&t)),
-        _ => false,
-    };
+    let writes = |n: &usize| internal_sink(&nodes[*n]).is_some_and(|topic| read.contains(&topic));
     match read.is_empty() {
         true => nodes[index].parents.clone(),
         false => (0..nodes.len()).filter(writes).collect(),

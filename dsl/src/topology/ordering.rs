@@ -11,7 +11,7 @@ use std::{
 use super::{
     SinkTarget, SourceTopics, Subtopology, TopicRef, Topology, TopologyWriter,
     holding::holding,
-    node::{Node, NodeKind, Role, users},
+    node::{Node, NodeKind, Role, descendants, internal_sink, is_internal, owner, reachable},
     time_flow::timing,
 };
 
@@ -117,10 +117,10 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
 fn disable_caches(writer: &mut TopologyWriter) {
     let (nodes, history) = (&writer.nodes, &writer.history);
     for store in &mut writer.stores {
-        let Some(owner) = users(nodes, &store.spec.name).next() else {
+        let Some(owner) = owner(nodes, &store.spec.name) else {
             continue;
         };
-        let below = reachable(owner, |n| nodes[n].children.clone());
+        let below = descendants(nodes, owner);
         store.spec.caching &= below.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
@@ -143,28 +143,6 @@ fn disable_caches(writer: &mut TopologyWriter) {
             ));
         }
     }
-}
-
-/// Returns what can be reached in one or more steps.
-pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
-    let (mut found, mut open) = (BTreeSet::new(), next(from));
-    while let Some(n) = open.pop() {
-        if found.insert(n) {
-            open.extend(next(n));
-        }
-    }
-    found
-}
-
-pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
-    match &node.kind {
-        NodeKind::Sink { target, .. } => target.topic().filter(is_internal),
-        _ => None,
-    }
-}
-
-fn is_internal(topic: &TopicRef) -> bool {
-    matches!(topic, TopicRef::Internal(_))
 }
 
 /// A source node and what its records reach.
@@ -259,7 +237,7 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
         let NodeKind::Source { topics, .. } = &node.kind else {
             return None;
         };
-        let below = reachable(index, |n| nodes[n].children.clone());
+        let below = descendants(nodes, index);
         let part = subtopologies
             .iter()
             .filter(takes_part)

@@ -1,7 +1,7 @@
 //! Traces a store to its input topics, which determine the task and instance that own a key.
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{TopicRef, Topology, TopologyData, node::NodeKind};
+use super::{TopicRef, Topology, TopologyData, node::users};
 use crate::serde::RowText;
 
 /// The owner of a store's rows.
@@ -43,14 +43,10 @@ impl Topology {
         }
         let has_it = |stores: &[super::StoreDefinition]| stores.iter().any(|known| *known.spec.name == *store);
         let subtopology = data.subtopologies.iter().find(|s| has_it(&s.stores))?;
-        let users = subtopology.nodes.iter().filter(|node| {
-            data.nodes
-                .get(**node)
-                .is_some_and(|n| n.stores.iter().any(|s| **s == *store))
-        });
+        let users = users(&data.nodes, store).filter(|node| subtopology.nodes.contains(node));
         Some(StoreOrigin::Tasks {
             subtopology: subtopology.id,
-            topics: inputs(data, users.copied().collect()),
+            topics: inputs(data, users.collect()),
         })
     }
 
@@ -70,9 +66,7 @@ fn inputs(data: &TopologyData, mut waiting: Vec<usize>) -> Vec<TopicRef> {
         let Some(node) = data.nodes.get(index).filter(|_| seen.insert(index)) else {
             continue;
         };
-        if let NodeKind::Source { topics: read, .. } = &node.kind {
-            topics.extend(read.refs());
-        }
+        topics.extend(node.source_topics());
         waiting.extend(&node.parents);
     }
     topics

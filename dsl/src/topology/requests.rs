@@ -5,8 +5,7 @@ use super::{
     StoreBuilder, Topology, TopologyWriter,
     holding::{beyond, holding},
     manifest::Kind,
-    node::{Node, Role, users},
-    ordering::internal_sink,
+    node::{Node, Role, internal_sink, owner},
     time_flow::{parts, timing},
 };
 use crate::engine::{Around, ProcessResult, TaskContext, TopicRef, WrappedRecord};
@@ -125,7 +124,7 @@ impl TopologyWriter {
             );
         }
         let is_own = |store: &&mut StoreBuilder| {
-            let owner = users(nodes, &store.spec.name).next();
+            let owner = owner(nodes, &store.spec.name);
             parts(nodes, index).any(|part| owner == Some(part))
         };
         for store in self.stores.iter_mut().filter(is_own) {

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Topology,
-    node::{Node, NodeKind, parents},
+    node::{Node, NodeKind, parents, reachable},
 };
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
@@ -16,15 +16,9 @@ fn own(node: &Node) -> Option<&SourceErrors> {
 
 /// Returns the source whose records reach a node, if there is only one. Repartition topics are not sources.
 fn origin(nodes: &[Node], index: usize) -> Option<&Node> {
-    let (mut seen, mut open, mut origins) = (BTreeSet::new(), vec![index], Vec::new());
-    while let Some(node) = open.pop() {
-        if seen.insert(node) {
-            let parents = parents(nodes, node);
-            origins.extend(parents.is_empty().then_some(&nodes[node]));
-            open.extend(parents);
-        }
-    }
-    origins.pop().filter(|_| origins.is_empty())
+    let upstream = reachable(index, |n| parents(nodes, n)).into_iter().chain([index]);
+    let mut origins = BTreeSet::from_iter(upstream.filter(|n| parents(nodes, *n).is_empty()));
+    origins.pop_first().filter(|_| origins.is_empty()).map(|n| &nodes[n])
 }
 
 /// Returns the settings for the source topics among `members`.

@@ -5,20 +5,13 @@ use millstream_state::StoreKind;
 
 use super::{
     TopicRef, TopologyWriter,
-    node::{Node, NodeKind},
-    ordering::{internal_sink, reachable},
+    node::{Node, NodeKind, ancestors, internal_sink, is_internal, owner, reachable},
     time_flow::timing,
 };
 
 /// Returns the internal topic that a node reads.
 fn internal_source(node: &Node) -> Option<TopicRef> {
-    let NodeKind::Source { topics, .. } = &node.kind else {
-        return None;
-    };
-    topics
-        .refs()
-        .pop()
-        .filter(|topic| matches!(topic, TopicRef::Internal(_)))
+    node.source_topics().pop().filter(is_internal)
 }
 
 impl TopologyWriter {
@@ -56,9 +49,9 @@ impl TopologyWriter {
             return;
         };
         let shared = nodes[index].parents.iter().find_map(|side| {
-            let upstream = reachable(*side, |n| nodes[n].parents.clone());
+            let upstream = ancestors(nodes, *side);
             let mut read = nodes[*side].stores.iter();
-            read.find(|store| self.first_user(store).is_some_and(|writer| upstream.contains(&writer)))
+            read.find(|store| owner(nodes, store).is_some_and(|writer| upstream.contains(&writer)))
         });
         if let Some(store) = shared {
             self.warnings.push(format!(
@@ -82,13 +75,6 @@ impl TopologyWriter {
         ));
     }
 
-    /// Returns the first node that uses a store, which is the one that writes a table.
-    fn first_user(&self, store: &str) -> Option<usize> {
-        self.nodes
-            .iter()
-            .position(|node| node.stores.iter().any(|name| **name == *store))
-    }
-
     /// Returns the order-sensitive operators that a source affects through records, internal topics and tables.
     fn sensitive_after(&self, source: usize) -> BTreeSet<usize> {
         let nodes = &self.nodes;
@@ -99,7 +85,7 @@ impl TopologyWriter {
                     || nodes[*n]
                         .stores
                         .iter()
-                        .any(|store| self.first_user(store) == Some(from) && *n != from)
+                        .any(|store| owner(nodes, store) == Some(from) && *n != from)
             };
             (0..nodes.len())
                 .filter(reads)
@@ -132,7 +118,7 @@ impl TopologyWriter {
         stores.any(|store| match store.spec.kind {
             // It only delays the updates of a table.
             StoreKind::Suppress => false,
-            _ if self.first_user(&store.spec.name) != Some(index) => has_clock || observes_order,
+            _ if owner(&self.nodes, &store.spec.name) != Some(index) => has_clock || observes_order,
             StoreKind::Window { .. } | StoreKind::Session { .. } => has_clock || observes_order,
             _ => has_clock || store.timer_keys.is_some() || store.ttl.is_some_and(|ttl| !ttl.by_clock),
         })

@@ -1,11 +1,12 @@
 //! Finds the sources whose relative order affects results, so that a stream thread can interleave them by timestamp.
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use millstream_state::{StoreIndex, StoreKind};
 
 use super::{
     Subtopology, TopicRef, Topology, TopologyData,
-    node::{Node, NodeKind, Role},
+    node::{Node, NodeKind, Role, descendants, is_internal, owner, reachable},
+    time_flow::timing,
 };
 
 /// A sub-topology whose tasks do not simply take turns.
@@ -39,7 +40,7 @@ impl Topology {
 impl TopologyData {
     /// Whether the node has a store that expires or releases rows by stream time.
     fn expires(&self, node: &Node) -> bool {
-        if matches!(&node.kind, NodeKind::Processor { factory } if factory.timing().is_some()) {
+        if timing(node).is_some() {
             return true;
         }
         let mut stores = self
@@ -60,11 +61,6 @@ impl TopologyData {
         !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires(node))
     }
 
-    /// Returns the first node that is connected to the store. For a table, that node writes it.
-    fn owner(&self, store: &Arc<str>) -> Option<usize> {
-        self.nodes.iter().position(|node| node.stores.contains(store))
-    }
-
     fn reader(&self, topic: &TopicRef) -> Option<usize> {
         let same = |other: &TopicRef| other.name() == topic.name() && is_internal(other) == is_internal(topic);
         self.nodes.iter().position(
@@ -73,24 +69,10 @@ impl TopologyData {
     }
 }
 
-fn is_internal(topic: &TopicRef) -> bool {
-    matches!(topic, TopicRef::Internal(_))
-}
-
 /// The nodes that each node affects through forwarding, stores and topics, including itself.
 struct Reachability<'a> {
     data: &'a TopologyData,
     affected: Vec<BTreeSet<usize>>,
-}
-
-fn closure<'a>(start: usize, successors: impl Fn(usize) -> &'a [usize]) -> BTreeSet<usize> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![start]);
-    while let Some(node) = open.pop() {
-        if found.insert(node) {
-            open.extend(successors(node));
-        }
-    }
-    found
 }
 
 impl<'a> Reachability<'a> {
@@ -100,13 +82,16 @@ impl<'a> Reachability<'a> {
             if let NodeKind::Sink { target, .. } = &node.kind {
                 edges[index].extend(target.topic().and_then(|topic| data.reader(&topic)));
             }
-            for owner in node.stores.iter().filter_map(|store| data.owner(store)) {
-                edges[owner].push(index);
+            for writer in node.stores.iter().filter_map(|store| owner(&data.nodes, store)) {
+                edges[writer].push(index);
             }
         }
-        let affected = (0..edges.len())
-            .map(|start| closure(start, |node| &edges[node]))
-            .collect();
+        let closure = |start: usize| {
+            let mut found = reachable(start, |node| edges[node].clone());
+            found.insert(start);
+            found
+        };
+        let affected = (0..edges.len()).map(closure).collect();
         Self { data, affected }
     }
 
@@ -176,9 +161,7 @@ impl<'a> Reachability<'a> {
     fn caches(&self, part: &Subtopology) -> Vec<(StoreIndex, bool)> {
         let cached = (0..).zip(&part.stores).filter(|(_, store)| store.spec.caching);
         let delaying = cached.filter_map(|(index, store)| {
-            let forwarded = closure(self.data.owner(&store.spec.name)?, |node| {
-                &self.data.nodes[node].children
-            });
+            let forwarded = descendants(&self.data.nodes, owner(&self.data.nodes, &store.spec.name)?);
             let feeds =
                 |test: fn(&TopologyData, &Node) -> bool| forwarded.iter().any(|node| self.is_sink_before(*node, test));
             feeds(TopologyData::depends_on_time).then(|| (StoreIndex(index), feeds(TopologyData::expires)))

@@ -5,8 +5,7 @@ use super::{
     Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
     deadlines::{Site, sites},
     holding::beyond,
-    node::{Node, NodeKind, Role},
-    ordering::{internal_sink, reachable},
+    node::{Node, NodeKind, Role, descendants, internal_sink},
 };
 use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 
@@ -229,7 +228,7 @@ fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
 
 /// Whether another clock or a repartition topic is downstream in the same task.
 fn feeds_time(nodes: &[Node], sites: &[Site<'_>], index: usize) -> bool {
-    let downstream = reachable(index, |n| nodes[n].children.clone());
+    let downstream = descendants(nodes, index);
     let is_timed = |n: &usize| timing(&nodes[*n]).is_some() || internal_sink(&nodes[*n]).is_some();
     downstream.iter().any(is_timed) || sites.iter().any(|site| downstream.contains(&site.owner))
 }
@@ -245,7 +244,7 @@ fn schedule(
     let is_own = |n: &usize| parts(nodes, index).any(|part| part == *n);
     let holders = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
     let calls = holders().filter(|(_, holder)| beyond(nodes, *holder).iter().any(is_own));
-    let in_task = holders().filter(|(_, holder)| reachable(*holder, |n| nodes[n].children.clone()).iter().any(is_own));
+    let in_task = holders().filter(|(_, holder)| descendants(nodes, *holder).iter().any(is_own));
     Some(Scheduled::new(
         lane,
         (2 * index + part, cx.task_partition()),

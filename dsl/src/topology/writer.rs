@@ -120,11 +120,8 @@ impl TopologyWriter {
     }
     #[track_caller]
     fn check_unread(&mut self, name: &Arc<str>, topic: &Arc<str>) {
-        let taken = self.nodes.iter().any(|n| match &n.kind {
-            NodeKind::Source { topics, .. } => topics.refs().iter().any(|t| t.name() == topic),
-            _ => false,
-        });
-        if taken {
+        let mut read = self.nodes.iter().flat_map(Node::source_topics);
+        if read.any(|read| read.name() == topic) {
             self.violation(name, format!("topic {topic} is already read by another source"));
         }
     }

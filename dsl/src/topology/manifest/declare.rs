@@ -9,8 +9,7 @@ use crate::topology::{
     clocks::is_window_suppression,
     deadlines::sites,
     holding::beyond,
-    node::{Node, Role, parents, users},
-    ordering::reachable,
+    node::{Node, Role, ancestors, descendants, is_internal, owner, parents, reachable, users},
     time_flow::{Flow, Flows, parts, timing},
 };
 
@@ -33,7 +32,9 @@ impl Topology {
             let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
             manifest.repartition_topics.extend(names(internal, application_id));
             for store in data.stores.iter().filter(|store| store.settings.kind != Kind::Index) {
-                if let Some(owner) = owner(&data.nodes, store).filter(|owner| subtopology.nodes.contains(owner)) {
+                if let Some(owner) =
+                    owner(&data.nodes, &store.spec.name).filter(|owner| subtopology.nodes.contains(owner))
+                {
                     let entry = entry(data, &times, (subtopology, owner), store, application_id);
                     manifest.stores.insert(store.spec.name.to_string(), entry);
                 }
@@ -46,18 +47,10 @@ impl Topology {
     }
 }
 
-fn is_internal(topic: &TopicRef) -> bool {
-    matches!(topic, TopicRef::Internal(_))
-}
-
 /// Returns nothing if there is a pattern.
 fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
     let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
-}
-
-fn owner(nodes: &[Node], store: &StoreBuilder) -> Option<usize> {
-    users(nodes, &store.spec.name).next()
 }
 
 fn entry(
@@ -81,16 +74,12 @@ fn entry(
     });
     let is_parent = |other: &&StoreBuilder| {
         other.settings.kind == Kind::Table
-            && owner(nodes, other).is_some_and(|n| n != index && through_tables.contains(&n))
+            && owner(nodes, &other.spec.name).is_some_and(|n| n != index && through_tables.contains(&n))
     };
     let converted = through_tables
         .difference(&in_task)
         .filter(|n| nodes[**n].role == Role::ToTable);
-    let converted = topics(
-        &converted
-            .flat_map(|n| reachable(*n, |n| nodes[n].parents.clone()))
-            .collect(),
-    );
+    let converted = topics(&converted.flat_map(|n| ancestors(nodes, *n)).collect());
     let changelog = store.define().changelog.map(|topic| {
         let policy = topic.config.iter().find(|(name, _)| name == "cleanup.policy");
         Changelog {
@@ -146,7 +135,7 @@ impl Times {
     }
 
     fn delays_own_task(&self, nodes: &[Node], index: usize, store: &StoreBuilder) -> bool {
-        let below = |n: usize| reachable(n, |n| nodes[n].children.clone()).into_iter();
+        let below = |n: usize| descendants(nodes, n).into_iter();
         let suppresses = |n: &usize| is_window_suppression(&nodes[*n]) && self.flows[*n].windows.contains(&index);
         let holds = |n: &usize| timing(&nodes[*n]).is_some_and(|timing| timing.holds);
         // The owner of a join's store only writes it. The other side holds the results.
