@@ -5,9 +5,9 @@ use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
-use crate::stores::core::{CachedUpdate, Core, Refresh};
-use crate::stores::window::{Keys, SegmentScans, split_row_key};
-use crate::{Headers, LoggedHeaders, Result, StoreBackend, StoreIndex, UpdateContext};
+use crate::stores::core::{CachedUpdate, Core};
+use crate::stores::window::{Keys, SegmentScans, segmented_store_methods, split_row_key};
+use crate::{Headers, LoggedHeaders, Result, StoreBackend, UpdateContext};
 
 /// A session row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,48 +35,12 @@ impl SessionStore {
         Self { core, segments }
     }
 
-    /// Index among the stores of the task.
-    pub fn index(&self) -> StoreIndex {
-        self.core.index
-    }
-
-    /// Returns the highest session end that was written, or -1.
-    #[doc(hidden)]
-    pub fn observed_time(&self) -> i64 {
-        self.core.observed()
-    }
-
-    /// Returns the lowest session end that can be read once `observed` was written.
-    #[doc(hidden)]
-    pub fn readable_from(&self, observed: i64) -> i64 {
-        self.segments.readable_from(observed)
-    }
-
-    /// Like [`readable_from`](Self::readable_from), for [`find_kept`](Self::find_kept).
-    #[doc(hidden)]
-    pub fn kept_from(&self, observed: i64) -> i64 {
-        self.segments.kept_from(observed)
-    }
-
-    /// Name of the store.
-    pub fn name(&self) -> &str {
-        &self.core.spec.name
-    }
-
-    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
-    pub fn is_cached(&self) -> bool {
-        self.core.is_cached()
-    }
+    segmented_store_methods!();
 
     /// Returns whether the rows are in memory only.
     #[deprecated(note = "read `backend` of the store's `StoreSpec` instead")]
     pub fn is_in_memory(&self) -> bool {
         self.core.spec.backend == StoreBackend::InMemory
-    }
-
-    /// Returns whether the record cache is over its budget: flush it soon.
-    pub fn cache_is_full(&self) -> bool {
-        self.core.cache_is_full()
     }
 
     /// Sessions of lo <= key <= hi (`None` is unbounded) with end >= `earliest_end` and start <= `latest_start`: on
@@ -91,10 +55,7 @@ impl SessionStore {
         reverse: bool,
     ) -> SessionRows {
         let readable = self.segments.readable_from(self.core.observed());
-        let keys = Keys {
-            lo: lo.map(Into::into),
-            hi: hi.map(Into::into),
-        };
+        let keys = Keys::between(lo, hi);
         let by_end = self.core.spec.backend == StoreBackend::InMemory;
         let rows = self.rows(keys, (earliest_end, i64::MAX), readable, latest_start, reverse);
         if by_end { rows.by_end(reverse) } else { rows }
@@ -212,11 +173,6 @@ impl SessionStore {
         Ok(found.map(|(_, headers)| headers))
     }
 
-    /// Returns whether its rows keep headers.
-    pub fn keeps_headers(&self) -> bool {
-        self.core.spec.keeps_headers()
-    }
-
     /// Writes a session, or removes it with `None`. Returns `false` and drops the row if the session has expired.
     ///
     /// # Errors
@@ -296,25 +252,6 @@ impl SessionStore {
     /// Propagates errors from the database, the changelog and `f`.
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
         self.flush_refreshed(None, f)
-    }
-
-    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
-    #[doc(hidden)]
-    pub fn flush_refreshed(
-        &self,
-        refresh: Option<Refresh<'_>>,
-        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
-    ) -> Result<()> {
-        self.segments.flush(&self.core, Some(f), refresh).map(|_| ())
-    }
-
-    /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
-    /// the number of expired rows, which count as dropped records.
-    ///
-    /// # Errors
-    /// Propagates errors from the database and the changelog.
-    pub fn log_cache(&self) -> Result<u64> {
-        self.segments.flush(&self.core, None, None)
     }
 }
 

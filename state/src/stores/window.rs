@@ -9,9 +9,80 @@ use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::rows::table::Found;
 use crate::rows::window_list::WindowList;
-use crate::stores::core::{CachedUpdate, Core, Refresh};
+use crate::stores::core::{CachedUpdate, Core};
 use crate::stores::key_value::Scan;
-use crate::{Headers, Result, StoreBackend, StoreIndex, StoreKind, UpdateContext};
+use crate::{Headers, Result, StoreBackend, StoreKind, UpdateContext};
+
+/// Defines the methods that window and session stores have in common, for a type with the fields `core` and `segments`.
+/// They are released as inherent methods of both types, so a trait cannot provide them.
+///
+/// The time of a row is the start of its window or the end of its session.
+macro_rules! segmented_store_methods {
+    () => {
+        /// Index among the stores of the task.
+        pub fn index(&self) -> $crate::StoreIndex {
+            self.core.index
+        }
+
+        /// Name of the store.
+        pub fn name(&self) -> &str {
+            &self.core.spec.name
+        }
+
+        /// Returns the highest row time that was written, or -1.
+        #[doc(hidden)]
+        pub fn observed_time(&self) -> i64 {
+            self.core.observed()
+        }
+
+        /// Returns the lowest row time that can be read once `observed` was written.
+        #[doc(hidden)]
+        pub fn readable_from(&self, observed: i64) -> i64 {
+            self.segments.readable_from(observed)
+        }
+
+        /// Like [`readable_from`](Self::readable_from), for the rows that have not been deleted.
+        #[doc(hidden)]
+        pub fn kept_from(&self, observed: i64) -> i64 {
+            self.segments.kept_from(observed)
+        }
+
+        /// Returns whether its rows keep headers.
+        pub fn keeps_headers(&self) -> bool {
+            self.core.spec.keeps_headers()
+        }
+
+        /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
+        pub fn is_cached(&self) -> bool {
+            self.core.is_cached()
+        }
+
+        /// Returns whether the record cache is over its budget: flush it soon.
+        pub fn cache_is_full(&self) -> bool {
+            self.core.cache_is_full()
+        }
+
+        /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+        #[doc(hidden)]
+        pub fn flush_refreshed(
+            &self,
+            refresh: Option<$crate::Refresh<'_>>,
+            f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
+        ) -> Result<()> {
+            self.segments.flush(&self.core, Some(f), refresh).map(|_| ())
+        }
+
+        /// Logs every cached update without forwarding, including rows created and deleted since the last flush.
+        /// Returns the number of expired rows, which count as dropped records.
+        ///
+        /// # Errors
+        /// Propagates errors from the database and the changelog.
+        pub fn log_cache(&self) -> Result<u64> {
+            self.segments.flush(&self.core, None, None)
+        }
+    };
+}
+pub(crate) use segmented_store_methods;
 
 /// A window row.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,37 +136,11 @@ impl WindowStore {
         }
     }
 
+    segmented_store_methods!();
+
     /// Sets the order of multi-key scans for all handles of the store.
     pub fn set_order(&self, order: RowOrder) {
         self.order.set(order);
-    }
-
-    /// Index among the stores of the task.
-    pub fn index(&self) -> StoreIndex {
-        self.core.index
-    }
-
-    /// Returns the highest window start that was written, or -1.
-    #[doc(hidden)]
-    pub fn observed_time(&self) -> i64 {
-        self.core.observed()
-    }
-
-    /// Returns the lowest window start that can be read once `observed` was written.
-    #[doc(hidden)]
-    pub fn readable_from(&self, observed: i64) -> i64 {
-        self.segments.readable_from(observed)
-    }
-
-    /// Like [`readable_from`](Self::readable_from), for the rows that have not been deleted.
-    #[doc(hidden)]
-    pub fn kept_from(&self, observed: i64) -> i64 {
-        self.segments.kept_from(observed)
-    }
-
-    /// Name of the store.
-    pub fn name(&self) -> &str {
-        &self.core.spec.name
     }
 
     /// Length of a window.
@@ -104,16 +149,6 @@ impl WindowStore {
             StoreKind::Window { window_size_ms, .. } => window_size_ms,
             _ => 0,
         }
-    }
-
-    /// Returns whether updates are cached. If so, `flush_cache` forwards them and the caller must not.
-    pub fn is_cached(&self) -> bool {
-        self.core.is_cached()
-    }
-
-    /// Returns whether the record cache is over its budget: flush it soon.
-    pub fn cache_is_full(&self) -> bool {
-        self.core.cache_is_full()
     }
 
     /// Prefetches the in-memory rows of upcoming keys and window starts, given in order. Returns `false` if the store
@@ -164,11 +199,6 @@ impl WindowStore {
                 Ok(None)
             }
         })
-    }
-
-    /// Returns whether its rows keep headers.
-    pub fn keeps_headers(&self) -> bool {
-        self.core.spec.keeps_headers()
     }
 
     /// Builds the row key `segment(8) ++ key ++ start(8) ++ sequence(4)`. Without the segment, it is the changelog key.
@@ -352,15 +382,7 @@ impl WindowStore {
         to: i64,
         reverse: bool,
     ) -> WindowRows {
-        self.rows(
-            Keys {
-                lo: lo.map(Into::into),
-                hi: hi.map(Into::into),
-            },
-            from,
-            to,
-            reverse,
-        )
+        self.rows(Keys::between(lo, hi), from, to, reverse)
     }
 
     /// Returns all windows with from <= start <= to, by key or by start, for emit-on-close operators, which resume from
@@ -426,25 +448,6 @@ impl WindowStore {
     pub fn flush_cache(&self, f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>) -> Result<()> {
         self.flush_refreshed(None, f)
     }
-
-    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
-    #[doc(hidden)]
-    pub fn flush_refreshed(
-        &self,
-        refresh: Option<Refresh<'_>>,
-        f: &mut dyn FnMut(CachedUpdate<'_>) -> Result<()>,
-    ) -> Result<()> {
-        self.segments.flush(&self.core, Some(f), refresh).map(|_| ())
-    }
-
-    /// Logs every cached update without forwarding, including rows created and deleted since the last flush. Returns
-    /// the number of expired rows, which count as dropped records.
-    ///
-    /// # Errors
-    /// Propagates errors from the database and the changelog.
-    pub fn log_cache(&self) -> Result<u64> {
-        self.segments.flush(&self.core, None, None)
-    }
 }
 
 /// A range of keys, both ends inclusive.
@@ -454,6 +457,13 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
+    pub(crate) fn between(lo: Option<&[u8]>, hi: Option<&[u8]>) -> Self {
+        Self {
+            lo: lo.map(Into::into),
+            hi: hi.map(Into::into),
+        }
+    }
+
     fn of(key: &[u8]) -> Self {
         let key: Rc<[u8]> = key.into();
         Self {
