@@ -20,6 +20,13 @@ impl<'a> Args<'a> {
     pub(crate) fn text_or(self, field: &str, default: &'a str) -> &'a str {
         self.text(field).unwrap_or(default)
     }
+    /// The names of the key and the value serde.
+    pub(crate) fn serde_names(self) -> (&'a str, &'a str) {
+        (
+            self.text_or("key_serde", "string"),
+            self.text_or("value_serde", "string"),
+        )
+    }
 
     pub(crate) fn need(self, field: &str) -> Result<&'a str, String> {
         self.text(field)

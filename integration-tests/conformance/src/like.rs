@@ -37,6 +37,11 @@ pub(crate) fn nullable(value: Dyn) -> Nullable {
     (!value.is_null()).then_some(value)
 }
 
+/// The value of one side of a join, which is null without a matching record.
+pub(crate) fn or_null(side: Option<&impl Like>) -> Dyn {
+    side.map_or(Dyn::Null, Like::to_dyn)
+}
+
 impl Like for i64 {
     fn to_dyn(&self) -> Dyn {
         Dyn::Long(*self)

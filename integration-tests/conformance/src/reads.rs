@@ -1,10 +1,7 @@
 //! Reading stores: the reads of events, and the contents of all stores at the end of a run.
 use std::rc::Rc;
 
-use millstream_dsl::{
-    driver::TopologyTestDriver,
-    engine::{StoreDefinition, Topology},
-};
+use millstream_dsl::{driver::TopologyTestDriver, engine::Topology};
 use millstream_state::{
     KeyValueStore, SessionRow, SessionStore, StateError, StoreKind, TaskState, VersionedRow, WindowRow, WindowStore,
 };
@@ -106,6 +103,15 @@ impl View<'_> {
             row.valid_to
         ]))
     }
+
+    /// The result of a lookup, which has found `value` if there is a timestamp.
+    fn found(&self, value: &[u8], timestamp: Option<i64>) -> Result<Json, String> {
+        let Some(timestamp) = timestamp else {
+            return Ok(Json::Null);
+        };
+        let cells = vec![decoded(&self.serdes.value, value)?];
+        Ok(row(cells, self.timestamped, timestamp))
+    }
 }
 
 fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> {
@@ -125,18 +131,10 @@ fn view<'a>(catalogue: &'a Catalogue, name: &str, kind: &StoreKind) -> View<'a> 
     }
 }
 
-fn definitions(topology: &Topology) -> impl Iterator<Item = &StoreDefinition> {
-    topology
-        .subtopologies()
-        .iter()
-        .flat_map(|s| &s.stores)
-        .chain(topology.global_stores())
-}
-
 /// Returns the contents of all stores that results include.
 pub(crate) fn stores(driver: &TopologyTestDriver, topology: &Topology, catalogue: &Catalogue) -> Result<Json, String> {
     let mut out = Map::new();
-    for definition in definitions(topology) {
+    for definition in topology.all_stores() {
         let name = &*definition.spec.name;
         if HIDDEN.iter().chain(&HIDDEN_TOO).any(|part| name.contains(part)) {
             continue;
@@ -251,13 +249,7 @@ pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Arg
                 "fetch-one" => {
                     let mut value = Vec::new();
                     let found = store.get(query.key()?, from, &mut value).map_err(failed)?;
-                    return found.map_or(Ok(Json::Null), |timestamp| {
-                        Ok(row(
-                            vec![decoded(&view.serdes.value, &value)?],
-                            view.timestamped,
-                            timestamp,
-                        ))
-                    });
+                    return view.found(&value, found);
                 }
                 "fetch" => view.windows(store.fetch(query.key()?, from, to, false), true)?,
                 "backward-fetch" => view.windows(store.fetch(query.key()?, from, to, true), true)?,
@@ -305,13 +297,7 @@ fn read_key_value(store: &Rc<KeyValueStore>, view: &View<'_>, op: &str, query: &
         "get" => {
             let mut value = Vec::new();
             let found = store.get(query.key()?, &mut value).map_err(failed)?;
-            return found.map_or(Ok(Json::Null), |timestamp| {
-                Ok(row(
-                    vec![decoded(&view.serdes.value, &value)?],
-                    view.timestamped,
-                    timestamp,
-                ))
-            });
+            return view.found(&value, found);
         }
         "count" => return Ok(json!(store.approximate_count().map_err(failed)?)),
         "all" => store.range(None, None, false),

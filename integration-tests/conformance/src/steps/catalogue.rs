@@ -19,6 +19,12 @@ impl StoreSerdes {
             value: SerdeKind::parse(value)?,
         })
     }
+
+    /// The serdes that a step names.
+    pub(crate) fn of(step: Args<'_>) -> Result<Self, String> {
+        let (key, value) = step.serde_names();
+        Self::parse(key, value)
+    }
 }
 
 /// The stores of a topology by name.
@@ -59,13 +65,7 @@ impl Catalogue {
 
     /// Resolves the generated names against the topology. Their numbers increase in step order.
     pub(crate) fn resolve(&mut self, topology: &Topology) {
-        let mut names: Vec<&str> = topology
-            .subtopologies()
-            .iter()
-            .flat_map(|s| &s.stores)
-            .chain(topology.global_stores())
-            .map(|s| &*s.spec.name)
-            .collect();
+        let mut names: Vec<&str> = topology.all_stores().map(|s| &*s.spec.name).collect();
         names.sort_by_key(|name| name.rsplit('-').next().and_then(|n| n.parse::<u64>().ok()));
         for name in names {
             let waiting = self

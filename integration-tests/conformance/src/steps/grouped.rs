@@ -1,7 +1,9 @@
 //! Steps on grouped and windowed streams.
-use std::any::Any;
 
-use millstream_dsl::grouped::{KGroupedStream, KGroupedTable, SessionWindowedKStream, TimeWindowedKStream};
+use millstream_dsl::{
+    grouped::{KGroupedStream, KGroupedTable, SessionWindowedKStream, TimeWindowedKStream},
+    options::Materialized,
+};
 
 use super::{
     BuildFailure, Handle, Maker, Outcome,
@@ -41,129 +43,83 @@ pub(crate) fn some<T: Like>(value: Dyn) -> Result<Option<T>, FunctionFailed> {
         .ok_or_else(|| FunctionFailed("a value of another type".into()))
 }
 
-/// The functions of an aggregation step.
-pub(crate) struct Aggregation {
-    pub(crate) initial: Dyn,
-    pub(crate) fold: Fold,
+pub(super) type Folded = Result<Option<Dyn>, FunctionFailed>;
+
+pub(super) fn initial(a: Args<'_>) -> Result<impl Fn() -> Dyn + Send + Sync + 'static, String> {
+    let initial = initializer(a.text_or("init", "empty"))?;
+    Ok(move || initial.clone())
 }
 
-pub(crate) fn aggregation(a: Args<'_>) -> Result<Aggregation, String> {
-    Ok(Aggregation {
-        initial: initializer(a.text_or("init", "empty"))?,
-        fold: Fold::parse(a.text_or("agg", "concat"))?,
-    })
+pub(super) fn aggregator<K: Key, V: Value>(
+    a: Args<'_>,
+) -> Result<impl Fn(&K, &V, Dyn) -> Folded + Send + Sync + 'static, String> {
+    let fold = Fold::parse(a.text_or("agg", "concat"))?;
+    Ok(move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?))
+}
+
+pub(super) fn merger(a: Args<'_>) -> Result<impl Fn(&Dyn, Dyn, Dyn) -> Folded + Send + Sync + 'static, String> {
+    let fold = Fold::parse(a.text_or("merger", "and"))?;
+    Ok(move |_: &Dyn, one: Dyn, two: Dyn| some::<Dyn>(fold.apply(&one, &two)?))
+}
+
+/// An aggregation step on a grouped stream, with or without windows.
+enum Step<K, V: Value> {
+    Count(Materialized<K, i64>),
+    Reduce(Materialized<K, V::Row>, Fold),
+    Aggregate(Materialized<K, Dyn>),
+}
+
+impl<K: Key, V: Value> Step<K, V> {
+    fn parse(a: Args<'_>, maker: &mut Maker<'_>) -> Result<Self, BuildFailure> {
+        a.only(&KNOWN)?;
+        Ok(match a.text_or("op", "") {
+            "count" => Self::Count(maker.count_store(a, AGGREGATE)?),
+            "reduce" => Self::Reduce(maker.store_of(a, REDUCE)?, Fold::parse(a.need("agg")?)?),
+            "aggregate" => Self::Aggregate(maker.store_of(a, AGGREGATE)?),
+            _ => return Err(unsupported(a)),
+        })
+    }
 }
 
 impl<K: Key, V: Value> Handle for KGroupedStream<K, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
         match a.text_or("op", "") {
             "windowedBy" => K::windowed_by(self, a),
             "cogroup" => super::cogrouped::start(self, a),
-            "count" => {
-                a.only(&KNOWN)?;
-                let made = maker.materialized::<K, i64>(a, AGGREGATE, key, "long")?;
-                Ok(Outcome::one(self.count_with(made)))
-            }
-            "reduce" => {
-                a.only(&KNOWN)?;
-                let made = maker.materialized::<K, V::Row>(a, REDUCE, key, value)?;
-                Ok(Outcome::one(V::reduce(self, Fold::parse(a.need("agg")?)?, made)))
-            }
-            "aggregate" => {
-                a.only(&KNOWN)?;
-                let made = maker.materialized::<K, Dyn>(a, AGGREGATE, key, value)?;
-                let Aggregation { initial, fold } = aggregation(a)?;
-                let f = move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
-                Ok(Outcome::one(self.try_aggregate_with(move || initial.clone(), f, made)))
-            }
-            _ => Err(unsupported(a)),
+            _ => Ok(match Step::<K, V>::parse(a, maker)? {
+                Step::Count(made) => Outcome::one(self.count_with(made)),
+                Step::Reduce(made, fold) => Outcome::one(V::reduce(self, fold, made)),
+                Step::Aggregate(made) => Outcome::one(self.try_aggregate_with(initial(a)?, aggregator(a)?, made)),
+            }),
         }
     }
 }
 
 impl<V: Value> Handle for TimeWindowedKStream<Dyn, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&KNOWN)?;
         let windowed = self.clone().emit(super::windows::strategy(a)?);
-        let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
-        match a.text_or("op", "") {
-            "count" => {
-                let made = maker.materialized::<Dyn, i64>(a, AGGREGATE, key, "long")?;
-                Ok(Outcome::one(windowed.count_with(made)))
-            }
-            "reduce" => {
-                let made = maker.materialized::<Dyn, V::Row>(a, REDUCE, key, value)?;
-                Ok(Outcome::one(V::reduce_in_windows(
-                    &windowed,
-                    Fold::parse(a.need("agg")?)?,
-                    made,
-                )))
-            }
-            "aggregate" => {
-                let made = maker.materialized::<Dyn, Dyn>(a, AGGREGATE, key, value)?;
-                let Aggregation { initial, fold } = aggregation(a)?;
-                let f = move |_: &Dyn, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
-                Ok(Outcome::one(windowed.try_aggregate_with(
-                    move || initial.clone(),
-                    f,
-                    made,
-                )))
-            }
-            _ => Err(unsupported(a)),
-        }
+        Ok(match Step::<Dyn, V>::parse(a, maker)? {
+            Step::Count(made) => Outcome::one(windowed.count_with(made)),
+            Step::Reduce(made, fold) => Outcome::one(V::reduce_in_windows(&windowed, fold, made)),
+            Step::Aggregate(made) => Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, made)),
+        })
     }
 }
 
 impl<V: Value> Handle for SessionWindowedKStream<Dyn, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&KNOWN)?;
         let windowed = self.clone().emit(super::windows::strategy(a)?);
-        let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
-        match a.text_or("op", "") {
-            "count" => {
-                let made = maker.materialized::<Dyn, i64>(a, AGGREGATE, key, "long")?;
-                Ok(Outcome::one(windowed.count_with(made)))
+        Ok(match Step::<Dyn, V>::parse(a, maker)? {
+            Step::Count(made) => Outcome::one(windowed.count_with(made)),
+            Step::Reduce(made, fold) => Outcome::one(V::reduce_in_sessions(&windowed, fold, made)),
+            Step::Aggregate(made) => {
+                Outcome::one(windowed.try_aggregate_with(initial(a)?, aggregator(a)?, merger(a)?, made))
             }
-            "reduce" => {
-                let made = maker.materialized::<Dyn, V::Row>(a, REDUCE, key, value)?;
-                Ok(Outcome::one(V::reduce_in_sessions(
-                    &windowed,
-                    Fold::parse(a.need("agg")?)?,
-                    made,
-                )))
-            }
-            "aggregate" => {
-                let made = maker.materialized::<Dyn, Dyn>(a, AGGREGATE, key, value)?;
-                let Aggregation { initial, fold } = aggregation(a)?;
-                let merger = Fold::parse(a.text_or("merger", "and"))?;
-                let f = move |_: &Dyn, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
-                let merge = move |_: &Dyn, one: Dyn, two: Dyn| some::<Dyn>(merger.apply(&one, &two)?);
-                let initial = move || initial.clone();
-                Ok(Outcome::one(windowed.try_aggregate_with(initial, f, merge, made)))
-            }
-            _ => Err(unsupported(a)),
-        }
+        })
     }
 }
 
 impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&[
             "id",
@@ -177,29 +133,22 @@ impl<K: Key, V: Value> Handle for KGroupedTable<K, V> {
             "key_serde",
             "value_serde",
         ])?;
-        let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
         let fold = |field: &str| a.need(field).and_then(Fold::parse);
         match a.text_or("op", "") {
             "count" => {
-                let made = maker.materialized::<K, i64>(a, "KTABLE-AGGREGATE-", key, "long")?;
+                let made = maker.count_store(a, "KTABLE-AGGREGATE-")?;
                 Ok(Outcome::one(self.count_with(made)))
             }
             "reduce" => {
-                let made = maker.materialized::<K, V>(a, "KTABLE-AGGREGATE-", key, value)?;
+                let made = maker.store_of::<K, V>(a, "KTABLE-AGGREGATE-")?;
                 let apply = |fold: Fold| move |agg: V, v: &V| some::<V>(fold.apply(&agg.to_dyn(), &v.to_dyn())?);
                 V::table(self.try_reduce_with(apply(fold("add")?), apply(fold("sub")?), made))
             }
             "aggregate" => {
-                let made = maker.materialized::<K, Dyn>(a, "KTABLE-AGGREGATE-", key, value)?;
-                let initial = initializer(a.text_or("init", "empty"))?;
+                let made = maker.store_of::<K, Dyn>(a, "KTABLE-AGGREGATE-")?;
                 let apply = |fold: Fold| move |_: &K, v: &V, agg: Dyn| some::<Dyn>(fold.apply(&agg, &v.to_dyn())?);
                 let (add, sub) = (apply(fold("add")?), apply(fold("sub")?));
-                Ok(Outcome::one(self.try_aggregate_with(
-                    move || initial.clone(),
-                    add,
-                    sub,
-                    made,
-                )))
+                Ok(Outcome::one(self.try_aggregate_with(initial(a)?, add, sub, made)))
             }
             _ => Err(unsupported(a)),
         }

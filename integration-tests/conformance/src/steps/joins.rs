@@ -10,8 +10,7 @@ use super::{
 use crate::{
     arguments::Args,
     functions::Joiner,
-    like::{Nullable, nullable},
-    value::Dyn,
+    like::{Nullable, nullable, or_null},
 };
 
 /// Returns `None` if the other side is not a stream with this key type.
@@ -91,34 +90,12 @@ fn join_streams<K: Key, V: Value, O: Value>(
     if let Some(logging) = a.flag("logging") {
         joined = joined.logging(logging);
     }
-    let or_null = |side: Option<Dyn>| side.unwrap_or(Dyn::Null);
-    Ok(match a.text_or("op", "") {
-        "join" => Outcome::one(stream.try_join_stream_with(
-            other,
-            move |k: &K, l: &V, r: &O| joiner.apply(&k.to_dyn(), &l.to_dyn(), &r.to_dyn()).map(nullable),
-            windows,
-            joined,
-        )),
-        "leftJoin" => Outcome::one(stream.try_left_join_stream_with(
-            other,
-            move |k: &K, l: &V, r: Option<&O>| {
-                joiner
-                    .apply(&k.to_dyn(), &l.to_dyn(), &or_null(r.map(O::to_dyn)))
-                    .map(nullable)
-            },
-            windows,
-            joined,
-        )),
-        "outerJoin" => Outcome::one(stream.try_outer_join_stream_with(
-            other,
-            move |k: &K, l: Option<&V>, r: Option<&O>| {
-                joiner
-                    .apply(&k.to_dyn(), &or_null(l.map(V::to_dyn)), &or_null(r.map(O::to_dyn)))
-                    .map(nullable)
-            },
-            windows,
-            joined,
-        )),
+    let apply =
+        move |k: &K, l: Option<&V>, r: Option<&O>| joiner.apply(&k.to_dyn(), &or_null(l), &or_null(r)).map(nullable);
+    Ok(Outcome::one(match a.text_or("op", "") {
+        "join" => stream.try_join_stream_with(other, move |k, l, r| apply(k, Some(l), Some(r)), windows, joined),
+        "leftJoin" => stream.try_left_join_stream_with(other, move |k, l, r| apply(k, Some(l), r), windows, joined),
+        "outerJoin" => stream.try_outer_join_stream_with(other, apply, windows, joined),
         _ => return Err(unsupported(a)),
-    })
+    }))
 }

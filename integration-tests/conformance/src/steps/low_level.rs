@@ -87,7 +87,7 @@ pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, 
 
 fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> Result<(), BuildFailure> {
     if let Some(name) = a.part("store").and_then(|s| s.text("name")) {
-        let serdes = StoreSerdes::parse(a.text_or("key_serde", "string"), a.text_or("value_serde", "string"))?;
+        let serdes = StoreSerdes::of(a)?;
         catalogue.note_named(name, serdes);
     }
     let parents = a.list("parents");

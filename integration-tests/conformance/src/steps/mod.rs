@@ -52,7 +52,12 @@ impl From<String> for BuildFailure {
 pub(crate) trait Handle: Any {
     /// A step that starts from this handle.
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure>;
-    fn as_any(&self) -> &dyn Any;
+}
+
+impl dyn Handle {
+    pub(crate) fn as_any(&self) -> &dyn Any {
+        self
+    }
 }
 
 /// Shared, because several steps may start from one handle.
@@ -222,6 +227,12 @@ impl Maker<'_> {
             .get(id)
             .cloned()
             .ok_or_else(|| BuildFailure::Unsupported(format!("no such step: {id}")))
+    }
+
+    /// Returns the second input of a join.
+    pub(crate) fn other_side(&self, a: Args<'_>) -> Result<Object, BuildFailure> {
+        let from = a.list("from");
+        self.object(from.get(1).ok_or_else(|| "a join with itself".to_owned())?)
     }
 
     fn step(&mut self, a: Args<'_>) -> Result<(), BuildFailure> {

@@ -9,6 +9,25 @@ use crate::{
 };
 
 impl Maker<'_> {
+    /// The store of a step, with the serdes that the step names.
+    pub(crate) fn store_of<K: Like, V: Like>(
+        &mut self,
+        a: Args<'_>,
+        prefix: &str,
+    ) -> Result<Materialized<K, V>, BuildFailure> {
+        let (key, value) = a.serde_names();
+        self.materialized(a, prefix, key, value)
+    }
+
+    /// The store of a `count` step, whose values are longs.
+    pub(crate) fn count_store<K: Like>(
+        &mut self,
+        a: Args<'_>,
+        prefix: &str,
+    ) -> Result<Materialized<K, i64>, BuildFailure> {
+        self.materialized(a, prefix, a.serde_names().0, "long")
+    }
+
     /// The store of a step, with serdes by name.
     pub(crate) fn materialized<K: Like, V: Like>(
         &mut self,

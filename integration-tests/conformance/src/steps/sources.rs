@@ -57,8 +57,7 @@ impl Maker<'_> {
                 let consumed = consumed::<Nullable>(self.case, a, true)?;
                 Ok(Outcome::one(self.builder.stream(consumed)))
             }
-            "table" => self.table(a),
-            "globalTable" => self.global_table(a),
+            "table" | "globalTable" => self.table(a),
             "addStore" => self.add_store(a),
             "addGlobalStore" => self.add_global_store(a),
             _ => Err(unsupported(a)),
@@ -68,7 +67,7 @@ impl Maker<'_> {
     /// `addGlobalStore`.
     fn add_global_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         let store = store(a)?.logging(false);
-        let serdes = StoreSerdes::parse(a.text_or("key_serde", "string"), a.text_or("value_serde", "string"))?;
+        let serdes = StoreSerdes::of(a)?;
         self.catalogue.note_named(store.name(), serdes);
         let consumed = consumed(self.case, a, true)?;
         self.builder.add_global_store(store, consumed, Filler::supplier(a)?);

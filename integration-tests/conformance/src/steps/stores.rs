@@ -68,7 +68,7 @@ impl Maker<'_> {
     pub(crate) fn add_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;
-        let serdes = StoreSerdes::parse(a.text_or("key_serde", "string"), a.text_or("value_serde", "string"))?;
+        let serdes = StoreSerdes::of(a)?;
         self.catalogue.note_named(store.name(), serdes);
         self.builder.add_state_store(store);
         Ok(Outcome::Nothing)

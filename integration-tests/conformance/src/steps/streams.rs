@@ -1,5 +1,5 @@
 //! Steps on streams.
-use std::{any::Any, sync::Arc};
+use std::sync::Arc;
 
 use millstream_dsl::{
     engine::BoxError,
@@ -23,10 +23,6 @@ use crate::{
 };
 
 impl<K: Key, V: Value> Handle for KStream<K, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
         match a.text_or("op", "") {
             "filter" | "filterNot" => filter(self, a),
@@ -49,17 +45,11 @@ impl<K: Key, V: Value> Handle for KStream<K, V> {
             }
             "toTable" => {
                 a.only(&["id", "op", "from", "name", "store", "key_serde", "value_serde"])?;
-                let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
-                let made = maker.materialized(a, "KSTREAM-TOTABLE-", key, value)?;
+                let made = maker.store_of(a, "KSTREAM-TOTABLE-")?;
                 Ok(Outcome::one(V::to_table(self, made)))
             }
             "join" | "leftJoin" | "outerJoin" => {
-                let other = a
-                    .list("from")
-                    .get(1)
-                    .copied()
-                    .ok_or_else(|| "a join with itself".to_owned())?;
-                let other = maker.object(other)?;
+                let other = maker.other_side(a)?;
                 tables::join(self, &other, a)
                     .or_else(|| tables::join_global(self, &other, a))
                     .or_else(|| joins::join(self, &other, a))

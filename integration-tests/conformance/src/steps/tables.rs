@@ -1,5 +1,4 @@
 //! Steps on tables, and joins of streams with tables.
-use std::any::Any;
 
 use millstream_dsl::{
     options::{Joined, TableJoined},
@@ -19,17 +18,12 @@ use crate::{
     arguments::Args,
     expression::Expr,
     functions::Joiner,
-    like::{Like, nullable},
+    like::{Like, nullable, or_null},
     value::{Dyn, FunctionFailed},
 };
 
 impl<K: Key, V: Row> Handle for KTable<K, V> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-        let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
         let given = a.has("store") || a.has("name");
         match a.text_or("op", "") {
             "filter" | "filterNot" => {
@@ -37,18 +31,14 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 let pred = Expr::parse(a.need("pred")?)?;
                 let wanted = a.text("op") == Some("filter");
                 let test = move |k: &K, v: &V| pred.test(&k.to_dyn(), &v.to_dyn()).map(|yes| yes == wanted);
-                let made = given
-                    .then(|| maker.materialized(a, "KTABLE-FILTER-", key, value))
-                    .transpose()?;
+                let made = given.then(|| maker.store_of(a, "KTABLE-FILTER-")).transpose()?;
                 Ok(Outcome::one(self.try_filter_with(test, made)))
             }
             "mapValues" => {
                 a.only(&["id", "op", "from", "fn", "name", "store", "key_serde", "value_serde"])?;
                 let expr = Expr::parse(a.need("fn")?)?;
                 let f = move |k: &K, v: &V| some::<Dyn>(expr.apply(&k.to_dyn(), &v.to_dyn())?);
-                let made = given
-                    .then(|| maker.materialized(a, "KTABLE-MAPVALUES-", key, value))
-                    .transpose()?;
+                let made = given.then(|| maker.store_of(a, "KTABLE-MAPVALUES-")).transpose()?;
                 Ok(Outcome::one(self.try_map_values_with(f, made)))
             }
             "toStream" => {
@@ -82,12 +72,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
 
 /// Joins with another table by primary or foreign key.
 fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
-    let other = a
-        .list("from")
-        .get(1)
-        .copied()
-        .ok_or_else(|| "a join with itself".to_owned())?;
-    let other = maker.object(other)?;
+    let other = maker.other_side(a)?;
     let other = other.as_any();
     if a.has("foreign_key") {
         if let Some(table) = other.downcast_ref::<KTable<Dyn, Dyn>>() {
@@ -108,7 +93,7 @@ fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<
 }
 
 impl Maker<'_> {
-    /// `table`.
+    /// `table` and `globalTable`.
     pub(crate) fn table(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&["id", "op", "topic", "store", "extractor", "name"])?;
         let topic = a.need("topic")?;
@@ -118,39 +103,16 @@ impl Maker<'_> {
         );
         let consumed = super::sources::consumed(self.case, a, true)?;
         let made = self.materialized::<Dyn, Dyn>(a, &format!("{topic}-"), key, value)?;
-        Ok(Outcome::one(if a.has("store") {
-            self.builder.table_with(consumed, made)
-        } else {
-            self.builder.table(consumed)
-        }))
-    }
-}
-
-impl Maker<'_> {
-    /// `globalTable`.
-    pub(crate) fn global_table(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-        a.only(&["id", "op", "topic", "store", "extractor", "name"])?;
-        let topic = a.need("topic")?;
-        let (key, value) = (
-            super::topic_serde(self.case, topic, "key"),
-            super::topic_serde(self.case, topic, "value"),
-        );
-        let consumed = super::sources::consumed(self.case, a, true)?;
-        let made = self.materialized::<Dyn, Dyn>(a, &format!("{topic}-"), key, value)?;
-        let table = if a.has("store") {
-            self.builder.global_table_with(consumed, made)
-        } else {
-            self.builder.global_table(consumed)
-        };
-        Ok(Outcome::one(table))
+        Ok(match (a.text("op") == Some("globalTable"), a.has("store")) {
+            (false, true) => Outcome::one(self.builder.table_with(consumed, made)),
+            (false, false) => Outcome::one(self.builder.table(consumed)),
+            (true, true) => Outcome::one(self.builder.global_table_with(consumed, made)),
+            (true, false) => Outcome::one(self.builder.global_table(consumed)),
+        })
     }
 }
 
 impl Handle for GlobalKTable<Dyn, Dyn> {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
     fn step(&self, a: Args<'_>, _: &mut Maker<'_>) -> Result<Outcome, BuildFailure> {
         Err(unsupported(a))
     }
@@ -175,23 +137,10 @@ fn join_all_rows<K: Key, V: Value>(
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.text_or("key", "key"))?;
     let key = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
+    let apply = move |k: &K, l: &V, r: Option<&Dyn>| joiner.apply(&k.to_dyn(), &l.to_dyn(), &or_null(r)).map(nullable);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => stream.try_join_global_with(
-            table,
-            key,
-            move |k: &K, l: &V, r: &Dyn| joiner.apply(&k.to_dyn(), &l.to_dyn(), r).map(nullable),
-            named(a),
-        ),
-        "leftJoin" => stream.try_left_join_global_with(
-            table,
-            key,
-            move |k: &K, l: &V, r: Option<&Dyn>| {
-                joiner
-                    .apply(&k.to_dyn(), &l.to_dyn(), r.unwrap_or(&Dyn::Null))
-                    .map(nullable)
-            },
-            named(a),
-        ),
+        "join" => stream.try_join_global_with(table, key, move |k, l, r| apply(k, l, Some(r)), named(a)),
+        "leftJoin" => stream.try_left_join_global_with(table, key, apply, named(a)),
         _ => return Err(unsupported(a)),
     }))
 }
@@ -233,21 +182,10 @@ fn join_rows<K: Key, V: Value, R: Row>(
     if let Some(grace) = a.long("grace_ms") {
         joined = joined.grace(millis(grace));
     }
+    let apply = move |k: &K, l: &V, r: Option<&R>| joiner.apply(&k.to_dyn(), &l.to_dyn(), &or_null(r)).map(nullable);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => stream.try_join_with(
-            table,
-            move |k: &K, l: &V, r: &R| joiner.apply(&k.to_dyn(), &l.to_dyn(), &r.to_dyn()).map(nullable),
-            joined,
-        ),
-        "leftJoin" => stream.try_left_join_with(
-            table,
-            move |k: &K, l: &V, r: Option<&R>| {
-                joiner
-                    .apply(&k.to_dyn(), &l.to_dyn(), &r.map_or(Dyn::Null, R::to_dyn))
-                    .map(nullable)
-            },
-            joined,
-        ),
+        "join" => stream.try_join_with(table, move |k, l, r| apply(k, l, Some(r)), joined),
+        "leftJoin" => stream.try_left_join_with(table, apply, joined),
         _ => return Err(unsupported(a)),
     }))
 }
@@ -272,26 +210,13 @@ fn join_on<K: Key, V: Row, O: Row>(
     ])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
     let expr = Expr::parse(a.need("foreign_key")?)?;
-    let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
     let joined = a.text("name").map_or_else(TableJoined::new, TableJoined::named);
-    let made = maker.materialized::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-", key, value)?;
+    let made = maker.store_of::<K, Dyn>(a, "KTABLE-FK-JOIN-OUTPUT-")?;
     let extract = move |k: &K, v: &V| expr.apply(&k.to_dyn(), &v.to_dyn());
-    let apply = move |l: Dyn, r: Dyn| some::<Dyn>(joiner.apply(&Dyn::Null, &l, &r)?);
+    let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => left.try_join_on_with(
-            right,
-            extract,
-            move |l: &V, r: &O| apply(l.to_dyn(), r.to_dyn()),
-            joined,
-            made,
-        ),
-        _ => left.try_left_join_on_with(
-            right,
-            extract,
-            move |l: &V, r: Option<&O>| apply(l.to_dyn(), r.map_or(Dyn::Null, O::to_dyn)),
-            joined,
-            made,
-        ),
+        "join" => left.try_join_on_with(right, extract, move |l, r| apply(Some(l), Some(r)), joined, made),
+        _ => left.try_left_join_on_with(right, extract, move |l, r| apply(Some(l), r), joined, made),
     }))
 }
 
@@ -313,24 +238,14 @@ fn join_tables<K: Key, V: Row, O: Row>(
         "value_serde",
     ])?;
     let joiner = Joiner::parse(a.text_or("joiner", "concat"))?;
-    let (key, value) = (a.text_or("key_serde", "string"), a.text_or("value_serde", "string"));
     let given = a.has("store") || a.has("name");
     let made = given
-        .then(|| maker.materialized::<K, Dyn>(a, "KTABLE-MERGE-", key, value))
+        .then(|| maker.store_of::<K, Dyn>(a, "KTABLE-MERGE-"))
         .transpose()?;
-    let or_null = |side: Option<Dyn>| side.unwrap_or(Dyn::Null);
-    let apply = move |l: Dyn, r: Dyn| some::<Dyn>(joiner.apply(&Dyn::Null, &l, &r)?);
+    let apply = move |l: Option<&V>, r: Option<&O>| some::<Dyn>(joiner.apply(&Dyn::Null, &or_null(l), &or_null(r))?);
     Ok(Outcome::one(match a.text_or("op", "") {
-        "join" => left.try_join_with(right, move |l: &V, r: &O| apply(l.to_dyn(), r.to_dyn()), made),
-        "leftJoin" => left.try_left_join_with(
-            right,
-            move |l: &V, r: Option<&O>| apply(l.to_dyn(), or_null(r.map(O::to_dyn))),
-            made,
-        ),
-        _ => left.try_outer_join_with(
-            right,
-            move |l: Option<&V>, r: Option<&O>| apply(or_null(l.map(V::to_dyn)), or_null(r.map(O::to_dyn))),
-            made,
-        ),
+        "join" => left.try_join_with(right, move |l, r| apply(Some(l), Some(r)), made),
+        "leftJoin" => left.try_left_join_with(right, move |l, r| apply(Some(l), r), made),
+        _ => left.try_outer_join_with(right, apply, made),
     }))
 }
