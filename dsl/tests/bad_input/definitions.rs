@@ -31,6 +31,11 @@ fn count(s: &KStream<String, String>, windows: TimeWindows) {
     let _ = s.group_by_key().windowed_by(windows).count_with("store");
 }
 
+/// The store of a count, with a retention.
+fn kept_for(ms: u64) -> Materialized<String, i64> {
+    Materialized::named("store").retention(millis(ms))
+}
+
 #[test]
 fn invalid_window_sizes_are_rejected() {
     check_all(&[
@@ -127,10 +132,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 30 ms, not 20 ms",
             |_, s| {
                 let windows = TimeWindows::of(millis(10)).grace(millis(20));
-                let _ = s
-                    .group_by_key()
-                    .windowed_by(windows)
-                    .count_with(Materialized::named("store").retention(millis(20)));
+                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(20));
             },
         ),
         (
@@ -140,10 +142,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 30 ms",
             |_, s| {
                 let windows = SessionWindows::of(millis(10)).grace(millis(20));
-                let _ = s
-                    .group_by_key()
-                    .windowed_by(windows)
-                    .count_with(Materialized::named("store").retention(millis(20)));
+                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(20));
             },
         ),
         (
@@ -153,10 +152,7 @@ fn invalid_emit_and_buffer_options_are_rejected() {
             "must be kept for at least 40 ms",
             |_, s| {
                 let windows = SlidingWindows::of(millis(10)).grace(millis(20));
-                let _ = s
-                    .group_by_key()
-                    .windowed_by(windows)
-                    .count_with(Materialized::named("store").retention(millis(39)));
+                let _ = s.group_by_key().windowed_by(windows).count_with(kept_for(39));
             },
         ),
         (

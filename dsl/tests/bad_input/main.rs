@@ -4,25 +4,21 @@ mod arguments;
 mod definitions;
 mod functions;
 mod serdes;
+#[path = "../support/mod.rs"]
+mod support;
 mod tables;
 mod times;
 
-use std::{error::Error, sync::Arc};
+use std::error::Error;
 
 use millstream_dsl::{engine::ProcessError, prelude::*};
-
-type TestResult = Result<(), Box<dyn Error>>;
-
-fn text(s: &str) -> String {
-    s.to_owned()
-}
+use support::{TestResult, text};
 
 /// Returns handlers that skip the failed record.
 fn continuing() -> Handlers {
     Handlers {
-        processing: Arc::new(LogAndContinue),
         processing_of_global_tables: true,
-        ..Handlers::default()
+        ..support::continuing()
     }
 }
 

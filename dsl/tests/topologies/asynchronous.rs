@@ -14,6 +14,8 @@ use std::{
 
 use millstream_dsl::{driver::DriverError, prelude::*};
 
+use crate::support::{driver_with, with_dead_letters};
+
 type Stream = KStream<i64, i64>;
 type Options = Async<i64, i64, i64>;
 
@@ -238,15 +240,7 @@ fn a_faulty_service_gives_typed_errors_that_name_the_record() {
 
 #[test]
 fn failed_records_become_dead_letters_with_their_source_bytes() {
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
-    let driver = TopologyTestDriver::builder(&build(faulty).unwrap())
-        .handlers(handlers)
-        .build()
-        .unwrap();
+    let driver = driver_with(&build(faulty).unwrap(), with_dead_letters("dead"));
     let input: Vec<_> = (100..107).map(|value| (0, value)).collect();
     pipe(&driver, &input);
     assert_eq!(driver.read::<i64, i64>("dead").unwrap(), input[..6]);

@@ -1,7 +1,7 @@
 //! Windows of varying length.
 use millstream_dsl::{driver::TopologyTestDriver, prelude::*, window::Windows};
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+use crate::support::TestResult;
 
 const HOUR: i64 = 3_600_000;
 
@@ -53,7 +53,7 @@ fn days(emit: EmitStrategy) -> Result<Vec<(String, i64)>, Box<dyn std::error::Er
 }
 
 #[test]
-fn final_results_keep_the_ends_of_custom_windows() -> Outcome {
+fn final_results_keep_the_ends_of_custom_windows() -> TestResult {
     assert_eq!(
         days(EmitStrategy::OnWindowClose)?,
         [("0-25".to_owned(), 3), ("25-48".to_owned(), 1)]
@@ -62,7 +62,7 @@ fn final_results_keep_the_ends_of_custom_windows() -> Outcome {
 }
 
 #[test]
-fn cached_updates_keep_the_ends_of_custom_windows() -> Outcome {
+fn cached_updates_keep_the_ends_of_custom_windows() -> TestResult {
     assert_eq!(
         days(EmitStrategy::OnWindowUpdate)?.last(),
         Some(&("25-48".to_owned(), 1))

@@ -3,11 +3,7 @@
 
 use millstream_dsl::prelude::*;
 
-fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
-    define(&builder);
-    builder.build().unwrap()
-}
+use crate::support::topology;
 
 /// The ID is optional; zero stands for none.
 #[test]

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use millstream_dsl::prelude::*;
 
-type TestResult = Result<(), Box<dyn std::error::Error>>;
+use crate::support::{TestResult, input};
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Parity(i64);
@@ -102,10 +102,7 @@ fn a_foreign_key_join_stores_a_primitive_result() -> TestResult {
         builder.table::<String, String>("names"),
     );
     let lengths = orders.join_on(&names, String::clone, |_, name| name.len());
-    builder
-        .stream::<String, String>("in")
-        .join(&lengths, |_, length| *length)
-        .to("out");
+    input::<String>(&builder).join(&lengths, |_, length| *length).to("out");
     let driver = TopologyTestDriver::new(&builder.build()?)?;
     for (topic, key, value) in [("names", "c", "Ann"), ("orders", "o", "c"), ("in", "o", "")] {
         driver.pipe(topic, key.to_owned(), value.to_owned())?;

@@ -1,22 +1,12 @@
 //! A result that is emitted later has its own key, partition and time in handlers and dead letters.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use std::sync::Arc;
+use millstream_dsl::{driver::TopologyTestDriver, engine::Topology, prelude::*};
 
-use millstream_dsl::{
-    driver::TopologyTestDriver,
-    engine::{Handlers, LogAndContinue, Topology},
-    prelude::*,
-};
+use crate::support::{topology, with_dead_letters};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
-
-fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
-    define(&builder);
-    builder.build().unwrap()
-}
 
 /// Fails on a negative value.
 fn validated(stream: &KStream<String, i64>) -> KStream<String, i64> {
@@ -24,12 +14,7 @@ fn validated(stream: &KStream<String, i64>) -> KStream<String, i64> {
 }
 
 fn driver_with_dead_letters(topology: &Topology) -> TopologyTestDriver {
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
-    let driver = TopologyTestDriver::builder(topology).handlers(handlers);
+    let driver = TopologyTestDriver::builder(topology).handlers(with_dead_letters("dead"));
     driver.emit_interval(millis(0)).build().unwrap()
 }
 

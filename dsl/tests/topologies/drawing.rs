@@ -1,14 +1,12 @@
 //! Topology descriptions as JSON and Mermaid.
-use std::error::Error;
 
 use millstream_dsl::prelude::*;
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::{TestResult, input};
 
 fn counts_by_value() -> StreamsBuilder {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .group_by(|_, v| v.clone())
         .count_with("totals")
         .to_stream()

@@ -3,20 +3,24 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use millstream_dsl::{
-    driver::{DriverError, TopologyTestDriver},
+    driver::{DriverError, TestInput, TestOutput, TopologyTestDriver},
     serde::{I64Serde, StringSerde},
     stream::{Consumed, KStream, StreamsBuilder},
     topology::Topology,
 };
 
-fn topology(make: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
-    make(&builder);
-    builder.build().unwrap()
-}
+use crate::support::topology;
 
 fn text(builder: &StreamsBuilder, topic: &str) -> KStream<String, String> {
     builder.stream(Consumed::topic(topic).with(StringSerde, StringSerde))
+}
+
+fn text_input(driver: &TopologyTestDriver, topic: &str) -> TestInput<String, String> {
+    driver.input(topic, StringSerde, StringSerde).unwrap()
+}
+
+fn text_output(driver: &TopologyTestDriver, topic: &str) -> TestOutput<String, String> {
+    driver.output(topic, StringSerde, StringSerde).unwrap()
 }
 
 fn upper() -> Topology {
@@ -26,10 +30,8 @@ fn upper() -> Topology {
 #[test]
 fn output_keeps_timestamp_and_headers() {
     let driver = TopologyTestDriver::new(&upper()).unwrap();
-    let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
-    let output = driver
-        .output::<String, String>("out", StringSerde, StringSerde)
-        .unwrap();
+    let input = text_input(&driver, "in");
+    let output = text_output(&driver, "out");
     input.at_ms(1_000).header("trace", b"42").pipe("k", "value").unwrap();
     let record = output.read_record().unwrap().unwrap();
     assert_eq!(
@@ -51,15 +53,9 @@ fn auto_advance_increments_timestamps() {
         .initial_wall_clock_ms(7)
         .build()
         .unwrap();
-    let output = driver
-        .output::<String, String>("out", StringSerde, StringSerde)
-        .unwrap();
-    driver
-        .input::<String, String>("in", StringSerde, StringSerde)
-        .unwrap()
-        .pipe("a", "1")
-        .unwrap();
-    let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
+    let output = text_output(&driver, "out");
+    text_input(&driver, "in").pipe("a", "1").unwrap();
+    let input = text_input(&driver, "in");
     let input = input.auto_advance(100, Duration::from_millis(10));
     input.pipe("b", "2").unwrap();
     input.pipe("c", "3").unwrap();
@@ -107,12 +103,7 @@ fn repartition_records_are_shown_as_bytes_and_processed() {
         .application_id("shop")
         .build()
         .unwrap();
-    driver
-        .input::<String, String>("in", StringSerde, StringSerde)
-        .unwrap()
-        .at_ms(5)
-        .pipe("k", "v")
-        .unwrap();
+    text_input(&driver, "in").at_ms(5).pipe("k", "v").unwrap();
     let topics: Vec<_> = driver.produced().iter().map(|r| r.topic.to_string()).collect();
     assert_eq!(topics.len(), 2);
     assert!(
@@ -134,10 +125,8 @@ fn a_topic_written_and_read_is_looped_back_in_order() {
         text(b, "middle").map_values(|v| format!("{v}!")).to("out");
     });
     let driver = TopologyTestDriver::new(&topology).unwrap();
-    let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
-    let output = driver
-        .output::<String, String>("out", StringSerde, StringSerde)
-        .unwrap();
+    let input = text_input(&driver, "in");
+    let output = text_output(&driver, "out");
     input.at_ms(2).pipe("a", "1").unwrap();
     input.at_ms(1).pipe("b", "2").unwrap();
     assert_eq!(output.read_values().unwrap(), ["1!", "2!"]);
@@ -146,7 +135,7 @@ fn a_topic_written_and_read_is_looped_back_in_order() {
 #[test]
 fn outputs_can_be_taken_by_a_callback_or_discarded() {
     let driver = TopologyTestDriver::new(&upper()).unwrap();
-    let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
+    let input = text_input(&driver, "in");
     let seen = Rc::new(RefCell::new(Vec::new()));
     let sink = seen.clone();
     driver.on_output("out", move |r| sink.borrow_mut().push(r.value.map(<[u8]>::to_vec)));
@@ -168,11 +157,7 @@ fn a_callback_cannot_use_the_driver_it_runs_in() {
         let none = millstream_state::Headers::new();
         *result.borrow_mut() = Some(inner.pipe_bytes("in", None, Some(b"x"), 0, &none));
     });
-    driver
-        .input::<String, String>("in", StringSerde, StringSerde)
-        .unwrap()
-        .pipe("a", "x")
-        .unwrap();
+    text_input(&driver, "in").pipe("a", "x").unwrap();
     assert!(matches!(outcome.borrow().as_ref(), Some(Err(DriverError::Busy))));
 }
 
@@ -186,17 +171,13 @@ fn failed_step_is_rolled_back_and_the_driver_continues() {
             .to("after");
     });
     let driver = TopologyTestDriver::new(&topology).unwrap();
-    let input = driver.input::<String, String>("in", StringSerde, StringSerde).unwrap();
-    let before = driver
-        .output::<String, String>("before", StringSerde, StringSerde)
-        .unwrap();
+    let input = text_input(&driver, "in");
+    let before = text_output(&driver, "before");
     assert!(matches!(input.pipe("a", "bad"), Err(DriverError::Process(_))));
     assert!(before.is_empty());
     input.pipe("a", "good").unwrap();
     assert_eq!(before.read_values().unwrap(), ["good"]);
-    let after = driver
-        .output::<String, String>("after", StringSerde, StringSerde)
-        .unwrap();
+    let after = text_output(&driver, "after");
     assert_eq!(after.read_values().unwrap(), ["good"]);
 }
 
@@ -207,15 +188,9 @@ fn an_idle_topic_is_waited_for_as_long_as_configured() {
         .max_task_idle(Duration::from_millis(100))
         .build()
         .unwrap();
-    let left = driver
-        .input::<String, String>("left", StringSerde, StringSerde)
-        .unwrap();
-    let right = driver
-        .input::<String, String>("right", StringSerde, StringSerde)
-        .unwrap();
-    let out = driver
-        .output::<String, String>("out", StringSerde, StringSerde)
-        .unwrap();
+    let left = text_input(&driver, "left");
+    let right = text_input(&driver, "right");
+    let out = text_output(&driver, "out");
     left.at_ms(20).pipe("k", "l20").unwrap();
     assert!(out.is_empty());
     right.at_ms(10).pipe("k", "r10").unwrap();

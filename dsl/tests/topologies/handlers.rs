@@ -1,5 +1,5 @@
 //! Handlers for records that cannot be deserialized, processed or produced.
-use std::{cell::Cell, error::Error, rc::Rc, sync::Arc};
+use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use millstream_dsl::{
     engine::{
@@ -12,17 +12,8 @@ use millstream_dsl::{
 };
 use millstream_state::{NoChangelog, StateEngine, TaskState};
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::{TestResult, continuing, input, text, with_dead_letters};
 
-fn continuing() -> Handlers {
-    Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    }
-}
-fn text(s: &str) -> String {
-    s.to_owned()
-}
 fn fail_if_bad(v: &String) -> Result<String, String> {
     if v == "bad" {
         Err(text("it is bad"))
@@ -50,9 +41,7 @@ fn a_failing_branch_is_dropped_and_its_siblings_still_run() -> TestResult {
 #[test]
 fn flat_map_continues_after_a_downstream_failure() -> TestResult {
     let builder = StreamsBuilder::new();
-    let words = builder
-        .stream::<String, String>("in")
-        .flat_map_values(|v| v.split(' ').map(str::to_owned).collect::<Vec<_>>());
+    let words = input::<String>(&builder).flat_map_values(|v| v.split(' ').map(str::to_owned).collect::<Vec<_>>());
     words.try_map_values(fail_if_bad).to("out");
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
     runner.pipe("in", text("a"), text("x bad y"))?;
@@ -92,8 +81,7 @@ fn a_panic_is_an_error_of_its_operator() -> TestResult {
 #[test]
 fn the_default_handler_stops_at_the_operator_with_the_cause() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .try_map_values_with(fail_if_bad, "parse")
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
@@ -111,11 +99,7 @@ fn a_dead_letter_has_the_source_bytes_and_where_they_came_from() -> TestResult {
     upper
         .try_map_values(|v| if v == "BAD" { Err("no") } else { Ok(v.clone()) })
         .to("out");
-    let handlers = Handlers {
-        dead_letter_topic: Some("dlq".into()),
-        ..continuing()
-    };
-    let runner = Runner::with(&builder.build()?, handlers, 0)?;
+    let runner = Runner::with(&builder.build()?, with_dead_letters("dlq"), 0)?;
     runner.pipe_at("in", text("a"), text("x"), 1)?;
     runner.pipe_at("in", text("k"), text("bad"), 2)?;
     let written = runner.written();
@@ -141,16 +125,11 @@ fn a_dead_letter_has_the_source_bytes_and_where_they_came_from() -> TestResult {
 #[test]
 fn dead_letter_after_a_repartition_names_the_repartition_topic() -> TestResult {
     let builder = StreamsBuilder::new();
-    let moved = builder
-        .stream::<String, String>("in")
+    let moved = input::<String>(&builder)
         .select_key(|_, v| v.clone())
         .repartition_with(Repartitioned::named("r"));
     moved.try_map_values(fail_if_bad).to("out");
-    let handlers = Handlers {
-        dead_letter_topic: Some("dlq".into()),
-        ..continuing()
-    };
-    let runner = Runner::with(&builder.build()?, handlers, 0)?;
+    let runner = Runner::with(&builder.build()?, with_dead_letters("dlq"), 0)?;
     runner.pipe("in", text("k"), text("bad"))?;
     let written = runner.written();
     let letter = written.iter().find(|w| w.topic == "dlq").expect("a dead letter");
@@ -222,10 +201,7 @@ impl ProcessingHandler for Watch {
 #[test]
 fn a_handler_sees_where_the_record_came_from() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
-        .try_map_values(fail_if_bad)
-        .to("out");
+    input::<String>(&builder).try_map_values(fail_if_bad).to("out");
     let handlers = Handlers {
         processing: Arc::new(Watch(Some((b"k", b"bad")))),
         keep_source_bytes: true,
@@ -294,10 +270,7 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
             partition: 0,
             collector: Rc::new(LosesOne::default()),
             state: TaskState::new(database, Rc::new(NoChangelog), 0),
-            handlers: Arc::new(Handlers {
-                dead_letter_topic: Some("dlq".into()),
-                ..continuing()
-            }),
+            handlers: Arc::new(with_dead_letters("dlq")),
             wall_clock_ms: 0,
         },
     )?;
@@ -375,9 +348,7 @@ impl Serde<i64> for SmallSerde {
 #[test]
 fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, i64>("in")
-        .to(Produced::topic("out").with(StringSerde, SmallSerde));
+    input::<i64>(&builder).to(Produced::topic("out").with(StringSerde, SmallSerde));
     let handlers = Handlers {
         production: Arc::new(LogAndContinue),
         ..Handlers::default()

@@ -1,6 +1,5 @@
 //! A header that a processor adds is visible to operators that share the record, but not in the record that it was
 //! derived from.
-use std::error::Error;
 
 use millstream_dsl::{
     driver::{DriverError, OutputRecord, TopologyTestDriver},
@@ -8,7 +7,7 @@ use millstream_dsl::{
     testing::Runner,
 };
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::TestResult;
 
 /// Adds a header to its input record, in place.
 struct Mark;

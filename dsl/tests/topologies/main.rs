@@ -21,6 +21,8 @@ mod shorthands;
 mod speed_warnings;
 mod stores;
 mod stream_time;
+#[path = "../support/mod.rs"]
+mod support;
 mod suppress;
 mod table_joins;
 mod timers;

@@ -1,9 +1,8 @@
 //! Names, descriptions and rules of topologies. The texts were recorded from Kafka Streams 4.3.1.
-use std::error::Error;
 
 use millstream_dsl::prelude::*;
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::TestResult;
 
 #[test]
 fn given_names_still_use_up_the_counter() -> TestResult {

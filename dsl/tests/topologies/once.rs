@@ -11,7 +11,7 @@ use millstream_dsl::{
     stream::{Consumed, TimestampExtractor},
 };
 
-type TestResult = Result<(), Box<dyn std::error::Error>>;
+use crate::support::TestResult;
 
 /// Counts its deserializations.
 struct Counting(Arc<AtomicU32>);

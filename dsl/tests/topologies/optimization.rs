@@ -1,5 +1,4 @@
 //! Topology optimisation beyond the recorded cases: serdes of shared topics, settings, and disabling it.
-use std::error::Error;
 
 use millstream_dsl::{
     prelude::*,
@@ -9,11 +8,7 @@ use millstream_dsl::{
 };
 use millstream_state::StoreBackend;
 
-type TestResult = Result<(), Box<dyn Error>>;
-
-fn text(s: &str) -> String {
-    s.to_owned()
-}
+use crate::support::{TestResult, text, values};
 
 fn optimized() -> StreamsBuilder {
     StreamsBuilder::with_config(TopologyConfig {
@@ -103,7 +98,7 @@ fn a_self_join_sees_the_types_of_both_sides() -> TestResult {
     let runner = Runner::new(&topology)?;
     runner.pipe_at("in", text("k"), 1i64, 0)?;
     runner.pipe_at("in", text("k"), 2i64, 5)?;
-    let results: Vec<i64> = runner.read::<String, i64>("out").into_iter().map(|(_, v)| v).collect();
+    let results = values::<i64>(&runner, "out");
     assert_eq!(results, [11, 21, 12, 22]);
     Ok(())
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
 
-type TestResult = Result<(), Box<dyn std::error::Error>>;
+use crate::support::TestResult;
 
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 struct CustomerId(u32);

@@ -1,13 +1,9 @@
 //! The processor API: stores, time, children.
-use std::{error::Error, time::Duration};
+use std::time::Duration;
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, store::Handle, testing::Runner};
 
-type TestResult = Result<(), Box<dyn Error>>;
-
-fn text(s: &str) -> String {
-    s.to_owned()
-}
+use crate::support::{TestResult, input, text, values};
 
 #[derive(Default)]
 struct Count(Option<KeyValueStore<String, i64>>);
@@ -33,8 +29,7 @@ impl Processor<String, String, String, i64> for Count {
 fn a_processor_counts_in_its_store() -> TestResult {
     let builder = StreamsBuilder::new();
     let store = Store::<String, i64>::key_value("counts");
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .process_with(Count::default, Processing::new().with_store(store))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
@@ -62,8 +57,7 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.add_state_store(Store::<String, String>::key_value("counts"));
     let processing = Processing::new().store("counts");
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .process_with(Count::default, processing)
         .to("out");
     let error = Runner::new(&builder.build()?).err().expect("other types").to_string();
@@ -90,10 +84,7 @@ fn opened<S: Handle + 'static>(store: Store<String, i64>) -> Result<(), Box<dyn 
     let builder = StreamsBuilder::new();
     let processing = Processing::new().with_store(store);
     let opens = || Opens::<S>(std::marker::PhantomData);
-    builder
-        .stream::<String, String>("in")
-        .process_with(opens, processing)
-        .to("out");
+    input::<String>(&builder).process_with(opens, processing).to("out");
     Runner::new(&builder.build()?).map(drop)
 }
 
@@ -191,34 +182,27 @@ impl Processor<String, String, String, String> for Tick {
     }
 }
 
-fn ticks(runner: &Runner) -> Vec<String> {
-    runner
-        .read::<String, String>("out")
-        .into_iter()
-        .map(|(_, v)| v)
-        .collect()
-}
-
 #[test]
 fn stream_time_punctuations_collapse_and_stay_on_the_grid() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .process(|| Tick::new(PunctuationType::StreamTime, 0))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
     for time in [23, 29, 33, 40, 39] {
         runner.pipe_at("in", text("a"), text("x"), time)?;
     }
-    assert_eq!(ticks(&runner), ["at=23,n=1", "at=33,n=2", "at=40,n=3"]);
+    assert_eq!(
+        values::<String>(&runner, "out"),
+        ["at=23,n=1", "at=33,n=2", "at=40,n=3"]
+    );
     Ok(())
 }
 
 #[test]
 fn wall_clock_punctuations_begin_one_interval_later_and_can_be_cancelled() -> TestResult {
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .process(|| Tick::new(PunctuationType::WallClock, 2))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
@@ -229,7 +213,7 @@ fn wall_clock_punctuations_begin_one_interval_later_and_can_be_cancelled() -> Te
     assert!(runner.graph().advance_wall_clock(40)?);
     assert_eq!(runner.graph().next_wall_clock_punctuation(), None);
     assert!(!runner.graph().advance_wall_clock(1_000)?);
-    assert_eq!(ticks(&runner), ["at=35,n=1", "at=40,n=2"]);
+    assert_eq!(values::<String>(&runner, "out"), ["at=35,n=1", "at=40,n=2"]);
     Ok(())
 }
 

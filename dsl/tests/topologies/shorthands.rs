@@ -1,14 +1,12 @@
 //! Short forms of common calls, and the type inference that existing programs rely on.
 use millstream_dsl::{prelude::*, store::WindowOptions, testing::with_store};
 
-type TestResult = Result<(), Box<dyn std::error::Error>>;
+use crate::support::{TestResult, input};
 
 #[test]
 fn filter_map_drops_none_and_only_a_new_key_repartitions() -> TestResult {
     let builder = StreamsBuilder::new();
-    let numbers = builder
-        .stream::<String, String>("in")
-        .filter_map_values(|text| text.parse::<i64>().ok());
+    let numbers = input::<String>(&builder).filter_map_values(|text| text.parse::<i64>().ok());
     numbers.group_by_key().count().to_stream().to("numbers");
     let positive = numbers.filter_map(|_, n| (*n > 0).then(|| (n.to_string(), *n)));
     positive.group_by_key().count().to_stream().to("positive");

@@ -3,11 +3,8 @@ use std::error::Error;
 
 use millstream_dsl::{prelude::*, store::StoreFailure, testing::Runner};
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::{TestResult, input, text, values};
 
-fn text(s: &str) -> String {
-    s.to_owned()
-}
 fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>, StoreFailure> {
     rows.collect()
 }
@@ -34,14 +31,12 @@ where
         }
     }
     let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .process_values_with(move || Look(look), Processing::new().with_store(store))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), text("go"), 100)?;
-    let found = runner.read::<String, String>("out");
-    Ok(found.into_iter().map(|(_, value)| value).collect())
+    Ok(values(&runner, "out"))
 }
 
 #[test]

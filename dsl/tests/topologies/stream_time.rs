@@ -1,14 +1,13 @@
 //! Properties of the time hook, of final results and of the stream of late records, on seeded random input.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
-use millstream_dsl::{
-    driver::TopologyTestDriver,
-    engine::{Handlers, LogAndContinue},
-    prelude::*,
+use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
+
+use crate::{
+    random::Random,
+    support::{continuing, driver_with},
 };
-
-use crate::random::Random;
 
 type Stream = KStream<String, i64>;
 type Rows = Vec<(String, i64)>;
@@ -77,20 +76,14 @@ fn count(
     store: Materialized<String, i64>,
 ) -> KTable<Windowed<String>, i64> {
     let (aligned, grace) = (TimeWindows::of(millis(100)), millis(25));
+    let sessions = SessionWindows::of(millis(40)).grace(grace);
+    let hopping = aligned.advance_by(millis(30)).grace(grace);
+    let sliding = SlidingWindows::of(millis(50)).grace(grace);
     match kind {
         0 => grouped.windowed_by(aligned).emit(emit).count_with(store),
-        1 => grouped
-            .windowed_by(SessionWindows::of(millis(40)).grace(grace))
-            .emit(emit)
-            .count_with(store),
-        2 => grouped
-            .windowed_by(aligned.advance_by(millis(30)).grace(grace))
-            .emit(emit)
-            .count_with(store),
-        _ => grouped
-            .windowed_by(SlidingWindows::of(millis(50)).grace(grace))
-            .emit(emit)
-            .count_with(store),
+        1 => grouped.windowed_by(sessions).emit(emit).count_with(store),
+        2 => grouped.windowed_by(hopping).emit(emit).count_with(store),
+        _ => grouped.windowed_by(sliding).emit(emit).count_with(store),
     }
 }
 
@@ -235,14 +228,7 @@ fn the_wall_clock_of_the_driver_closes_idle_windows() {
 #[test]
 fn a_failing_joiner_costs_only_its_own_result() {
     let topology = topology(|_, a, b| a.left_join_stream(&b, |l, _| 10 / l, JoinWindows::of(millis(10))));
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let driver = TopologyTestDriver::builder(&topology)
-        .handlers(handlers)
-        .build()
-        .unwrap();
+    let driver = driver_with(&topology, continuing());
     pipe(&driver, &[0, 1].map(|time| ("a", "k".to_owned(), time)));
     driver.finish().unwrap();
     assert_eq!(

@@ -1,13 +1,9 @@
 //! The `suppress` operator: a full buffer, lookups of buffered keys, and aborts.
-use std::{error::Error, sync::Arc};
 
 use millstream_dsl::{engine::ProcessErrorKind, prelude::*, serde::TimeWindowedSerde, testing::Runner};
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::{TestResult, continuing, text, values};
 
-fn text(s: &str) -> String {
-    s.to_owned()
-}
 fn limited(builder: &StreamsBuilder, buffer: BufferConfig<impl Sized>) {
     let table = builder.table::<String, i64>("in");
     table
@@ -34,11 +30,7 @@ fn a_full_strict_buffer_is_an_error_of_its_operator_without_payload() -> TestRes
 fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResult {
     let builder = StreamsBuilder::new();
     limited(&builder, BufferConfig::max_records(1).shut_down_when_full());
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let runner = Runner::with(&builder.build()?, handlers, 0)?;
+    let runner = Runner::with(&builder.build()?, continuing(), 0)?;
     runner.pipe_at("in", text("a"), Some(1i64), 1)?;
     runner.pipe_at("in", text("b"), Some(2i64), 2)?;
     assert_eq!(runner.graph().dropped_records(), 1);
@@ -70,7 +62,7 @@ fn while_updates_wait_a_join_sees_the_value_from_before_them() -> TestResult {
     runner.pipe_at("in", text("a"), Some(2i64), 152)?;
     runner.pipe_at("in", text("a"), Some(3i64), 153)?;
     probe(154)?;
-    let seen: Vec<_> = runner.read::<String, i64>("seen").into_iter().map(|(_, v)| v).collect();
+    let seen = values::<i64>(&runner, "seen");
     assert_eq!(seen, [-1, -1, 1, 1]);
     Ok(())
 }

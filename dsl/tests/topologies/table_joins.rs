@@ -1,16 +1,12 @@
 //! Global tables, foreign-key joins and versioned tables, beyond the recorded cases.
-use std::{error::Error, sync::Arc};
+use std::error::Error;
 
 use millstream_dsl::{
     prelude::*,
     testing::{Runner, Written},
 };
 
-type Outcome = Result<(), Box<dyn Error>>;
-
-fn text(text: &str) -> String {
-    text.to_owned()
-}
+use crate::support::{TestResult, continuing, text, values};
 
 fn to_topic(runner: &Runner, part: &str) -> Vec<Written> {
     let written = runner.written().into_iter();
@@ -18,7 +14,7 @@ fn to_topic(runner: &Runner, part: &str) -> Vec<Written> {
 }
 
 #[test]
-fn global_table_has_no_task_and_does_not_advance_stream_time() -> Outcome {
+fn global_table_has_no_task_and_does_not_advance_stream_time() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.global_table::<String, String>("table");
     builder
@@ -44,7 +40,7 @@ fn a_global_table_cannot_have_history() {
 }
 
 #[test]
-fn a_panic_in_a_key_selector_goes_to_the_handler() -> Outcome {
+fn a_panic_in_a_key_selector_goes_to_the_handler() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.global_table::<String, String>("table");
     builder
@@ -58,11 +54,7 @@ fn a_panic_in_a_key_selector_goes_to_the_handler() -> Outcome {
             |v, _| v.clone(),
         )
         .to("out");
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let runner = Runner::with(&builder.build()?, handlers, 0)?;
+    let runner = Runner::with(&builder.build()?, continuing(), 0)?;
     runner.pipe("in", text("a"), text("boom"))?;
     runner.pipe("in", text("b"), text("fine"))?;
     assert_eq!(runner.read::<String, String>("out"), [(text("b"), text("fine"))]);
@@ -86,7 +78,7 @@ fn joined(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>>
 }
 
 #[test]
-fn responses_return_to_the_subscribing_partition() -> Outcome {
+fn responses_return_to_the_subscribing_partition() -> TestResult {
     let runner = joined(TableJoined::new())?;
     runner.pipe("right", text("p"), Some(text("P")))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
@@ -98,7 +90,7 @@ fn responses_return_to_the_subscribing_partition() -> Outcome {
 }
 
 #[test]
-fn partitioners_of_both_sides_see_their_own_keys() -> Outcome {
+fn partitioners_of_both_sides_see_their_own_keys() -> TestResult {
     let options = TableJoined::named("j")
         .partitioner(|topic, key: &String, count| {
             assert_eq!((topic, key.as_str(), count), ("j-subscription-response-topic", "a", 4));
@@ -130,7 +122,7 @@ fn partitioners_of_both_sides_see_their_own_keys() -> Outcome {
 }
 
 #[test]
-fn foreign_key_does_not_match_its_prefix() -> Outcome {
+fn foreign_key_does_not_match_its_prefix() -> TestResult {
     let runner = joined(TableJoined::new())?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("b"), Some(text("pp,2")))?;
@@ -143,7 +135,7 @@ fn foreign_key_does_not_match_its_prefix() -> Outcome {
 }
 
 #[test]
-fn response_to_an_older_value_is_dropped() -> Outcome {
+fn response_to_an_older_value_is_dropped() -> TestResult {
     let runner = joined(TableJoined::named("j"))?;
     runner.pipe("left", text("a"), Some(text("p,1")))?;
     runner.pipe("left", text("a"), Some(text("p,2")))?;
@@ -157,7 +149,7 @@ fn response_to_an_older_value_is_dropped() -> Outcome {
 }
 
 #[test]
-fn a_subscription_that_cannot_be_read_goes_to_the_handler() -> Outcome {
+fn a_subscription_that_cannot_be_read_goes_to_the_handler() -> TestResult {
     let runner = joined(TableJoined::named("j"))?;
     for bytes in [&b"\x05"[..], b"", b"\x01\x09"] {
         let failed = runner.pipe_bytes("app-j-subscription-registration-topic", Some(b"p"), Some(bytes), 1);
@@ -174,7 +166,7 @@ fn with_history(builder: &StreamsBuilder, topic: &'static str) -> millstream_dsl
 }
 
 #[test]
-fn history_shows_through_filters_and_mappings() -> Outcome {
+fn history_shows_through_filters_and_mappings() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = with_history(&builder, "table")
         .filter(|_, v| v != "hidden")
@@ -190,17 +182,13 @@ fn history_shows_through_filters_and_mappings() -> Outcome {
     for (value, time) in [("1", 15), ("2", 25), ("3", 35), ("4", 5)] {
         runner.pipe_at("in", text("k"), text(value), time)?;
     }
-    let values: Vec<_> = runner
-        .read::<String, String>("out")
-        .into_iter()
-        .map(|(_, v)| v)
-        .collect();
+    let values = values::<String>(&runner, "out");
     assert_eq!(values, ["1:OLD", "2:-", "3:NEW", "4:-"]);
     Ok(())
 }
 
 #[test]
-fn history_of_the_left_side_makes_no_subscription() -> Outcome {
+fn history_of_the_left_side_makes_no_subscription() -> TestResult {
     let builder = StreamsBuilder::new();
     let left = with_history(&builder, "left");
     let right = with_history(&builder, "right");

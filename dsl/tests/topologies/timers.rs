@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use millstream_dsl::{prelude::*, stream::TopologyBuilder};
 
+use crate::support::{continuing, driver_with, row_count};
+
 type Stream = KStream<String, i64>;
 
 fn topology(define: impl FnOnce(Stream) -> Stream) -> Topology {
@@ -80,17 +82,7 @@ fn a_timer_fires_before_the_record_that_reaches_its_time() {
     pipe(&driver, &[("late", 1, 3)]);
     assert_eq!(output(&driver), "late=1@13");
     for store in ["t", "t-timers", "t-timers.timer-index"] {
-        assert_eq!(
-            driver
-                .state()
-                .unwrap()
-                .key_value(store)
-                .unwrap()
-                .range(None, None, false)
-                .count(),
-            0,
-            "{store}"
-        );
+        assert_eq!(row_count(&driver, store), 0, "{store}");
     }
 }
 
@@ -191,14 +183,7 @@ fn a_failed_call_has_no_effect() {
             "{text}"
         );
     }
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let driver = TopologyTestDriver::builder(&topology)
-        .handlers(handlers)
-        .build()
-        .unwrap();
+    let driver = driver_with(&topology, continuing());
     pipe(&driver, &[1, 2, 3, 4, 5, 6].map(|value| ("a", value, 100 * value)));
     assert_eq!(
         (output(&driver).as_str(), driver.dropped_records()),
@@ -214,17 +199,7 @@ fn a_hot_key_keeps_one_index_entry() {
     (0..200).for_each(|key| pipe(&driver, &[(&key.to_string(), 1, 0)]));
     (0..500).for_each(|time| pipe(&driver, &[("a", 1, time)]));
     for index in ["t.ttl-index", "t-timers.timer-index"] {
-        assert_eq!(
-            driver
-                .state()
-                .unwrap()
-                .key_value(index)
-                .unwrap()
-                .range(None, None, false)
-                .count(),
-            1,
-            "{index}"
-        );
+        assert_eq!(row_count(&driver, index), 1, "{index}");
     }
 }
 

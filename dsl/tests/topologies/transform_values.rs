@@ -3,11 +3,7 @@ use std::error::Error;
 
 use millstream_dsl::{prelude::*, testing::Runner};
 
-type TestResult = Result<(), Box<dyn Error>>;
-
-fn text(s: &str) -> String {
-    s.to_owned()
-}
+use crate::support::{TestResult, continuing, input, text, values};
 
 /// Returns its arguments as text.
 struct Show;
@@ -36,11 +32,7 @@ fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestRes
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), Some(text("v")), 5)?;
     runner.pipe_at("in", text("k"), None::<String>, 6)?;
-    let out: Vec<_> = runner
-        .read::<String, Option<String>>("out")
-        .into_iter()
-        .map(|(_, v)| v)
-        .collect();
+    let out = values::<Option<String>>(&runner, "out");
     assert_eq!(out, [Some(text("k=v at 5 from 0")), Some(text("k=- at 6 from 1"))]);
     Ok(())
 }
@@ -49,19 +41,14 @@ fn deletions_are_seen_and_times_and_origins_are_those_of_the_update() -> TestRes
 fn each_reader_has_its_own_transformer_that_also_sees_absent_rows() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, String>("table").transform_values(|| Show);
-    builder
-        .stream::<String, String>("in")
+    input::<String>(&builder)
         .join(&table, |v, row| format!("{v}: {row}"))
         .to("out");
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe_at("in", text("k"), text("a"), 1)?;
     runner.pipe_at("table", text("k"), Some(text("v")), 5)?;
     runner.pipe_at("in", text("k"), text("b"), 9)?;
-    let out: Vec<_> = runner
-        .read::<String, String>("out")
-        .into_iter()
-        .map(|(_, v)| v)
-        .collect();
+    let out = values::<String>(&runner, "out");
     assert_eq!(out, ["a: k=- at -1 from -1", "b: k=v at 5 from -1"]);
     Ok(())
 }
@@ -145,11 +132,7 @@ fn transformer_failure_goes_to_the_processing_handler() -> TestResult {
         error.as_deref(),
         Some("UserFunction in KTABLE-TRANSFORMVALUES-0000000003: a bad value")
     );
-    let handlers = Handlers {
-        processing: std::sync::Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let runner = Runner::with(&build()?, handlers, 0)?;
+    let runner = Runner::with(&build()?, continuing(), 0)?;
     runner.pipe("in", text("k"), Some(text("bad")))?;
     runner.pipe("in", text("k"), Some(text("good")))?;
     assert_eq!(runner.read::<String, Option<String>>("out").len(), 1);

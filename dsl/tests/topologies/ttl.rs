@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millstream_dsl::prelude::*;
 
-use crate::timers::output;
+use crate::{support::row_count, timers::output};
 
 fn rows(ttl_ms: u64) -> Materialized<String, i64> {
     Materialized::named("rows").ttl(std::time::Duration::from_millis(ttl_ms))
@@ -28,17 +28,7 @@ fn assert_nothing_is_left(driver: &TopologyTestDriver) {
     let compacted: BTreeMap<_, _> = changelog.map(|record| (record.key, record.value)).collect();
     assert!(!compacted.is_empty() && compacted.values().all(Option::is_none));
     for store in ["rows", "rows.ttl-index"] {
-        assert_eq!(
-            driver
-                .state()
-                .unwrap()
-                .key_value(store)
-                .unwrap()
-                .range(None, None, false)
-                .count(),
-            0,
-            "{store}"
-        );
+        assert_eq!(row_count(driver, store), 0, "{store}");
     }
 }
 

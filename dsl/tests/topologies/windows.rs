@@ -3,11 +3,7 @@ use std::{collections::BTreeMap, error::Error};
 
 use millstream_dsl::{prelude::*, testing::Runner};
 
-type TestResult = Result<(), Box<dyn Error>>;
-
-fn text(s: &str) -> String {
-    s.to_owned()
-}
+use crate::support::{TestResult, input, text};
 
 /// Computes the windows `[start, start + difference]` and their record counts from the definition: one ends at each
 /// record, and one starts just after it unless it would be empty. No window starts before the epoch.
@@ -25,11 +21,7 @@ fn defined(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
 fn counted(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     let windows = SlidingWindows::of(millis(difference.unsigned_abs())).grace(seconds(10));
-    let counts = builder
-        .stream::<String, i64>("in")
-        .group_by_key()
-        .windowed_by(windows)
-        .count();
+    let counts = input::<i64>(&builder).group_by_key().windowed_by(windows).count();
     counts
         .to_stream()
         .filter(|w, _| w.key == "a")
@@ -89,11 +81,7 @@ fn sliding_windows_at_the_end_of_time_do_not_overflow() -> TestResult {
     assert_eq!(counts.get(&(i64::MAX - 22)), Some(&2));
     let eternal = SlidingWindows::of(millis(1 << 61)).grace(millis(1 << 61));
     let builder = StreamsBuilder::new();
-    let counts = builder
-        .stream::<String, i64>("in")
-        .group_by_key()
-        .windowed_by(eternal)
-        .count();
+    let counts = input::<i64>(&builder).group_by_key().windowed_by(eternal).count();
     counts
         .to_stream()
         .map(|w, n| (w.window.start, n.unwrap_or(0)))

@@ -8,7 +8,7 @@ use millstream_dsl::{
     testing::Runner,
 };
 
-type TestResult = Result<(), Box<dyn Error>>;
+use crate::support::{TestResult, continuing, input, values};
 
 /// Skips rows whose new value is odd; panics at 13.
 struct OnlyEven;
@@ -51,11 +51,7 @@ fn updates_of_tables_are_seen_and_can_be_skipped() -> TestResult {
     for n in [Some(2i64), Some(3), None] {
         runner.pipe("in", "k".to_owned(), n)?;
     }
-    let values: Vec<_> = runner
-        .read::<String, Option<i64>>("out")
-        .into_iter()
-        .map(|(_, v)| v)
-        .collect();
+    let values = values::<Option<i64>>(&runner, "out");
     assert_eq!(values, [Some(2), None]);
     Ok(())
 }
@@ -67,11 +63,7 @@ fn a_panic_of_the_wrapper_is_an_error_of_the_operator() -> TestResult {
         .err()
         .map(|e| e.to_string());
     assert_eq!(error.as_deref(), Some("Panic in KTABLE-FILTER-0000000003: thirteen"));
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    };
-    let runner = runner(handlers)?;
+    let runner = runner(continuing())?;
     runner.pipe("in", "k".to_owned(), Some(13i64))?;
     runner.pipe("in", "k".to_owned(), Some(4i64))?;
     assert_eq!(runner.read::<String, Option<i64>>("out").len(), 1);
@@ -133,19 +125,12 @@ fn punctuations_are_seen_and_can_be_skipped() -> TestResult {
         (&**operator == "ticking").then(around)
     });
     let ticking = Processing::new().named("ticking");
-    builder
-        .stream::<String, i64>("in")
-        .process_with(|| Ticking, ticking)
-        .to("out");
+    input::<i64>(&builder).process_with(|| Ticking, ticking).to("out");
     let runner = Runner::new(&builder.build()?)?;
     for time in [0, 10, 20] {
         runner.pipe_at("in", "k".to_owned(), 1i64, time)?;
     }
-    let ticks: Vec<_> = runner
-        .read::<String, i64>("out")
-        .into_iter()
-        .map(|(_, at)| at)
-        .collect();
+    let ticks = values::<i64>(&runner, "out");
     assert_eq!(ticks, [0, 20]);
     let error = runner.pipe_at("in", "k".to_owned(), 1i64, 30).err();
     assert_eq!(

@@ -1,20 +1,12 @@
 //! Invalid numbers, definitions, times and rows.
-use std::sync::Arc;
 
 use millstream_dsl::{driver::DriverError, engine::ProcessErrorKind, prelude::*};
 
 use super::{Changelogs, Random, pipe_one, rolling};
+use crate::support::{driver_with, input, with_dead_letters};
 
 pub(super) fn skipping(topology: &Topology) -> TopologyTestDriver {
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
-    TopologyTestDriver::builder(topology)
-        .handlers(handlers)
-        .build()
-        .unwrap()
+    driver_with(topology, with_dead_letters("dead"))
 }
 
 pub(super) fn cause(error: DriverError) -> Option<FeatureError> {
@@ -101,11 +93,7 @@ fn invalid_definitions_fail_to_build() {
             f.count(name, [days(1)]);
         }
         let builder = StreamsBuilder::new();
-        builder
-            .stream::<String, i64>("in")
-            .group_by_key()
-            .rolling(f, |n, _| *n)
-            .to("out");
+        input::<i64>(&builder).group_by_key().rolling(f, |n, _| *n).to("out");
         assert!(builder.build().err().unwrap().to_string().contains(message));
     }
 }

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use millstream_dsl::prelude::*;
 
-use super::{Changelogs, Random, pipe_one, rows};
+use super::{Changelogs, Random, pipe_one, row_count};
 
 type Context<'a, 'b> = FixedKeyContext<'a, 'b, String, String>;
 
@@ -162,8 +162,8 @@ fn each_element_expires_by_its_own_timestamp() {
     pipe_one(&driver, "a", 19, 1_980);
     assert_eq!(
         (
-            rows(&driver, "list"),
-            rows(&driver, "map"),
+            row_count(&driver, "list"),
+            row_count(&driver, "map"),
             driver.dropped_records() - dropped
         ),
         (0, 0, 2)
@@ -181,7 +181,7 @@ fn a_push_logs_one_record_whatever_the_length() {
         .into_iter()
         .map(|record| record.key.unwrap().len() + record.value.unwrap().len());
     assert_eq!(sizes.collect::<Vec<_>>(), [21; 500]);
-    assert_eq!(rows(&driver, "list"), 500);
+    assert_eq!(row_count(&driver, "list"), 500);
 }
 
 #[test]

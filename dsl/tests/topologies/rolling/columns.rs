@@ -1,6 +1,8 @@
 //! Features as named columns of a row.
 use millstream_dsl::prelude::*;
 
+use crate::support::input;
+
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
 struct Row {
     cents: i64,
@@ -18,17 +20,14 @@ fn two_operators() -> Topology {
     let mut all = Rolling::<Row>::named("all");
     all.sum("sum", [millis(0)], |row| row.cents as f64);
     let builder = StreamsBuilder::new();
-    let rows = builder
-        .stream::<String, i64>("in")
-        .group_by_key()
-        .rolling(card, |n, r| {
-            let (cents, features) = (*n, r.columns());
-            assert_eq!(
-                serde_json::to_string(r).unwrap(),
-                serde_json::to_string(&features).unwrap()
-            );
-            Row { cents, features }
-        });
+    let rows = input::<i64>(&builder).group_by_key().rolling(card, |n, r| {
+        let (cents, features) = (*n, r.columns());
+        assert_eq!(
+            serde_json::to_string(r).unwrap(),
+            serde_json::to_string(&features).unwrap()
+        );
+        Row { cents, features }
+    });
     let add = |row: &Row, r: &Features| Row {
         cents: row.cents,
         features: row.features.clone().and(r),

@@ -9,7 +9,7 @@ use std::{
 
 use millstream_dsl::{engine::mutants, prelude::*};
 
-use super::{Changelogs, Random, pipe_one, rolling, rows};
+use super::{Changelogs, Random, pipe_one, rolling, row_count};
 
 #[derive(Clone, Copy, Debug)]
 struct Settings {
@@ -142,7 +142,7 @@ fn compare_with_model(seed: u64, records: usize) {
     driver.advance_stream_time(clock + records as i64 * 3 + 500).unwrap();
     changelogs.append(&driver.produced());
     assert_eq!(
-        (rows(&driver, "f"), changelogs.0.len()),
+        (row_count(&driver, "f"), changelogs.0.len()),
         (1, 1),
         "only the catalog remains"
     );
@@ -182,7 +182,7 @@ fn a_hot_key_needs_few_merges_and_small_changelog_records() {
         assert!(merges.swap(0, Ordering::Relaxed) < 80);
     }
     driver.for_each_produced(|record| assert!(record.value.unwrap_or_default().len() < 1_000));
-    assert!(rows(&driver, "f") < 3_220, "old values and pages are deleted");
+    assert!(row_count(&driver, "f") < 3_220, "old values and pages are deleted");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn tiles_do_not_grow_with_the_number_of_records() {
     for time in 0..2_000 {
         assert_eq!(pipe_one(&driver, "a", time % 3, time), Some((time + 1).to_string()));
     }
-    assert_eq!(rows(&driver, "f"), 6, "catalog, index, head and three values");
+    assert_eq!(row_count(&driver, "f"), 6, "catalog, index, head and three values");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn a_record_that_every_feature_leaves_out_takes_no_space() {
             Some((time / 100 + 1).to_string())
         );
     }
-    assert_eq!(rows(&driver, "f"), 3, "catalog, index and head");
+    assert_eq!(row_count(&driver, "f"), 3, "catalog, index and head");
 }
 
 #[test]
@@ -290,7 +290,7 @@ fn a_half_logged_record_leaves_no_lasting_error() {
         (25..75).for_each(|time| drop(pipe_one(&driver, "a", time, time)));
         assert_eq!(pipe_one(&driver, "a", 75, 75).unwrap(), "20 20");
         driver.advance_stream_time(200).unwrap();
-        assert_eq!(rows(&driver, "f"), 1);
+        assert_eq!(row_count(&driver, "f"), 1);
     }
 }
 
@@ -339,8 +339,6 @@ fn rows_and_results_keep_their_bytes() {
         .flat_map(|record| [record.key, record.value])
         .flatten()
         .flatten();
-    let digest = bytes.fold(0_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
+    let digest = millstream_dsl::fnv::extend(0, bytes);
     assert_eq!(digest, 12_539_644_252_384_821_313);
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use millstream_dsl::{driver::ProducedRecord, prelude::*};
 use millstream_state::{ChangelogRecord, MemoryDisk, StateEngine, StoreIndex};
 
-use crate::random::Random;
+use crate::{random::Random, support::row_count};
 
 /// The compacted changelogs of earlier drivers.
 #[derive(Default)]
@@ -62,16 +62,6 @@ impl Changelogs {
         new.advance_stream_time(old.stream_time_ms().max(0)).unwrap();
         new
     }
-}
-
-fn rows(driver: &TopologyTestDriver, store: &str) -> usize {
-    driver
-        .state()
-        .unwrap()
-        .key_value(store)
-        .unwrap()
-        .range(None, None, false)
-        .count()
 }
 
 /// Pipes one record to `in`, and returns its result from `out`.

@@ -4,8 +4,9 @@ use millstream_dsl::prelude::*;
 use super::{
     Changelogs, Random,
     bad_input::{cause, skipping},
-    pipe_one, rolling, rows,
+    pipe_one, rolling, row_count,
 };
+use crate::support::input;
 
 const HALF_LIFE: i64 = 20;
 const QUANTILE_ERROR: f64 = 0.0079;
@@ -170,7 +171,7 @@ fn compare_with_model(seed: u64, records: i64) {
         }
     }
     driver.advance_stream_time(clock + records * 3 + 500).unwrap();
-    assert_eq!(rows(&driver, "f"), 1, "only the catalog remains");
+    assert_eq!(row_count(&driver, "f"), 1, "only the catalog remains");
 }
 
 #[test]
@@ -322,11 +323,7 @@ fn invalid_parameters_fail_to_build() {
         f.last("last", n, all, |n| *n);
         f.quantile("q", share, all, |n| *n);
         f.decayed_sum("sum", millis(half_life), all, |n| *n);
-        builder
-            .stream::<String, i64>("in")
-            .group_by_key()
-            .rolling(f, |n, _| *n)
-            .to("out");
+        input::<i64>(&builder).group_by_key().rolling(f, |n, _| *n).to("out");
         assert!(builder.build().err().unwrap().to_string().contains(message));
     }
 }

@@ -6,7 +6,7 @@ use millstream_dsl::{engine::mutants, operators::Numeric, prelude::*, testing::R
 use super::{
     Changelogs, Random,
     bad_input::{cause, skipping},
-    rows,
+    row_count,
 };
 
 type Query<N> = Queryable<i64, Vec<(String, N)>>;
@@ -67,7 +67,7 @@ fn compare_with_sort<N: Numeric<Number = N> + PartialEq + std::fmt::Debug>(seed:
         .into_keys()
         .for_each(|key| driver.pipe("in", key, None::<i64>).unwrap());
     assert_eq!(
-        ["best-ranks", "best-lists", "best"].map(|store| rows(&driver, store)),
+        ["best-ranks", "best-lists", "best"].map(|store| row_count(&driver, store)),
         [1, 0, 0]
     );
 }
