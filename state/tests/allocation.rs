@@ -5,8 +5,8 @@ mod support;
 
 use std::rc::Rc;
 
-use millstream_state::{NoChangelog, StateEngine, StoreKind, StoreSpec, TaskState};
-use support::{context, key_value, spec, windows};
+use millstream_state::{NoChangelog, StateEngine, StoreSpec, TaskState};
+use support::{context, key_value, sessions, windows};
 
 fn open(spec: StoreSpec) -> TaskState {
     let database = StateEngine::in_memory().open_task("0_0", &[spec]).unwrap();
@@ -46,11 +46,7 @@ fn updating_existing_row_does_not_allocate() {
         }
     }
 
-    let kind = StoreKind::Session {
-        retention_ms: 1_000,
-        segment_interval_ms: 500,
-    };
-    let state = open(spec("sessions", kind));
+    let state = open(sessions());
     let store = state.session("sessions").unwrap();
     let put = |n: i64| assert!(store.put(b"key", 1, 5, Some(&n.to_be_bytes()), &context).unwrap());
     put(0);

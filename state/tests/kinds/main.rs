@@ -12,13 +12,12 @@ mod timed;
 
 use std::rc::Rc;
 
-use millstream_state::{StateEngine, StoreIndex, StoreSpec, TaskDatabase, TaskState};
+use millstream_state::{StateEngine, StoreSpec, TaskDatabase, TaskState};
 use proptest::prelude::*;
-use support::{Changelog, Logged};
+use support::{Changelog, Logged, STORE};
 
 /// Histories for each kind of store. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const HISTORIES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
-const STORE: StoreIndex = StoreIndex(0);
 
 #[derive(Clone, Debug)]
 enum Step {

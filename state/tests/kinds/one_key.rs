@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 use millstream_state::{StateEngine, StateError, StoreIndex, TaskOptions, TaskState, WindowList, WindowStore};
 
-use crate::support::{Changelog, context, windows};
+use crate::support::{Changelog, context, random::Rng, windows};
 
 type Row = (i64, Vec<u8>);
 
@@ -27,11 +27,9 @@ fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), Stat
         let database = engine.open_task("0_0", &[windows(duplicates)])?;
         let mut state = TaskState::with(database, changelog.clone(), options);
         let mut store = state.window("windows").ok_or(StateError::Closed)?;
-        let (mut list, mut random, mut rows, mut offset) = (WindowList::default(), 7_u64, 0, 0);
+        let (mut list, mut rng, mut rows, mut offset) = (WindowList::default(), Rng(7), 0, 0);
         for step in 0..12_000_i64 {
-            random = random
-                .wrapping_mul(6_364_136_223_846_793_005)
-                .wrapping_add(1_442_695_040_888_963_407);
+            let random = rng.bits();
             let part = |shift: u32, below: u64| i64::try_from((random >> shift) % below).unwrap_or(0);
             let key = [b'a' + u8::try_from(part(60, 4)).unwrap_or(0)];
             let time = (step / 8 + part(40, 60) - 50).max(0);

@@ -4,15 +4,22 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Changelog, context, key_value};
-use millstream_state::{StateEngine, StateError, StoreIndex, TaskState};
+use crate::support::{Changelog, STORE, context, key_value, open_task};
+use millstream_state::{StateEngine, StateError, TaskState};
 
-const STORE: StoreIndex = StoreIndex(0);
 const CHILD: &str = "MILLSTREAM_CRASH_TEST";
 const KEYS: i64 = 50;
 
 fn engine(dir: &Path) -> StateEngine {
     StateEngine::rocksdb(dir, "app", 8 << 20).unwrap()
+}
+
+fn with_committed_row(engine: &StateEngine) -> TaskState {
+    let state = open_task(engine, key_value());
+    let store = state.key_value("kv").unwrap();
+    store.put(b"k", Some(b"v"), 1, &context(1)).unwrap();
+    state.commit(&[(STORE, 5)]).unwrap();
+    state
 }
 
 /// Batch n writes n to every key and commits offset n; then the process dies in the middle of batch `last + 1`.
@@ -69,13 +76,7 @@ fn corrupt_files_are_reported_and_wiping_recovers() {
     for corrupt_file in ["CURRENT", "MANIFEST"] {
         let dir = tempfile::tempdir().unwrap();
         let engine = engine(dir.path());
-        let state = TaskState::new(engine.open_task("0_0", &[key_value()]).unwrap(), Changelog::new(), 0);
-        state
-            .key_value("kv")
-            .unwrap()
-            .put(b"k", Some(b"v"), 1, &context(1))
-            .unwrap();
-        state.commit(&[(STORE, 5)]).unwrap();
+        let state = with_committed_row(&engine);
         drop(state.into_database());
         for file in std::fs::read_dir(engine.task_dir("0_0").unwrap()).unwrap() {
             let file = file.unwrap();
@@ -152,17 +153,11 @@ fn directory_creation_error_names_the_path() {
 fn a_store_that_was_wiped_is_restored_from_the_beginning() {
     let dir = tempfile::tempdir().unwrap();
     let engine = engine(dir.path());
-    let state = TaskState::new(engine.open_task("0_0", &[key_value()]).unwrap(), Changelog::new(), 0);
-    state
-        .key_value("kv")
-        .unwrap()
-        .put(b"k", Some(b"v"), 1, &context(1))
-        .unwrap();
-    state.commit(&[(STORE, 5)]).unwrap();
+    let state = with_committed_row(&engine);
     let mut database = state.into_database().unwrap();
     database.wipe(STORE).unwrap();
     assert_eq!(database.offset(STORE), None);
     database.close().unwrap();
-    let state = TaskState::new(engine.open_task("0_0", &[key_value()]).unwrap(), Changelog::new(), 0);
+    let state = open_task(&engine, key_value());
     assert_eq!(state.key_value("kv").unwrap().range(None, None, false).count(), 0);
 }

@@ -9,10 +9,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{Changelog, context, key_value};
-use millstream_state::{StateEngine, StoreIndex, TaskState};
+use crate::support::{Changelog, STORE, context, key_value};
+use millstream_state::{StateEngine, TaskState};
 
-const STORE: StoreIndex = StoreIndex(0);
 const CHILD: &str = "MILLSTREAM_CRASH_INSIDE";
 const KEYS: i64 = 3_000;
 const OUTSIDE: u32 = 0;

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::support::{context, spec, windows};
+use crate::support::{changelog_record, context, sessions, spec, windows};
 use millstream_state::{
     ChangeLogger, ChangelogRecord, Headers, Result, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase,
     TaskState,
@@ -21,10 +21,6 @@ use millstream_state::{
 const PRESENT: u32 = 3;
 
 fn specs() -> Vec<StoreSpec> {
-    let sessions = StoreKind::Session {
-        retention_ms: 1_000,
-        segment_interval_ms: 500,
-    };
     let versions = StoreKind::Versioned {
         history_retention_ms: 1_000,
         segment_interval_ms: 500,
@@ -38,7 +34,7 @@ fn specs() -> Vec<StoreSpec> {
         spec("timestamped", StoreKind::KeyValue { timestamped: true }),
         windows(false),
         duplicates,
-        spec("sessions", sessions),
+        sessions(),
         spec("versions", versions),
     ]
 }
@@ -217,13 +213,7 @@ fn changelogs_of_every_format_are_restored_from() {
             let of_store: Vec<&Line> = lines.iter().filter(|l| l.0 == store).collect();
             let records: Vec<ChangelogRecord<'_>> = (0..)
                 .zip(&of_store)
-                .map(|(offset, (_, key, value, timestamp))| ChangelogRecord {
-                    key,
-                    value: value.as_deref(),
-                    timestamp: *timestamp,
-                    offset,
-                    headers: None,
-                })
+                .map(|(offset, (_, key, value, timestamp))| changelog_record(key, value.as_deref(), *timestamp, offset))
                 .collect();
             let end = records.len() as i64;
             database.restore(StoreIndex(store), &records, end).unwrap();

@@ -1,10 +1,8 @@
 //! A changed topology must not misread rows of another layout.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use crate::support::{Changelog, context, spec};
-use millstream_state::{StateEngine, StateError, StoreIndex, StoreKind, StoreSpec, TaskState};
-
-const STORE: StoreIndex = StoreIndex(0);
+use crate::support::{STORE, context, open_task, spec};
+use millstream_state::{StateEngine, StateError, StoreKind, StoreSpec};
 
 fn key_value(timestamped: bool, logging: bool) -> StoreSpec {
     StoreSpec {
@@ -26,7 +24,7 @@ fn window(segment_interval_ms: i64) -> StoreSpec {
 
 /// A row and an offset in a store of that kind.
 fn fill(engine: &StateEngine, spec: StoreSpec) {
-    let state = TaskState::new(engine.open_task("0_0", &[spec]).unwrap(), Changelog::new(), 0);
+    let state = open_task(engine, spec);
     if let Some(store) = state.key_value("store") {
         store.put(b"k", Some(b"v"), 1, &context(1)).unwrap();
     }

@@ -4,11 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::support::{Changelog, context, key_value};
-use millstream_state::{StateEngine, StoreIndex, TaskState};
+use crate::support::{Changelog, STORE, context, key_value};
+use millstream_state::{StateEngine, TaskState};
 use proptest::prelude::*;
-
-const STORE: StoreIndex = StoreIndex(0);
 
 #[derive(Clone, Debug)]
 enum Step {

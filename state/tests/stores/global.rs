@@ -3,13 +3,11 @@
 
 use std::rc::Rc;
 
-use crate::support::{Changelog, context, key_value, spec, windows};
+use crate::support::{Changelog, STORE, context, key_value, spec, windows};
 use millstream_state::{
     GlobalReader, GlobalState, KeyValueStore, MemoryDisk, StateEngine, StateError, StoreBackend, StoreIndex, StoreSpec,
     TaskOptions, TaskState,
 };
-
-const STORE: StoreIndex = StoreIndex(0);
 
 fn in_memory() -> StoreSpec {
     StoreSpec {

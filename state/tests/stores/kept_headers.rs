@@ -4,11 +4,11 @@
 use std::{cell::RefCell, rc::Rc};
 
 use millstream_state::{
-    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, Result, StateEngine, StateError, StoreIndex, StoreKind,
-    StoreSpec, TaskState, keep_headers,
+    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, Result, StateEngine, StateError, StoreIndex, StoreSpec,
+    TaskState, keep_headers,
 };
 
-use crate::support::{context, key_value, spec, windows};
+use crate::support::{context, key_value, sessions, windows};
 
 /// Key, value, time and headers, as logged.
 type Line = (Vec<u8>, Option<Vec<u8>>, i64, Headers);
@@ -39,19 +39,11 @@ impl ChangeLogger for Log {
 }
 
 fn specs() -> Vec<StoreSpec> {
-    let sessions = StoreKind::Session {
-        retention_ms: 1_000,
-        segment_interval_ms: 500,
-    };
     let kept = |spec| StoreSpec {
         logged_headers: LoggedHeaders::Kept,
         ..spec
     };
-    vec![
-        kept(key_value()),
-        kept(windows(false)),
-        kept(spec("sessions", sessions)),
-    ]
+    vec![kept(key_value()), kept(windows(false)), kept(sessions())]
 }
 
 fn named(name: &str) -> Headers {

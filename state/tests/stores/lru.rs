@@ -3,10 +3,8 @@
 
 use std::rc::Rc;
 
-use crate::support::{Changelog, context, spec};
-use millstream_state::{KeyValueStore, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState};
-
-const STORE: StoreIndex = StoreIndex(0);
+use crate::support::{Changelog, STORE, context, spec};
+use millstream_state::{KeyValueStore, StateEngine, StoreKind, StoreSpec, TaskDatabase, TaskState};
 
 fn lru(timestamped: bool, caching: bool) -> StoreSpec {
     let kind = StoreKind::Lru {

@@ -1,8 +1,8 @@
 //! The stream-table join buffer: ordering, late records, commit, abort and restoration.
 use std::rc::Rc;
 
-use crate::support::{Changelog, context, spec};
-use millstream_state::{ChangelogRecord, RecordBuffer, StateEngine, StateError, StoreIndex, StoreKind, TaskState};
+use crate::support::{Changelog, changelog_record, context, spec};
+use millstream_state::{RecordBuffer, StateEngine, StateError, StoreIndex, StoreKind, TaskState};
 
 const GRACE_MS: i64 = 10;
 
@@ -115,13 +115,7 @@ fn restored_buffer_continues_sequence_numbers() -> Result<(), StateError> {
 #[test]
 fn a_row_key_that_is_too_short_is_an_error() -> Result<(), StateError> {
     let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::RecordBuffer)])?;
-    let record = ChangelogRecord {
-        key: b"k",
-        value: Some(b"v"),
-        timestamp: 0,
-        offset: 0,
-        headers: None,
-    };
+    let record = changelog_record(b"k", Some(b"v"), 0, 0);
     let result = database.restore(StoreIndex(0), &[record], 1);
     assert!(matches!(result, Err(StateError::MalformedRow { .. })), "{result:?}");
     Ok(())

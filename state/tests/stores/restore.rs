@@ -3,12 +3,8 @@
 
 use std::rc::Rc;
 
-use crate::support::{Changelog, context, key_value, spec, windows};
-use millstream_state::{
-    ChangelogRecord, MemoryDisk, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec, TaskState,
-};
-
-const STORE: StoreIndex = StoreIndex(0);
+use crate::support::{Changelog, STORE, changelog_record, context, key_value, sessions, spec, windows};
+use millstream_state::{MemoryDisk, StateEngine, StoreBackend, StoreKind, StoreSpec, TaskState};
 
 fn open(spec: StoreSpec, changelog: &Rc<Changelog>, cache_bytes: usize) -> TaskState {
     let database = StateEngine::in_memory().open_task("0_0", &[spec]).unwrap();
@@ -86,13 +82,7 @@ fn expired_windows_and_sessions_are_dropped_during_restoration() {
                 let mut database = StateEngine::on_memory_disk(&disk).open_task("0_0", &[spec]).unwrap();
                 for time in 0..1_000_i64 {
                     let key = [&b"k"[..], &time.to_be_bytes(), &vec![0; end_bytes]].concat();
-                    let record = ChangelogRecord {
-                        key: &key,
-                        value: Some(b"v"),
-                        timestamp: time,
-                        offset: time,
-                        headers: None,
-                    };
+                    let record = changelog_record(&key, Some(b"v"), time, time);
                     if later {
                         database.restore_later(STORE, &[record], time + 1).unwrap();
                     } else {
@@ -191,11 +181,6 @@ fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
 
 #[test]
 fn sessions_are_restored_in_key_end_start_order() {
-    let kind = StoreKind::Session {
-        retention_ms: 1_000,
-        segment_interval_ms: 500,
-    };
-    let sessions = || spec("sessions", kind.clone());
     let changelog = Changelog::new();
     let state = open(sessions(), &changelog, 0);
     let store = state.session("sessions").unwrap();
@@ -337,13 +322,10 @@ fn a_restoration_beyond_its_memory_survives_crashes_a_full_disk_and_a_lost_scrat
     let restore = |database: &mut millstream_state::TaskDatabase, until: i64| {
         for start in (database.offset(STORE).unwrap_or(0)..until).step_by(BATCH as usize) {
             let rows = Vec::from_iter((start..start + BATCH).map(row));
-            let records = rows.iter().zip(start..).map(|((key, value), offset)| ChangelogRecord {
-                key,
-                value: value.as_deref(),
-                timestamp: 0,
-                offset,
-                headers: None,
-            });
+            let records = rows
+                .iter()
+                .zip(start..)
+                .map(|((key, value), offset)| changelog_record(key, value.as_deref(), 0, offset));
             database
                 .restore_later(STORE, &Vec::from_iter(records), start + BATCH)
                 .unwrap();
@@ -374,13 +356,7 @@ fn a_restoration_beyond_its_memory_survives_crashes_a_full_disk_and_a_lost_scrat
         let on_full_disk =
             std::fs::remove_file(&scratch).and_then(|()| std::os::unix::fs::symlink("/dev/full", &scratch));
         on_full_disk.unwrap();
-        let record = ChangelogRecord {
-            key: b"key",
-            value: None,
-            timestamp: 0,
-            offset: END / 2,
-            headers: None,
-        };
+        let record = changelog_record(b"key", None, 0, END / 2);
         database.restore_later(STORE, &[record], END / 2 + 1).unwrap();
         let error = database.settle().unwrap_err().to_string();
         assert!(error.contains("No space left") && error.contains("0_0"), "{error}");

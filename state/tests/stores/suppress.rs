@@ -1,10 +1,8 @@
 //! The suppression buffer: ordering, bounds, commit, abort and restoration.
 use std::rc::Rc;
 
-use crate::support::{Changelog, context, spec};
-use millstream_state::{
-    BufferTotals, ChangelogRecord, StateEngine, StateError, StoreIndex, StoreKind, SuppressBuffer, TaskState,
-};
+use crate::support::{Changelog, changelog_record, context, spec};
+use millstream_state::{BufferTotals, StateEngine, StateError, StoreIndex, StoreKind, SuppressBuffer, TaskState};
 
 fn open(engine: &StateEngine, changelog: &Rc<Changelog>) -> Result<(TaskState, Rc<SuppressBuffer>), StateError> {
     let database = engine.open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
@@ -205,13 +203,7 @@ fn buffer_is_restored_from_changelog() -> Result<(), StateError> {
 #[test]
 fn unknown_changelog_format_is_rejected() -> Result<(), StateError> {
     let mut database = StateEngine::in_memory().open_task("0_0", &[spec("buffer", StoreKind::Suppress)])?;
-    let record = ChangelogRecord {
-        key: b"a",
-        value: Some(b"\0\0\0\0\0\0\0\x07value"),
-        timestamp: 0,
-        offset: 0,
-        headers: None,
-    };
+    let record = changelog_record(b"a", Some(b"\0\0\0\0\0\0\0\x07value"), 0, 0);
     let result = database.restore(StoreIndex(0), &[record], 1);
     assert!(matches!(result, Err(StateError::MalformedRow { .. })), "{result:?}");
     assert_eq!(database.offset(StoreIndex(0)), None);

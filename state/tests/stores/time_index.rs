@@ -7,9 +7,8 @@ use millstream_state::{
     KeyValueStore, MemoryDisk, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskOptions, TaskState,
 };
 
-use crate::support::{Changelog, context, key_value, spec};
+use crate::support::{Changelog, STORE, context, key_value, random::Rng, spec};
 
-const STORE: StoreIndex = StoreIndex(0);
 const INDEX: StoreIndex = StoreIndex(1);
 /// A negative time is on the second timeline.
 type Model = BTreeMap<Vec<u8>, i64>;
@@ -52,13 +51,9 @@ fn assert_drains(database: TaskDatabase, mut model: Model) {
     assert!(state.into_database().unwrap().rows(INDEX).unwrap().is_empty());
 }
 
-fn compare(engine: &StateEngine, spec: &StoreSpec, mut seed: u64) {
-    let mut below = |n: i64| {
-        seed = seed
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33).cast_signed() % n
-    };
+fn compare(engine: &StateEngine, spec: &StoreSpec, seed: u64) {
+    let mut rng = Rng(seed);
+    let mut below = |end: i64| rng.below(end.cast_unsigned()).cast_signed();
     let (specs, log) = ([spec.clone(), spec.time_index()], Changelog::new());
     let mut standby = engine.open_task("0_1", &specs).unwrap();
     let (mut committed, mut logged) = (Model::new(), 0);

@@ -5,13 +5,19 @@
     reason = "every test compiles it for itself and uses a part of it"
 )]
 
+#[path = "../../src/test_random.rs"]
+pub mod random;
+
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use millstream_state::{
-    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, RecordContext, Result, StoreBackend, StoreIndex, StoreKind,
-    StoreSpec,
+    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, RecordContext, Result, StateEngine, StoreBackend,
+    StoreIndex, StoreKind, StoreSpec, TaskState,
 };
+
+/// The first store of a task.
+pub const STORE: StoreIndex = StoreIndex(0);
 
 /// A spec of a logged store without cache.
 pub fn spec(name: &str, kind: StoreKind) -> StoreSpec {
@@ -39,6 +45,36 @@ pub fn windows(retain_duplicates: bool) -> StoreSpec {
         retain_duplicates,
     };
     spec("windows", kind)
+}
+
+pub fn sessions() -> StoreSpec {
+    let kind = StoreKind::Session {
+        retention_ms: 1_000,
+        segment_interval_ms: 500,
+    };
+    spec("sessions", kind)
+}
+
+/// Opens task `0_0` with one store and no record cache.
+#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+pub fn open_task(engine: &StateEngine, spec: StoreSpec) -> TaskState {
+    TaskState::new(engine.open_task("0_0", &[spec]).unwrap(), Changelog::new(), 0)
+}
+
+/// A changelog record without headers.
+pub fn changelog_record<'a>(
+    key: &'a [u8],
+    value: Option<&'a [u8]>,
+    timestamp: i64,
+    offset: i64,
+) -> ChangelogRecord<'a> {
+    ChangelogRecord {
+        key,
+        value,
+        timestamp,
+        offset,
+        headers: None,
+    }
 }
 
 pub fn context(timestamp: i64) -> RecordContext {
@@ -70,13 +106,7 @@ impl Changelog {
         let records = self.records.borrow();
         let lent: Vec<ChangelogRecord<'_>> = (0..)
             .zip(records.iter())
-            .map(|(offset, (key, value, timestamp))| ChangelogRecord {
-                key,
-                value: value.as_deref(),
-                timestamp: *timestamp,
-                offset,
-                headers: None,
-            })
+            .map(|(offset, (key, value, timestamp))| changelog_record(key, value.as_deref(), *timestamp, offset))
             .collect();
         f(&lent)
     }
