@@ -12,7 +12,7 @@ use crate::{
     stream::factory,
     table::{
         KTable,
-        getter::{RowOf, ValueGetter, View},
+        getter::{self, View},
         output::{OldValue, Output},
         view::{Derive, DerivedView},
     },
@@ -68,45 +68,17 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for TableFilter<K, V> {
     }
 }
 
-struct FilterGetter<K, V> {
-    node: Arc<str>,
-    parent: Rc<dyn ValueGetter<K, V>>,
-    predicate: Predicate<K, V>,
-}
-impl<K, V> FilterGetter<K, V> {
-    fn keep(&self, cx: &TaskContext, key: &K, row: RowOf<V>) -> Result<RowOf<V>, Box<ProcessError>> {
-        let Some((value, timestamp)) = row else { return Ok(None) };
-        let keep = cx.try_call(&self.node, || (self.predicate)(key, &value))?;
-        Ok(keep.then_some((value, timestamp)))
-    }
-}
-impl<K, V> ValueGetter<K, V> for FilterGetter<K, V> {
-    fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V>, Box<ProcessError>> {
-        let row = self.parent.get(cx, key, key_bytes)?;
-        self.keep(cx, key, row)
-    }
-    fn get_as_of(
-        &self,
-        cx: &TaskContext,
-        key: &K,
-        key_bytes: Option<&[u8]>,
-        timestamp: i64,
-    ) -> Result<RowOf<V>, Box<ProcessError>> {
-        let row = self.parent.get_as_of(cx, key, key_bytes, timestamp)?;
-        self.keep(cx, key, row)
-    }
-}
-
 /// Returns a view of the upstream table's rows that pass the predicate.
 fn passing<K: 'static, V: 'static>(predicate: Predicate<K, V>) -> Derive<K, V, V> {
     Box::new(move |View { factory, stores }| {
         let predicate = predicate.clone();
         View {
             factory: Arc::new(move |scope| {
-                Ok(Rc::new(FilterGetter {
-                    node: scope.name().clone(),
-                    parent: factory(scope)?,
-                    predicate: predicate.clone(),
+                let (node, predicate) = (scope.name().clone(), predicate.clone());
+                Ok(getter::derived(factory(scope)?, move |cx, key, row| {
+                    let Some((value, timestamp)) = row else { return Ok(None) };
+                    let keep = cx.try_call(&node, || predicate(key, &value))?;
+                    Ok(keep.then_some((value, timestamp)))
                 }))
             }),
             stores,

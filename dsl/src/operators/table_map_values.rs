@@ -13,7 +13,7 @@ use crate::{
     stream::factory,
     table::{
         KTable,
-        getter::{RowOf, ValueGetter, View},
+        getter::{self, View},
         output::{OldValue, Output},
         view::{Derive, DerivedView},
     },
@@ -102,36 +102,8 @@ impl<K: 'static, V: 'static, V2: 'static> TableReceiver<K, V> for TableMapValues
     }
 }
 
-struct MapGetter<K, V, V2> {
-    parent: Rc<dyn ValueGetter<K, V>>,
-    mapping: Rc<dyn MapRow<K, V, V2>>,
-}
-impl<K, V, V2> MapGetter<K, V, V2> {
-    fn map(&self, cx: &TaskContext, key: &K, row: RowOf<V>) -> Result<RowOf<V2>, Box<ProcessError>> {
-        let (value, timestamp) = row.map_or((None, NO_TIME), |(value, timestamp)| (Some(value), timestamp));
-        let mapped = self.mapping.read(cx, key, value.as_ref(), timestamp)?;
-        Ok(mapped.map(|mapped| (mapped, timestamp)))
-    }
-}
 /// The timestamp of a missing row.
 const NO_TIME: i64 = -1;
-
-impl<K, V, V2> ValueGetter<K, V2> for MapGetter<K, V, V2> {
-    fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V2>, Box<ProcessError>> {
-        let row = self.parent.get(cx, key, key_bytes)?;
-        self.map(cx, key, row)
-    }
-    fn get_as_of(
-        &self,
-        cx: &TaskContext,
-        key: &K,
-        key_bytes: Option<&[u8]>,
-        timestamp: i64,
-    ) -> Result<RowOf<V2>, Box<ProcessError>> {
-        let row = self.parent.get_as_of(cx, key, key_bytes, timestamp)?;
-        self.map(cx, key, row)
-    }
-}
 
 /// Returns a mapped view of the upstream table. `used` lists the stores that the mapping itself reads.
 fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used: Vec<Arc<str>>) -> Derive<K, V, V2> {
@@ -139,9 +111,11 @@ fn mapped<K: 'static, V: 'static, V2: 'static>(make: MakeMapRow<K, V, V2>, used:
         let make = make.clone();
         View {
             factory: Arc::new(move |scope| {
-                Ok(Rc::new(MapGetter {
-                    parent: factory(scope)?,
-                    mapping: make(scope)?,
+                let (parent, mapping) = (factory(scope)?, make(scope)?);
+                Ok(getter::derived(parent, move |cx, key, row| {
+                    let (value, timestamp) = row.map_or((None, NO_TIME), |(value, timestamp)| (Some(value), timestamp));
+                    let mapped = mapping.read(cx, key, value.as_ref(), timestamp)?;
+                    Ok(mapped.map(|mapped| (mapped, timestamp)))
                 }))
             }),
             stores: stores.into_iter().chain(used.iter().cloned()).collect(),

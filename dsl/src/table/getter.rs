@@ -41,6 +41,38 @@ pub(crate) trait ValueGetter<K, V> {
     }
 }
 
+/// Returns a getter that passes each row of `parent`, also a missing one, through `derive`.
+pub(crate) fn derived<K: 'static, V: 'static, V2>(
+    parent: Rc<dyn ValueGetter<K, V>>,
+    derive: impl Fn(&TaskContext, &K, RowOf<V>) -> Result<RowOf<V2>, Box<ProcessError>> + 'static,
+) -> Rc<dyn ValueGetter<K, V2>> {
+    Rc::new(DerivedGetter { parent, derive })
+}
+
+struct DerivedGetter<K, V, F> {
+    parent: Rc<dyn ValueGetter<K, V>>,
+    derive: F,
+}
+impl<K, V, V2, F> ValueGetter<K, V2> for DerivedGetter<K, V, F>
+where
+    F: Fn(&TaskContext, &K, RowOf<V>) -> Result<RowOf<V2>, Box<ProcessError>>,
+{
+    fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V2>, Box<ProcessError>> {
+        let row = self.parent.get(cx, key, key_bytes)?;
+        (self.derive)(cx, key, row)
+    }
+    fn get_as_of(
+        &self,
+        cx: &TaskContext,
+        key: &K,
+        key_bytes: Option<&[u8]>,
+        timestamp: i64,
+    ) -> Result<RowOf<V2>, Box<ProcessError>> {
+        let row = self.parent.get_as_of(cx, key, key_bytes, timestamp)?;
+        (self.derive)(cx, key, row)
+    }
+}
+
 pub(crate) type GetterFactory<K, V> =
     Arc<dyn Fn(&mut NodeScope<'_>) -> Result<Rc<dyn ValueGetter<K, V>>, Box<ProcessError>> + Send + Sync>;
 
