@@ -368,9 +368,6 @@ fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
 fn grouped(stream: &Stream) -> KGroupedStream<String, String> {
     stream.group_by_key()
 }
-fn folded<'a>(way: Way) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
-    move |_, v, all| check(way, v).map(|()| Some(all + v))
-}
 fn reduced<'a>(way: Way) -> impl Fn(String, &String) -> Result<Option<String>, String> + Send + Sync + 'a {
     move |all, v| check(way, v).map(|()| Some(all + v))
 }

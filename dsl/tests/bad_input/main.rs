@@ -47,6 +47,11 @@ fn check_or_panic(value: &str) {
     assert!(!value.contains("bad"), "it is bad");
 }
 
+/// An aggregator that fails for bad values.
+fn folded<'a>(way: Way) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
+    move |_, v, all| check(way, v).map(|()| Some(all + v))
+}
+
 /// Returns the error of a run that is expected to fail.
 fn stopped<T>(what: &str, result: Result<T, Box<ProcessError>>) -> Result<Box<ProcessError>, Box<dyn Error>> {
     match result {

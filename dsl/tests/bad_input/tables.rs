@@ -58,9 +58,6 @@ fn failure_in_a_table_operator_names_it() -> TestResult {
 fn grouped(builder: &StreamsBuilder) -> KGroupedTable<String, String> {
     table(builder).group_by(|k, v| (k.clone(), v.clone()))
 }
-fn fold<'a>(way: Way) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
-    move |_, v, all| check(way, v).map(|()| Some(all + v))
-}
 fn keep(_: &String, _: &String, all: String) -> Result<Option<String>, String> {
     Ok(Some(all))
 }
@@ -75,12 +72,12 @@ fn failure_in_a_table_aggregation_names_it() -> TestResult {
         .at("it")
         .with(BAD),
         case("the adder", |b, _, way| {
-            let _ = grouped(b).try_aggregate_with(String::new, fold(way), keep, named());
+            let _ = grouped(b).try_aggregate_with(String::new, folded(way), keep, named());
         })
         .after(ROW)
         .with(BAD),
         case("the subtractor", |b, _, way| {
-            let _ = grouped(b).try_aggregate_with(String::new, keep, fold(way), named());
+            let _ = grouped(b).try_aggregate_with(String::new, keep, folded(way), named());
         })
         .after(&[("rows", "bad", 5)])
         .with(("rows", "better", 10)),

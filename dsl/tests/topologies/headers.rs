@@ -42,11 +42,7 @@ fn a_sibling_that_gets_the_same_record_later_sees_the_header() -> TestResult {
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
     assert_eq!(
-        [
-            marks(&runner, "before"),
-            marks(&runner, "marked"),
-            marks(&runner, "after")
-        ],
+        ["before", "marked", "after"].map(|topic| marks(&runner, topic)),
         [[0], [1], [1]]
     );
     Ok(())
@@ -63,11 +59,7 @@ fn derived_record_has_its_own_shared_headers() -> TestResult {
     let runner = Runner::new(&builder.build()?)?;
     runner.pipe("in", "k".to_owned(), 1i64)?;
     assert_eq!(
-        [
-            marks(&runner, "marked"),
-            marks(&runner, "doubled"),
-            marks(&runner, "numbers")
-        ],
+        ["marked", "doubled", "numbers"].map(|topic| marks(&runner, topic)),
         [[1], [1], [0]]
     );
     Ok(())

@@ -10,29 +10,24 @@ use serde_json::json;
 
 use crate::support::*;
 
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Order {
+    total: String,
+}
+const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
+        {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}}]}"#;
+
 /// As `connect_json` reads a decimal.
 #[test]
 fn an_avro_decimal_is_read_as_text() -> Outcome {
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Order {
-        total: String,
-    }
-    let written = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
-        {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}}]}"#;
-    let read = avro::<Order>(written, written, &[4, 4, 226]);
+    let read = avro::<Order>(ORDER, ORDER, &[4, 4, 226]);
     assert_eq!(read?, Order { total: "12.50".into() });
     Ok(())
 }
 
 #[test]
 fn an_avro_decimal_is_written_from_text() -> Outcome {
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Order {
-        total: String,
-    }
-    let own = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
-        {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}}]}"#;
-    let serde = SchemaRegistry::in_memory().avro_of::<Order>(own)?;
+    let serde = SchemaRegistry::in_memory().avro_of::<Order>(ORDER)?;
     assert_eq!(write(&serde, &Order { total: "12.50".into() })?[5..], [4, 4, 226]);
     Ok(())
 }

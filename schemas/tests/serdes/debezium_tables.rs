@@ -38,19 +38,25 @@ fn a_deletion_of_a_flattened_row_deletes() -> Outcome {
     Ok(())
 }
 
-/// It must not be mistaken for a TRUNCATE.
-#[test]
-fn a_row_without_a_primary_key_is_an_error() -> Outcome {
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Row {
-        n: i32,
-    }
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Row {
+    n: i32,
+}
+
+/// Writes the updates of the table in the topic `t` to the topic `out`.
+fn driver_of_rows() -> Outcome<TopologyTestDriver> {
     let builder = StreamsBuilder::new();
     builder
         .debezium_table::<i64, Row>("t", I64Serde)
         .to_stream()
         .to(Produced::topic("out").with(I64Serde, OptionSerde::new(json::<Row>())));
-    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    Ok(TopologyTestDriver::new(&builder.build()?)?)
+}
+
+/// It must not be mistaken for a TRUNCATE.
+#[test]
+fn a_row_without_a_primary_key_is_an_error() -> Outcome {
+    let driver = driver_of_rows()?;
     let insert = event("c", r#"{"n":1}"#, 1);
     let piped = driver.pipe_bytes("t", None, Some(insert.as_bytes()), 1, &Headers::new());
     assert!(
@@ -64,16 +70,7 @@ fn a_row_without_a_primary_key_is_an_error() -> Outcome {
 /// The connector is an hour behind the database.
 #[test]
 fn a_tombstone_does_not_move_time_to_that_of_the_connector() -> Outcome {
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    struct Row {
-        n: i32,
-    }
-    let builder = StreamsBuilder::new();
-    builder
-        .debezium_table::<i64, Row>("t", I64Serde)
-        .to_stream()
-        .to(Produced::topic("out").with(I64Serde, OptionSerde::new(json::<Row>())));
-    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    let driver = driver_of_rows()?;
     for value in [
         Some(event("c", r#"{"n":1}"#, 1_000)),
         Some(event("d", "null", 2_000)),
