@@ -62,6 +62,19 @@ impl Model {
         }
     }
 
+    /// Applies a put, and checks `kept`, which is what the store answered.
+    fn follow_put(&mut self, kept: bool, row: Row, value: Option<&[u8]>, caching: bool, duplicates: bool) {
+        if caching {
+            assert!(kept);
+            self.put_cached(row, value);
+            return;
+        }
+        assert_eq!(kept, self.observe(row.1));
+        if kept {
+            self.put(row, value, duplicates);
+        }
+    }
+
     /// The update reaches the store only when the cache is flushed.
     fn put_cached(&mut self, row: Row, value: Option<&[u8]>) {
         self.waiting.retain(|other| *other != row);
@@ -163,15 +176,7 @@ impl Kind for Windows {
             assert!(put);
             return;
         }
-        if self.caching {
-            assert!(put);
-            model.put_cached((key.to_vec(), time, 0), value);
-            return;
-        }
-        assert_eq!(put, model.observe(time));
-        if put {
-            model.put((key.to_vec(), time, 0), value, self.duplicates);
-        }
+        model.follow_put(put, (key.to_vec(), time, 0), value, self.caching, self.duplicates);
     }
 
     fn read(&self, state: &TaskState, model: &mut Model, key: &[u8], time: i64, reverse: bool) {
@@ -244,15 +249,7 @@ impl Kind for Sessions {
         let start = (time - time % 10).max(0);
         let store = state.session("sessions").unwrap();
         let put = store.put(key, start, time, value, &context(time)).unwrap();
-        if self.caching {
-            assert!(put);
-            model.put_cached((key.to_vec(), time, start), value);
-            return;
-        }
-        assert_eq!(put, model.observe(time));
-        if put {
-            model.put((key.to_vec(), time, start), value, false);
-        }
+        model.follow_put(put, (key.to_vec(), time, start), value, self.caching, false);
     }
 
     fn read(&self, state: &TaskState, model: &mut Model, key: &[u8], time: i64, reverse: bool) {

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use millstream_state::{StateEngine, StoreSpec, TaskOptions, TaskState};
+use millstream_state::{StoreSpec, TaskOptions, TaskState};
 use proptest::{prelude::*, test_runner::RngSeed};
 
-use crate::support::{Changelog, context, key_value};
+use crate::support::{Changelog, context, engine, key_value};
 
 const KEYS: u8 = 24;
 
@@ -38,7 +38,7 @@ fn value(byte: u8) -> Vec<u8> {
 
 fn check(steps: &[Step]) {
     let dir = tempfile::tempdir().unwrap();
-    let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+    let engine = engine(dir.path());
     let spec = StoreSpec {
         caching: true,
         ..key_value()

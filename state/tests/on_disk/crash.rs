@@ -4,15 +4,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::support::{Changelog, STORE, context, key_value, open_task};
+use crate::support::{Changelog, STORE, context, engine, key_value, open_task};
 use millstream_state::{StateEngine, StateError, TaskState};
 
 const CHILD: &str = "MILLSTREAM_CRASH_TEST";
 const KEYS: i64 = 50;
-
-fn engine(dir: &Path) -> StateEngine {
-    StateEngine::rocksdb(dir, "app", 8 << 20).unwrap()
-}
 
 fn with_committed_row(engine: &StateEngine) -> TaskState {
     let state = open_task(engine, key_value());

@@ -5,17 +5,13 @@
 //! `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use std::cell::RefCell;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::support::{changelog_record, context, sessions, spec, windows};
-use millstream_state::{
-    ChangeLogger, ChangelogRecord, Headers, Result, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase,
-    TaskState,
-};
+use crate::support::{FullChangelog, changelog_record, context, engine, sessions, spec, windows};
+use millstream_state::{ChangelogRecord, StateEngine, StoreIndex, StoreKind, StoreSpec, TaskDatabase, TaskState};
 
 /// The format this version writes.
 const PRESENT: u32 = 3;
@@ -42,27 +38,9 @@ fn specs() -> Vec<StoreSpec> {
 /// One line of a changelog: store, key, value, time.
 type Line = (u32, Vec<u8>, Option<Vec<u8>>, i64);
 
-#[derive(Default)]
-struct Log(RefCell<Vec<Line>>);
-
-impl ChangeLogger for Log {
-    fn log(
-        &self,
-        store: StoreIndex,
-        key: &[u8],
-        value: Option<&[u8]>,
-        time: Option<i64>,
-        _: Option<&Headers>,
-    ) -> Result<()> {
-        let line = (store.0, key.to_vec(), value.map(<[u8]>::to_vec), time.unwrap_or(-1));
-        self.0.borrow_mut().push(line);
-        Ok(())
-    }
-}
-
 /// Writes, overwrites and deletes in every kind of store, and returns the changelog.
 fn write(database: TaskDatabase) -> (TaskDatabase, Vec<Line>) {
-    let log = Rc::new(Log::default());
+    let log = Rc::new(FullChangelog::default());
     let state = TaskState::new(database, log.clone(), 0);
     for name in ["plain", "timestamped"] {
         let store = state.key_value(name).unwrap();
@@ -87,7 +65,8 @@ fn write(database: TaskDatabase) -> (TaskDatabase, Vec<Line>) {
     for (value, time) in [(Some(&b"1"[..]), 10), (Some(b"3"), 30), (None, 20)] {
         versions.put(b"key", value, time, &context(time)).unwrap();
     }
-    let lines = log.0.borrow().clone();
+    let line = |(store, (key, value, time, _)): (StoreIndex, _)| (store.0, key, value, time);
+    let lines: Vec<Line> = log.0.take().into_iter().map(line).collect();
     let ends: Vec<(StoreIndex, i64)> = (0..specs().len() as u32)
         .map(|store| (StoreIndex(store), lines.iter().filter(|l| l.0 == store).count() as i64))
         .collect();
@@ -172,7 +151,7 @@ fn copy_task(from: &Path, to: &Path) {
 /// Returns what this version writes, and creates the directory of a new format if requested.
 fn present() -> (Vec<Line>, String) {
     let dir = tempfile::tempdir().unwrap();
-    let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+    let engine = engine(dir.path());
     let (mut database, lines) = write(engine.open_task("0_0", &specs()).unwrap());
     let rows = rows_text(&database);
     database.flush().unwrap();
@@ -198,7 +177,7 @@ fn databases_of_every_format_are_read() {
     for format in 1..=PRESENT {
         let dir = tempfile::tempdir().unwrap();
         copy_task(&directory(format).join("0_0"), &dir.path().join("app/0_0"));
-        let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+        let engine = engine(dir.path());
         let database = engine.open_task("0_0", &specs()).unwrap();
         assert_eq!(rows_text(&database), text(format, "rows.txt"), "format {format}");
     }

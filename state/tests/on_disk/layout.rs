@@ -1,7 +1,7 @@
 //! A changed topology must not misread rows of another layout.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
-use crate::support::{STORE, context, open_task, spec};
+use crate::support::{STORE, context, engine, open_task, spec};
 use millstream_state::{StateEngine, StateError, StoreKind, StoreSpec};
 
 fn key_value(timestamped: bool, logging: bool) -> StoreSpec {
@@ -37,7 +37,7 @@ fn fill(engine: &StateEngine, spec: StoreSpec) {
 #[test]
 fn changed_store_kind_is_rejected_with_details() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+    let engine = engine(dir.path());
     fill(&engine, key_value(true, true));
     let Err(error) = engine.open_task("0_0", &[window(500)]) else {
         panic!("the rows are no windows")
@@ -64,7 +64,7 @@ fn changed_layout_is_restored_from_changelog() {
         (window(500), window(300)),
     ] {
         let dir = tempfile::tempdir().unwrap();
-        let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+        let engine = engine(dir.path());
         fill(&engine, before);
         let database = engine.open_task("0_0", std::slice::from_ref(&after)).unwrap();
         assert_eq!(database.offset(STORE), None, "the changelog is read from its beginning");
@@ -77,7 +77,7 @@ fn changed_layout_is_restored_from_changelog() {
 #[test]
 fn changed_layout_without_changelog_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = StateEngine::rocksdb(dir.path(), "app", 8 << 20).unwrap();
+    let engine = engine(dir.path());
     fill(&engine, key_value(false, false));
     let opened = engine.open_task("0_0", &[key_value(true, false)]);
     assert!(matches!(opened, Err(StateError::Incompatible { .. })));

@@ -2,9 +2,8 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use crate::support::{Changelog, STORE, context, key_value};
+use crate::support::{Changelog, STORE, context, engine, key_value};
 use millstream_state::{StateEngine, TaskState};
 use proptest::prelude::*;
 
@@ -143,16 +142,12 @@ fn check(engine: StateEngine, steps: &[Step]) {
     pair.apply(&Step::Range(None, None, false));
 }
 
-fn on_disk(dir: &Path) -> StateEngine {
-    StateEngine::rocksdb(dir, "app", 8 << 20).unwrap()
-}
-
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
     #[test]
     fn rocksdb_matches_map(steps in prop::collection::vec(step(), 1..120)) {
         let dir = tempfile::tempdir().unwrap();
-        check(on_disk(dir.path()), &steps);
+        check(engine(dir.path()), &steps);
     }
 }
 

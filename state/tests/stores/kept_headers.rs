@@ -1,42 +1,13 @@
 //! Reading, logging and restoring rows that keep record headers.
 #![expect(clippy::unwrap_used, reason = "helpers of tests, too, stop at what must not be")]
 
-use std::{cell::RefCell, rc::Rc};
+use std::rc::Rc;
 
 use millstream_state::{
-    ChangeLogger, ChangelogRecord, Headers, LoggedHeaders, Result, StateEngine, StateError, StoreIndex, StoreSpec,
-    TaskState, keep_headers,
+    ChangelogRecord, Headers, LoggedHeaders, StateEngine, StateError, StoreIndex, StoreSpec, TaskState, keep_headers,
 };
 
-use crate::support::{context, key_value, sessions, windows};
-
-/// Key, value, time and headers, as logged.
-type Line = (Vec<u8>, Option<Vec<u8>>, i64, Headers);
-
-#[derive(Default)]
-struct Log(RefCell<Vec<Vec<Line>>>);
-
-impl ChangeLogger for Log {
-    fn log(
-        &self,
-        store: StoreIndex,
-        key: &[u8],
-        value: Option<&[u8]>,
-        time: Option<i64>,
-        headers: Option<&Headers>,
-    ) -> Result<()> {
-        let mut stores = self.0.borrow_mut();
-        stores.resize(3, Vec::new());
-        let line = (
-            key.to_vec(),
-            value.map(<[u8]>::to_vec),
-            time.unwrap_or(-1),
-            headers.cloned().unwrap_or_default(),
-        );
-        stores[store.0 as usize].push(line);
-        Ok(())
-    }
-}
+use crate::support::{FullChangelog, context, key_value, sessions, windows};
 
 fn specs() -> Vec<StoreSpec> {
     let kept = |spec| StoreSpec {
@@ -85,7 +56,7 @@ fn read(state: &TaskState) -> [(Vec<u8>, i64, Headers); 3] {
 
 #[test]
 fn headers_survive_reads_and_restoration() {
-    let log = Rc::new(Log::default());
+    let log = Rc::new(FullChangelog::default());
     let engine = StateEngine::in_memory();
     let state = TaskState::new(engine.open_task("0_0", &specs()).unwrap(), log.clone(), 0);
     let keys = state.key_value("kv").unwrap();
@@ -112,7 +83,7 @@ fn headers_survive_reads_and_restoration() {
         (b"s".to_vec(), -1, Headers::new()),
     ];
     assert_eq!(read(&state), expected);
-    let lines = log.0.borrow().clone();
+    let lines = [0, 1, 2].map(|store| log.of(StoreIndex(store)));
     assert_eq!(
         lines[0],
         [
@@ -139,7 +110,7 @@ fn headers_survive_reads_and_restoration() {
             .collect();
         database.restore(store, &records, 9).unwrap();
     }
-    let restored = TaskState::new(database, Rc::new(Log::default()), 0);
+    let restored = TaskState::new(database, Rc::new(FullChangelog::default()), 0);
     assert_eq!(read(&restored), expected);
     assert_eq!(
         restored.key_value("kv").unwrap().get(b"gone", &mut Vec::new()).unwrap(),
@@ -149,8 +120,8 @@ fn headers_survive_reads_and_restoration() {
 
 #[test]
 fn a_row_without_its_headers_is_an_error_and_no_wrong_value() {
-    let engine = StateEngine::in_memory();
-    let state = TaskState::new(engine.open_task("0_0", &specs()).unwrap(), Rc::new(Log::default()), 0);
+    let database = StateEngine::in_memory().open_task("0_0", &specs()).unwrap();
+    let state = TaskState::new(database, Rc::new(FullChangelog::default()), 0);
     let keys = state.key_value("kv").unwrap();
     let written = keys.put(b"k", Some(b"1"), 7, &context(1));
     assert!(matches!(written, Err(StateError::MalformedRow { .. })), "{written:?}");

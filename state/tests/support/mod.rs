@@ -2,7 +2,8 @@
 #![allow(
     dead_code,
     unreachable_pub,
-    reason = "every test compiles it for itself and uses a part of it"
+    clippy::unwrap_used,
+    reason = "every test compiles it for itself, uses a part of it, and fails by panicking"
 )]
 
 #[path = "../../src/test_random.rs"]
@@ -55,8 +56,12 @@ pub fn sessions() -> StoreSpec {
     spec("sessions", kind)
 }
 
+#[cfg(feature = "rocksdb")]
+pub fn engine(dir: &std::path::Path) -> StateEngine {
+    StateEngine::rocksdb(dir, "app", 8 << 20).unwrap()
+}
+
 /// Opens task `0_0` with one store and no record cache.
-#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 pub fn open_task(engine: &StateEngine, spec: StoreSpec) -> TaskState {
     TaskState::new(engine.open_task("0_0", &[spec]).unwrap(), Changelog::new(), 0)
 }
@@ -124,6 +129,42 @@ impl ChangeLogger for Changelog {
         self.records
             .borrow_mut()
             .push((key.to_vec(), value.map(<[u8]>::to_vec), timestamp.unwrap_or(-1)));
+        Ok(())
+    }
+}
+
+/// Key, value, time and headers, as logged.
+pub type LoggedWithHeaders = (Vec<u8>, Option<Vec<u8>>, i64, Headers);
+
+/// Like [`Changelog`], but also records the store and the headers.
+#[derive(Default)]
+pub struct FullChangelog(pub RefCell<Vec<(StoreIndex, LoggedWithHeaders)>>);
+
+impl FullChangelog {
+    pub fn of(&self, store: StoreIndex) -> Vec<LoggedWithHeaders> {
+        let records = self.0.borrow();
+        let own = records.iter().filter(|(index, _)| *index == store);
+        own.map(|(_, record)| record.clone()).collect()
+    }
+}
+
+impl ChangeLogger for FullChangelog {
+    fn log(
+        &self,
+        store: StoreIndex,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp: Option<i64>,
+        headers: Option<&Headers>,
+    ) -> Result<()> {
+        let headers = headers.cloned().unwrap_or_default();
+        let record = (
+            key.to_vec(),
+            value.map(<[u8]>::to_vec),
+            timestamp.unwrap_or(-1),
+            headers,
+        );
+        self.0.borrow_mut().push((store, record));
         Ok(())
     }
 }
