@@ -210,11 +210,9 @@ impl HorizonTracker {
         }
         if !self.partitions.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
             let former = self.former.iter().flatten().map(|(partition, _)| partition);
-            self.group.send(GroupRequest::FetchOffsets {
-                identity: None,
-                partitions: self.partitions.iter().chain(former).cloned().collect(),
-                require_stable: false,
-            });
+            self.group.send(GroupRequest::fetch_offsets(
+                self.partitions.iter().chain(former).cloned().collect(),
+            ));
         }
     }
 

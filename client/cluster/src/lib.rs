@@ -363,6 +363,17 @@ pub struct OffsetToCommit {
     /// Text that the broker stores with the offset.
     pub metadata: String,
 }
+
+impl OffsetToCommit {
+    #[doc(hidden)]
+    pub fn new(partition: TopicPartition, offset: i64, metadata: impl Into<String>) -> Self {
+        Self {
+            partition,
+            offset,
+            metadata: metadata.into(),
+        }
+    }
+}
 /// The identity under which offsets are committed. It is read for each commit and must not be cached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupIdentity {
@@ -374,13 +385,18 @@ pub struct GroupIdentity {
     pub member_epoch: i32,
 }
 impl GroupIdentity {
-    /// Returns the identity for committing offsets to a group without members.
-    pub fn non_member(group_id: &str) -> Self {
+    #[doc(hidden)]
+    pub fn new(group_id: &str, member_id: &str, member_epoch: i32) -> Self {
         Self {
             group_id: group_id.to_owned(),
-            member_id: String::new(),
-            member_epoch: -1,
+            member_id: member_id.to_owned(),
+            member_epoch,
         }
+    }
+
+    /// Returns the identity for committing offsets to a group without members.
+    pub fn non_member(group_id: &str) -> Self {
+        Self::new(group_id, "", -1)
     }
 
     /// The former name of [`non_member`](Self::non_member).
@@ -600,6 +616,18 @@ pub enum GroupRequest {
         /// The member's ID in the group.
         member_id: String,
     },
+}
+
+impl GroupRequest {
+    /// Requests committed offsets as a non-member, ignoring open transactions.
+    #[doc(hidden)]
+    pub fn fetch_offsets(partitions: Vec<TopicPartition>) -> Self {
+        Self::FetchOffsets {
+            identity: None,
+            partitions,
+            require_stable: false,
+        }
+    }
 }
 /// The response to a [`GroupRequest`].
 #[derive(Clone, Debug)]

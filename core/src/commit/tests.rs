@@ -12,11 +12,7 @@ use crate::cluster::{
 /// own commit, its state would reflect changelog records that were rolled back.
 #[test]
 fn equal_offsets_of_another_attempt_do_not_match() {
-    let offsets = vec![OffsetToCommit {
-        partition: TopicPartition::new("in", 1),
-        offset: 26,
-        metadata: "AgAAAAAAAAAF".into(),
-    }];
+    let offsets = vec![OffsetToCommit::new(TopicPartition::new("in", 1), 26, "AgAAAAAAAAAF")];
     let [own, other] = [7, 8].map(|signature| Attempt::new(offsets.clone()).signed(signature));
     assert!(own.matches_committed(own.offsets()));
     assert!(!own.matches_committed(other.offsets()));
@@ -99,20 +95,12 @@ impl CommitIo for Script {
             Some(e) => *e,
             None => Some(7),
         };
-        epoch.map(|member_epoch| GroupIdentity {
-            group_id: "app".into(),
-            member_id: "m".into(),
-            member_epoch,
-        })
+        epoch.map(|member_epoch| GroupIdentity::new("app", "m", member_epoch))
     }
 }
 
 fn offset(partition: i32, offset: i64) -> OffsetToCommit {
-    OffsetToCommit {
-        partition: TopicPartition::new("in", partition),
-        offset,
-        metadata: "AgAAAAAAAAAF".into(),
-    }
+    OffsetToCommit::new(TopicPartition::new("in", partition), offset, "AgAAAAAAAAAF")
 }
 
 fn machine(exactly_once: bool) -> CommitMachine {

@@ -186,11 +186,8 @@ impl Membership {
 
     /// Returns the current identity for commits, or `None` if not a member. Read it when building each commit.
     pub fn identity(&self) -> Option<GroupIdentity> {
-        (self.epoch > requests::JOIN).then(|| GroupIdentity {
-            group_id: self.config.group_id.clone(),
-            member_id: self.config.member_id.clone(),
-            member_epoch: self.epoch,
-        })
+        (self.epoch > requests::JOIN)
+            .then(|| GroupIdentity::new(&self.config.group_id, &self.config.member_id, self.epoch))
     }
 
     /// Returns the last reported group status.

@@ -90,11 +90,7 @@ fn transaction_with(
         assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
     }
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
-    let non_member = GroupIdentity {
-        group_id: "app".into(),
-        member_id: String::new(),
-        member_epoch: -1,
-    };
+    let non_member = GroupIdentity::non_member("app");
     let mut end = || {
         if commit {
             producer.poll_commit(&[], &non_member)
@@ -206,11 +202,7 @@ fn an_open_transaction_is_waited_for() {
             "its outcome is part of the state"
         );
     }
-    let non_member = GroupIdentity {
-        group_id: "app".into(),
-        member_id: String::new(),
-        member_epoch: -1,
-    };
+    let non_member = GroupIdentity::non_member("app");
     while matches!(p.poll_commit(&[], &non_member).unwrap(), Step::Pending) {}
     while task.step(consumer.as_mut(), 10).unwrap() != Progress::Done {}
     assert_eq!(rows(task.finish(consumer.as_mut()), &["a"]), [some("2")]);

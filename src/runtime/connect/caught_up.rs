@@ -174,11 +174,7 @@ impl CatchUp {
             None => (self.cluster).group(&format!("{}-progress", self.application_id), group, self.waker.clone())?,
         };
         let client = self.groups.entry(group.to_owned()).or_insert(client);
-        let request = client.send(GroupRequest::FetchOffsets {
-            identity: None,
-            partitions,
-            require_stable: false,
-        });
+        let request = client.send(GroupRequest::fetch_offsets(partitions));
         for _ in 0..REQUEST_LIMIT.div_duration_f32(POLL) as u32 {
             match client
                 .poll()

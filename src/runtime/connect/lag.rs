@@ -75,11 +75,7 @@ impl LagLimit {
         if now >= self.check_at && !is_awaited {
             self.check_at = now + INTERVAL;
             self.partitions = cx.admin.partitions(std::slice::from_ref(&self.topic), REQUEST_LIMIT)?;
-            self.request = Some(cx.group.send(GroupRequest::FetchOffsets {
-                identity: None,
-                partitions: self.partitions.clone(),
-                require_stable: false,
-            }));
+            self.request = Some(cx.group.send(GroupRequest::fetch_offsets(self.partitions.clone())));
         }
         Ok(())
     }

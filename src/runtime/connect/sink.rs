@@ -105,11 +105,9 @@ impl SinkWorker {
             _ if turn.is_stopping => self.stage = Stage::Backoff,
             Stage::Backoff if turn.now.elapsed < self.retry.at => {}
             Stage::Backoff => {
-                self.stage = Stage::Fetching(Some(cx.group.send(GroupRequest::FetchOffsets {
-                    identity: None,
-                    partitions: vec![self.partition.clone()],
-                    require_stable: false,
-                })));
+                self.stage = Stage::Fetching(Some(
+                    cx.group.send(GroupRequest::fetch_offsets(vec![self.partition.clone()])),
+                ));
                 return Ok(true);
             }
             Stage::Fetching(request) => {

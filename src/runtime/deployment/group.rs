@@ -167,11 +167,7 @@ impl Deployment {
         let Some((partition, (first, _))) = operator.bounds(source)?.into_iter().next() else {
             return Ok(());
         };
-        let offset = OffsetToCommit {
-            partition,
-            offset: first,
-            metadata: String::new(),
-        };
+        let offset = OffsetToCommit::new(partition, first, "");
         let committed = operator
             .groups
             .commit(&self.config.application_id, &[offset], REQUEST_LIMIT);

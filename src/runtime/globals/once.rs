@@ -178,11 +178,7 @@ fn send(letters: &[Letter], collector: &TaskCollector) -> Result<Vec<OffsetToCom
     for letter in letters {
         send_dead_letter(collector, letter.record()).map_err(|error| failed(&error.to_string()))?;
     }
-    let offset = |(partition, offset)| OffsetToCommit {
-        partition,
-        offset,
-        metadata: String::new(),
-    };
+    let offset = |(partition, offset)| OffsetToCommit::new(partition, offset, "");
     Ok(next_offsets(letters).into_iter().map(offset).collect())
 }
 

@@ -193,16 +193,8 @@ mod tests {
 
     #[test]
     fn commit_round_trips_in_each_version() {
-        let identity = GroupIdentity {
-            group_id: "g".into(),
-            member_id: "m".into(),
-            member_epoch: 3,
-        };
-        let offset = OffsetToCommit {
-            partition: at(1),
-            offset: 7,
-            metadata: "more".into(),
-        };
+        let identity = GroupIdentity::new("g", "m", 3);
+        let offset = OffsetToCommit::new(at(1), 7, "more");
         let request = commit_request(&identity, &[offset]);
         for version in VERSIONS.0..=VERSIONS.1 {
             assert_eq!(round_trip(&request, version), request, "{version}");
@@ -249,11 +241,7 @@ mod tests {
             let response = OffsetFetchResponse::default().with_topics(vec![topic.with_partitions(partitions)]);
             fetch_response(7, "g", round_trip(&response, 7))
         };
-        let expected = OffsetToCommit {
-            partition: at(0),
-            offset: 5,
-            metadata: "more".into(),
-        };
+        let expected = OffsetToCommit::new(at(0), 5, "more");
         assert_eq!(
             decode(vec![partition(0, 5, 0), partition(1, -1, 0)]).unwrap(),
             [expected]

@@ -80,11 +80,7 @@ fn partition() -> TopicPartition {
 }
 
 fn offsets() -> Vec<OffsetToCommit> {
-    vec![OffsetToCommit {
-        partition: partition(),
-        offset: 1,
-        metadata: String::new(),
-    }]
+    vec![OffsetToCommit::new(partition(), 1, "")]
 }
 
 fn group(cluster: &KafkaCluster) -> Box<dyn GroupClient> {

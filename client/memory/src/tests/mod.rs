@@ -119,11 +119,7 @@ fn send(producer: &mut dyn Producer, key: &str, value: Option<&str>, timestamp: 
 }
 
 fn no_member() -> GroupIdentity {
-    GroupIdentity {
-        group_id: "g".into(),
-        member_id: String::new(),
-        member_epoch: -1,
-    }
+    GroupIdentity::non_member("g")
 }
 
 #[test]

@@ -71,11 +71,7 @@ fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
         timeout_ms: 10_000,
     };
     let producer = cluster.apply(init).unwrap();
-    let offsets = [OffsetToCommit {
-        partition: partition(0),
-        offset: 5,
-        metadata: "m".into(),
-    }];
+    let offsets = [OffsetToCommit::new(partition(0), 5, "m")];
     let mut group = cluster.group("test", "g", world.wakes.clone()).unwrap();
     let mut fetch = |require_stable| {
         group.send(GroupRequest::FetchOffsets {

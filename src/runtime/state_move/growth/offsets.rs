@@ -97,11 +97,7 @@ impl Move<'_> {
                 let metadata = succession.metadata(old_name, lineage, &emitting).map_err(reject)?;
                 // A source that the old application has never read follows its reset policy.
                 if old_name != name || growth.rehashes || old.committed.keys().any(|p| *p.topic == **name) {
-                    offsets.push(OffsetToCommit {
-                        partition,
-                        offset,
-                        metadata,
-                    });
+                    offsets.push(OffsetToCommit::new(partition, offset, metadata));
                 }
             }
         }

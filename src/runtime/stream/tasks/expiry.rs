@@ -143,11 +143,7 @@ impl TaskManager {
             expiry.probe_at =
                 (now.elapsed + expiry.backoff).min(expiry.recommit_at.max(now.elapsed + Duration::from_secs(1)));
             if !partitions.is_empty() {
-                let request = GroupRequest::FetchOffsets {
-                    identity: None,
-                    partitions: partitions.into_iter().collect(),
-                    require_stable: false,
-                };
+                let request = GroupRequest::fetch_offsets(partitions.into_iter().collect());
                 expiry.probe = Some((self.offsets.send(request), recommits));
                 self.offsets.pump();
             }

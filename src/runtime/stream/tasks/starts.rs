@@ -39,11 +39,9 @@ impl TaskManager {
     /// A task's offsets are read before its topic IDs. If a topic was recreated in between, an offset without an ID would pass for
     /// one of the new topic. Brokers delete offsets with their topic, so an offset that still exists belongs to the ID.
     pub(super) fn confirm_offsets(&mut self, ticket: u64, task: TaskId, opened: OpenedTask) {
-        let request = self.offsets.send(GroupRequest::FetchOffsets {
-            identity: None,
-            partitions: opened.identified.unconfirmed.clone(),
-            require_stable: false,
-        });
+        let request = self
+            .offsets
+            .send(GroupRequest::fetch_offsets(opened.identified.unconfirmed.clone()));
         self.starts.confirming.push((ticket, task, opened, request));
     }
 

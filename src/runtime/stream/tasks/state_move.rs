@@ -115,11 +115,7 @@ impl TaskManager {
         } else if !wanted.is_empty() && now.elapsed >= self.peers.ask_at {
             wanted.sort();
             wanted.dedup();
-            let request = self.offsets.send(GroupRequest::FetchOffsets {
-                identity: None,
-                partitions: wanted.clone(),
-                require_stable: false,
-            });
+            let request = self.offsets.send(GroupRequest::fetch_offsets(wanted.clone()));
             (self.peers.request, self.peers.ask_at) = (Some((request, wanted)), now.elapsed + BACKOFF);
             self.offsets.pump();
         }

@@ -71,16 +71,8 @@ impl Harness {
     }
 
     fn commit(&mut self, offsets: usize) {
-        let offset = |partition| OffsetToCommit {
-            partition: TopicPartition::new("t", partition),
-            offset: 5,
-            metadata: String::new(),
-        };
-        let group = GroupIdentity {
-            group_id: "g".into(),
-            member_id: "m".into(),
-            member_epoch: 3,
-        };
+        let offset = |partition| OffsetToCommit::new(TopicPartition::new("t", partition), 5, "");
+        let group = GroupIdentity::new("g", "m", 3);
         let offsets: Vec<_> = (0..offsets as i32).map(offset).collect();
         self.transaction.commit(&offsets, &group);
     }

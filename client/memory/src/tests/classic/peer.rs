@@ -135,16 +135,8 @@ pub(super) const HEARTBEAT_OK: Polled = Some(Ok(ClassicResponse::Beaten));
 pub(super) const LEFT: Polled = Some(Ok(ClassicResponse::Left));
 
 pub(super) fn commit(world: &World, member_id: &str, generation: i32) -> (i32, i32) {
-    let identity = GroupIdentity {
-        group_id: "g".into(),
-        member_id: member_id.into(),
-        member_epoch: generation,
-    };
-    let offsets = vec![OffsetToCommit {
-        partition: partition(0),
-        offset: 5,
-        metadata: String::new(),
-    }];
+    let identity = GroupIdentity::new("g", member_id, generation);
+    let offsets = vec![OffsetToCommit::new(partition(0), 5, "")];
     let init = InitProducer {
         transactional_id: Some("id".into()),
         timeout_ms: 10_000,
