@@ -138,10 +138,7 @@ impl UpdaterParts {
 /// Parses a [`task_name`](crate::task::task_name).
 fn task_of(name: &str) -> Option<TaskId> {
     let (subtopology, partition) = name.split_once('_')?;
-    Some(TaskId {
-        subtopology: subtopology.parse().ok()?,
-        partition: partition.parse().ok()?,
-    })
+    Some(TaskId::new(subtopology.parse().ok()?, partition.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -151,10 +148,7 @@ mod tests {
     #[test]
     fn active_task_is_reported_only_by_its_member() {
         let positions = Positions::default();
-        let task = |partition| TaskId {
-            subtopology: 0,
-            partition,
-        };
+        let task = |partition| TaskId::new(0, partition);
         for partition in 0..3 {
             positions.set(task(partition), 10);
         }

@@ -79,10 +79,7 @@ impl UpdaterParts {
         task: TaskId,
         committed: &[OffsetToCommit],
     ) -> Result<Vec<SourceTable>> {
-        let partition_of = |topic: Arc<str>| TopicPartition {
-            topic,
-            partition: task.partition,
-        };
+        let partition_of = |topic: Arc<str>| TopicPartition::new(topic, task.partition);
         let mut tables = Vec::new();
         for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
             let topic = self.topology.source_table_topic(&store.spec.name);

@@ -472,6 +472,13 @@ pub struct TaskId {
     /// The partition number.
     pub partition: i32,
 }
+
+impl TaskId {
+    #[doc(hidden)]
+    pub fn new(subtopology: u32, partition: i32) -> Self {
+        Self { subtopology, partition }
+    }
+}
 /// The topics of a topology, as the group coordinator sees them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopologyDescription {
@@ -550,6 +557,17 @@ pub struct TaskLists {
     pub standby: Vec<TaskId>,
     /// Replicas that catch up before a task moves.
     pub warmup: Vec<TaskId>,
+}
+
+impl TaskLists {
+    /// Creates lists without standby and warm-up tasks.
+    #[doc(hidden)]
+    pub fn of_active(active: impl IntoIterator<Item = TaskId>) -> Self {
+        Self {
+            active: active.into_iter().collect(),
+            ..Self::default()
+        }
+    }
 }
 
 /// A StreamsGroupHeartbeat request. A field that is `None` is unchanged since the previous heartbeat.

@@ -3,30 +3,26 @@ use crate::cluster::{TaskId, TaskLists};
 
 /// Returns the sorted difference.
 pub(super) fn minus(a: &TaskLists, b: &TaskLists) -> TaskLists {
-    let role = |a: &[TaskId], b: &[TaskId]| {
+    combine(a, b, |a, b| {
         let b = sorted(b.to_vec());
-        sorted(
-            a.iter()
-                .filter(|task| b.binary_search(task).is_err())
-                .copied()
-                .collect(),
-        )
-    };
-    TaskLists {
-        active: role(&a.active, &b.active),
-        standby: role(&a.standby, &b.standby),
-        warmup: role(&a.warmup, &b.warmup),
-    }
+        a.iter()
+            .filter(|task| b.binary_search(task).is_err())
+            .copied()
+            .collect()
+    })
 }
 
 /// Returns the sorted union.
 pub(super) fn plus(a: &TaskLists, b: &TaskLists) -> TaskLists {
-    let role = |a: &[TaskId], b: &[TaskId]| sorted(a.iter().chain(b).copied().collect());
-    TaskLists {
+    combine(a, b, |a, b| [a, b].concat())
+}
+
+fn combine(a: &TaskLists, b: &TaskLists, role: impl Fn(&[TaskId], &[TaskId]) -> Vec<TaskId>) -> TaskLists {
+    normalized(TaskLists {
         active: role(&a.active, &b.active),
         standby: role(&a.standby, &b.standby),
         warmup: role(&a.warmup, &b.warmup),
-    }
+    })
 }
 
 /// Sorts the lists and removes duplicates.

@@ -258,10 +258,7 @@ impl Runner {
             }
         }
         let (parts, tasks) = self.counts.unwrap_or((0, 1));
-        let task_of = |part: usize| TaskId {
-            subtopology,
-            partition: (part % tasks) as i32,
-        };
+        let task_of = |part: usize| TaskId::new(subtopology, (part % tasks) as i32);
         let all = (0..parts).map(|part| (part, task_of(part)));
         Ok(all.filter(|(_, task)| active.contains(&task.partition)).collect())
     }

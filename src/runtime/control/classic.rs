@@ -523,10 +523,7 @@ impl Member {
         let changed = instructions.active.iter().filter(has_changed);
         let active: Vec<TaskId> = changed.map(|(task, _)| *task).collect();
         if !active.is_empty() {
-            self.joining.notify(ToThread::Revoke(TaskLists {
-                active,
-                ..TaskLists::default()
-            }));
+            self.joining.notify(ToThread::Revoke(TaskLists::of_active(active)));
         }
     }
 

@@ -100,10 +100,7 @@ pub(super) fn connect(maker: &GlobalMaker, transactional_id: Option<String>) -> 
     });
     let limits = SizeLimits::new(Box::new(|_| None), None);
     let output = Rc::new(b.with_dead_letter_topics(Output::new(producer, is_transactional, wait, limits)?));
-    let task = TaskId {
-        subtopology: 0,
-        partition: 0,
-    };
+    let task = TaskId::new(0, 0);
     let collector = TaskCollector::new(output.clone(), task, Vec::new(), Vec::new(), Stamper::default());
     Ok((output, collector))
 }

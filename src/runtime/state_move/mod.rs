@@ -200,10 +200,7 @@ impl Request<'_> {
         if stores.is_empty() {
             return Ok(());
         }
-        let name = task_name(TaskId {
-            subtopology: part.id,
-            partition: placement.0,
-        });
+        let name = task_name(TaskId::new(part.id, placement.0));
         let specs: Vec<_> = part.stores.iter().map(|store| store.spec.clone()).collect();
         let database = super::updater::open_database(self.engine, &name, &specs)?;
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))

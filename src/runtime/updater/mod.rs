@@ -408,10 +408,7 @@ impl UpdaterParts {
                 (None, Some(topic)) => (topic.full_name(&self.application_id), None),
                 (None, None) => continue,
             };
-            let partition = TopicPartition {
-                topic: topic.into(),
-                partition: task.partition,
-            };
+            let partition = TopicPartition::new(topic, task.partition);
             let logged = limit.is_none() && with_records.contains(&store.spec.name);
             wanted.push((StoreIndex(index as u32), partition, limit, logged));
         }

@@ -219,10 +219,7 @@ impl StateUpdater {
                 ));
             };
             if request.task.partition < *count {
-                let partition = TopicPartition {
-                    topic: name.as_str().into(),
-                    partition: request.task.partition,
-                };
+                let partition = TopicPartition::new(name.as_str(), request.task.partition);
                 partitions.push((source, partition));
             }
         }

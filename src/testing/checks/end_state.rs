@@ -268,10 +268,7 @@ fn stores_by_task(topology: &Topology) -> Vec<(u32, &Arc<str>, &StoreKind)> {
 fn known_task<'a>(plan: &'a Plan, task: &str) -> Check<(&'a Subtopology, TaskId)> {
     let found = plan.topology.subtopologies().iter().find_map(|s| {
         let partition = task.strip_prefix(&format!("{}_", s.id))?.parse().ok()?;
-        let id = TaskId {
-            subtopology: s.id,
-            partition,
-        };
+        let id = TaskId::new(s.id, partition);
         (task_name(id) == task).then_some((s, id))
     });
     found.ok_or_else(|| format!("the disk has a task {task} which the topology does not have"))

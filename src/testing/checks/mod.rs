@@ -338,10 +338,7 @@ pub(super) fn text(error: impl std::fmt::Display) -> String {
 }
 
 pub(super) fn at(topic: &Arc<str>, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: topic.clone(),
-        partition,
-    }
+    TopicPartition::new(topic.clone(), partition)
 }
 
 fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Consumer>> {

@@ -175,12 +175,7 @@ fn get_status(from: &mut Bytes) -> Decoded<(i8, String)> {
 
 pub(super) fn get_tasks(from: &mut Bytes) -> Decoded<Vec<TaskId>> {
     let subtopology = get_string(from)?.parse().map_err(|_| Malformed)?;
-    let tasks = get_array(from, |from| {
-        Ok(TaskId {
-            subtopology,
-            partition: get_i32(from)?,
-        })
-    })?;
+    let tasks = get_array(from, |from| Ok(TaskId::new(subtopology, get_i32(from)?)))?;
     skip_tags(from)?;
     Ok(tasks)
 }

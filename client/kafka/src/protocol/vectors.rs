@@ -87,10 +87,7 @@ fn active(subtopologies: &[u32]) -> TaskLists {
     let tasks = subtopologies
         .iter()
         .flat_map(|&subtopology| (0..4).map(move |partition| TaskId { subtopology, partition }));
-    TaskLists {
-        active: tasks.collect(),
-        ..TaskLists::default()
-    }
+    TaskLists::of_active(tasks)
 }
 
 fn plain(member_epoch: i32) -> HeartbeatRequest {
@@ -277,11 +274,7 @@ fn the_join_of_the_java_client() {
 
 #[test]
 fn tasks_are_grouped_by_subtopology_in_order() {
-    let task = |subtopology, partition| TaskId { subtopology, partition };
-    let owned = TaskLists {
-        active: vec![task(1, 0), task(0, 1), task(0, 0)],
-        ..TaskLists::default()
-    };
+    let owned = TaskLists::of_active([TaskId::new(1, 0), TaskId::new(0, 1), TaskId::new(0, 0)]);
     let mut body = bytes::BytesMut::new();
     encode_request(
         "g",

@@ -150,10 +150,7 @@ impl StreamsGroup {
         self.topology.subtopologies.iter().filter_map(move |s| {
             let repartitions = s.repartition_source_topics.iter().any(|t| *t.name == *partition.topic);
             let subtopology = s.id.parse().ok()?;
-            (repartitions || reads(&s.source_topics)).then_some(TaskId {
-                subtopology,
-                partition: partition.partition,
-            })
+            (repartitions || reads(&s.source_topics)).then_some(TaskId::new(subtopology, partition.partition))
         })
     }
 }

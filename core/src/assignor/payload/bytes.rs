@@ -70,10 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn task(&mut self) -> Result<TaskId> {
-        Ok(TaskId {
-            subtopology: self.i32()?.cast_unsigned(),
-            partition: self.i32()?,
-        })
+        Ok(TaskId::new(self.i32()?.cast_unsigned(), self.i32()?))
     }
 }
 

@@ -9,17 +9,7 @@ use crate::cluster::{
 };
 
 fn active(partitions: &[i32]) -> TaskLists {
-    let active = partitions
-        .iter()
-        .map(|&partition| TaskId {
-            subtopology: 0,
-            partition,
-        })
-        .collect();
-    TaskLists {
-        active,
-        ..TaskLists::default()
-    }
+    TaskLists::of_active(partitions.iter().map(|&partition| TaskId::new(0, partition)))
 }
 
 fn show_tasks(lists: &TaskLists) -> String {

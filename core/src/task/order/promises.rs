@@ -174,13 +174,7 @@ impl Task {
         Some(BlockedTask {
             task: self.name.clone(),
             topic: input.partition.topic.clone(),
-            writer: feeder.map(|s| {
-                task_name(TaskId {
-                    subtopology: s.id,
-                    partition: bound.writer.partition.into(),
-                })
-                .into()
-            }),
+            writer: feeder.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
             records: lane.inputs.iter().map(|n| self.inputs[*n].waiting()).sum(),
             lasting: now.saturating_sub(since),
         })

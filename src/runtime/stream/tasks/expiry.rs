@@ -82,10 +82,7 @@ impl Expiry {
         let mut all = BTreeSet::new();
         for (topic, (_, count)) in &self.covered {
             let numbers = (0..PROBED_PARTITIONS).chain(*count..count.saturating_add(PROBED_PARTITIONS));
-            all.extend(numbers.map(|partition| TopicPartition {
-                topic: topic.clone(),
-                partition,
-            }));
+            all.extend(numbers.map(|partition| TopicPartition::new(topic.clone(), partition)));
         }
         all
     }

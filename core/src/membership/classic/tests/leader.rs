@@ -9,14 +9,7 @@ use crate::{
 pub(super) type Tasks = BTreeSet<u8>;
 
 pub(super) fn lists(tasks: impl IntoIterator<Item = u8>) -> TaskLists {
-    let task = |partition: u8| TaskId {
-        subtopology: 0,
-        partition: partition.into(),
-    };
-    TaskLists {
-        active: tasks.into_iter().map(task).collect(),
-        ..TaskLists::default()
-    }
+    TaskLists::of_active(tasks.into_iter().map(|partition| TaskId::new(0, partition.into())))
 }
 
 pub(super) fn tasks(lists: &TaskLists) -> Tasks {
