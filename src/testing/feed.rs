@@ -41,10 +41,8 @@ impl Feed {
         aborts_per_mille: u32,
         random: &mut Random,
     ) -> Result<Self> {
-        let config = |transactional_id: Option<&str>| ProducerConfig {
-            client_id: "feed".into(),
-            transactional_id: transactional_id.map(str::to_owned),
-            transaction_timeout: std::time::Duration::from_secs(60),
+        let config = |transactional_id: Option<&str>| {
+            ProducerConfig::new("feed", transactional_id, std::time::Duration::from_secs(60))
         };
         let mut aborting = cluster.producer(&config(Some("feed-aborting")), Arc::new(NoopWaker))?;
         let _done: Step<()> = aborting.poll_init_transactions()?;

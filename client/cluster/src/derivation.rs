@@ -125,10 +125,7 @@ mod tests {
     use crate::TopicInfo;
 
     fn chain() -> TopologyDescription {
-        let topic = |name: &str| TopicInfo {
-            name: name.into(),
-            ..TopicInfo::default()
-        };
+        let topic = |name: &str| TopicInfo::new(name, 0, 0, &[]);
         let part = |id: &str, source: &[&str], repartition: Option<&str>, sink: &str| SubtopologyDescription {
             id: id.into(),
             source_topics: source.iter().map(|s| (*s).to_owned()).collect(),

@@ -165,6 +165,14 @@ pub struct ConsumerConfig {
     /// The visibility of transactional records.
     pub isolation: Isolation,
 }
+
+impl ConsumerConfig {
+    #[doc(hidden)]
+    pub fn new(client_id: impl Into<String>, isolation: Isolation) -> Self {
+        let client_id = client_id.into();
+        Self { client_id, isolation }
+    }
+}
 /// The settings of one producer.
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
@@ -174,6 +182,17 @@ pub struct ProducerConfig {
     pub transactional_id: Option<String>,
     /// The time after which the broker aborts an open transaction.
     pub transaction_timeout: Duration,
+}
+
+impl ProducerConfig {
+    #[doc(hidden)]
+    pub fn new(client_id: &str, transactional_id: Option<&str>, transaction_timeout: Duration) -> Self {
+        Self {
+            client_id: client_id.to_owned(),
+            transactional_id: transactional_id.map(str::to_owned),
+            transaction_timeout,
+        }
+    }
 }
 
 /// Creates the clients of a cluster. All threads share it.
@@ -344,6 +363,28 @@ pub struct ProducerRecord<'a> {
     pub timestamp: Option<i64>,
     /// The record headers.
     pub headers: Option<&'a millstream_record::Headers>,
+}
+
+impl<'a> ProducerRecord<'a> {
+    /// Creates a record without a timestamp or headers.
+    #[doc(hidden)]
+    #[inline]
+    pub fn new(topic: TopicHandle, partition: i32, key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Self {
+        Self {
+            topic,
+            partition,
+            key,
+            value,
+            timestamp: None,
+            headers: None,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn with_timestamp(self, timestamp: i64) -> Self {
+        let timestamp = Some(timestamp);
+        Self { timestamp, ..self }
+    }
 }
 /// The result of [`Producer::send`].
 pub enum Sent {
@@ -539,6 +580,19 @@ pub struct TopicInfo {
     pub replication_factor: i16,
     /// Topic settings, such as `cleanup.policy`.
     pub configs: Vec<(String, String)>,
+}
+
+impl TopicInfo {
+    #[doc(hidden)]
+    pub fn new(name: &str, partitions: i32, replication_factor: i16, configs: &[(&str, &str)]) -> Self {
+        let configs = configs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+        Self {
+            name: name.to_owned(),
+            partitions,
+            replication_factor,
+            configs: configs.collect(),
+        }
+    }
 }
 /// Topics that must have the same partition count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -179,15 +179,7 @@ impl MemoryCluster {
 
     /// Creates a topic, like `Admin::create_topics` but without a client.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
-        let info = TopicInfo {
-            name: name.to_owned(),
-            partitions,
-            replication_factor: -1,
-            configs: configs
-                .iter()
-                .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
-                .collect(),
-        };
+        let info = TopicInfo::new(name, partitions, -1, configs);
         self.with_broker(|broker| broker.topics.create(&info, broker.config.default_partitions))
     }
 

@@ -132,12 +132,7 @@ mod tests {
     use crate::cluster::{CopartitionGroup, SubtopologyDescription};
 
     fn topic(name: &str, configs: &[(&str, &str)]) -> TopicInfo {
-        TopicInfo {
-            name: name.into(),
-            partitions: 0,
-            replication_factor: -1,
-            configs: configs.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
-        }
+        TopicInfo::new(name, 0, -1, configs)
     }
 
     fn counting(changelog: TopicInfo, repartition: &str) -> TopologyDescription {

@@ -55,11 +55,7 @@ fn opened_with(backend: StoreBackend, logged_headers: LoggedHeaders) -> TaskData
 }
 
 fn producer(cluster: &MemoryCluster) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "p".into(),
-        transactional_id: Some("t".into()),
-        transaction_timeout: Duration::from_secs(10),
-    };
+    let config = ProducerConfig::new("p", Some("t"), Duration::from_secs(10));
     let mut producer = cluster.producer(&config, Arc::new(NoopWaker)).unwrap();
     while matches!(producer.poll_init_transactions().unwrap(), Step::Pending) {}
     producer
@@ -102,10 +98,7 @@ fn transaction_with(
 }
 
 fn consumer(cluster: &MemoryCluster) -> Box<dyn Consumer> {
-    let config = ConsumerConfig {
-        client_id: "c".into(),
-        isolation: Isolation::ReadCommitted,
-    };
+    let config = ConsumerConfig::new("c", Isolation::ReadCommitted);
     cluster.consumer(&config, Arc::new(NoopWaker)).unwrap()
 }
 
@@ -182,14 +175,7 @@ fn an_open_transaction_is_waited_for() {
     transaction(p.as_mut(), &[("a", Some("1"))], true);
     p.begin_transaction().unwrap();
     let topic = p.topic("app-store-changelog").unwrap();
-    let record = ProducerRecord {
-        topic,
-        partition: 0,
-        key: Some(b"a"),
-        value: Some(b"2"),
-        timestamp: Some(1),
-        headers: None,
-    };
+    let record = ProducerRecord::new(topic, 0, Some(b"a"), Some(b"2")).with_timestamp(1);
     p.send(&record).unwrap();
     while matches!(p.poll_flush().unwrap(), Step::Pending) {}
     let mut consumer = consumer(&cluster);

@@ -90,14 +90,7 @@ impl TaskCollector {
         let target = &self.sinks[sink];
         let topic = self.output.resolve(&target.resolved, &target.name)?;
         (0..topic.partitions).try_for_each(|partition| {
-            let record = ProducerRecord {
-                topic: topic.handle,
-                partition,
-                key: None,
-                value: Some(value),
-                timestamp: None,
-                headers: None,
-            };
+            let record = ProducerRecord::new(topic.handle, partition, None, Some(value));
             self.output.send(&target.name, &record)
         })
     }

@@ -145,14 +145,7 @@ mod tests {
     use super::*;
 
     fn record<'a>(key: &'a [u8], value: Option<&'a [u8]>) -> ProducerRecord<'a> {
-        ProducerRecord {
-            topic: TopicHandle(0),
-            partition: 0,
-            key: Some(key),
-            value,
-            timestamp: None,
-            headers: None,
-        }
+        ProducerRecord::new(TopicHandle(0), 0, Some(key), value)
     }
 
     fn bytes(held: &HeldRecords) -> Vec<u8> {

@@ -117,14 +117,7 @@ mod tests {
     use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
-        ProducerRecord {
-            topic: TopicHandle(0),
-            partition: 1,
-            key: None,
-            value: Some(value),
-            timestamp: Some(5),
-            headers: None,
-        }
+        ProducerRecord::new(TopicHandle(0), 1, None, Some(value)).with_timestamp(5)
     }
     fn refused(value: &[u8]) -> RefusedRecord {
         let partition = TopicPartition::new("out", 1);

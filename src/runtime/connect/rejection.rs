@@ -92,11 +92,7 @@ impl Rejection {
             let mut producer = match self.producer.take().or_else(|| cx.idle_producer.take()) {
                 Some(producer) => producer,
                 None => {
-                    let config = ProducerConfig {
-                        client_id: cx.client_id.clone(),
-                        transactional_id: None,
-                        transaction_timeout: cx.b.config.transaction_timeout,
-                    };
+                    let config = ProducerConfig::new(&cx.client_id, None, cx.b.config.transaction_timeout);
                     cx.b.cluster.producer(&config, cx.waker.clone())?
                 }
             };

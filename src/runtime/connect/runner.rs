@@ -74,10 +74,7 @@ impl Context {
         let consumer = match self.consumer.take() {
             Some(consumer) => consumer,
             None => {
-                let config = ConsumerConfig {
-                    client_id: self.client_id.clone(),
-                    isolation: Isolation::ReadCommitted,
-                };
+                let config = ConsumerConfig::new(self.client_id.clone(), Isolation::ReadCommitted);
                 self.b.consumer(&config, self.waker.clone())?
             }
         };

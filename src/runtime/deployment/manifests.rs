@@ -205,14 +205,8 @@ impl ManifestWriter {
         };
         producer.serve()?;
         if !self.is_sent {
-            let record = ProducerRecord {
-                topic: producer.topic(topic)?,
-                partition: 0,
-                key: Some(self.key.as_bytes()),
-                value: Some(self.value.as_bytes()),
-                timestamp: None,
-                headers: None,
-            };
+            let (key, value) = (self.key.as_bytes(), self.value.as_bytes());
+            let record = ProducerRecord::new(producer.topic(topic)?, 0, Some(key), Some(value));
             producer.partition_count(record.topic)?;
             self.is_sent = matches!(producer.send(&record)?, Sent::Queued);
         }
@@ -230,12 +224,8 @@ fn is_temporary(error: &cluster::ClusterError) -> bool {
 }
 
 fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster::Result<()> {
-    let topic = TopicInfo {
-        name: name.to_owned(),
-        partitions: 1,
-        replication_factor: config.replication_factor.unwrap_or(-1),
-        configs: vec![("cleanup.policy".to_owned(), "compact".to_owned())],
-    };
+    let replication_factor = config.replication_factor.unwrap_or(-1);
+    let topic = TopicInfo::new(name, 1, replication_factor, &[("cleanup.policy", "compact")]);
     create_topic(admin, topic)
 }
 

@@ -27,10 +27,7 @@ pub(in crate::runtime) struct Scan {
 impl Scan {
     pub(in crate::runtime) fn new(cluster: &dyn Cluster, application_id: &str, mut ranges: Ranges) -> Attempt<Self> {
         ranges.retain(|(_, range)| !range.is_empty());
-        let config = ConsumerConfig {
-            client_id: format!("{application_id}-start"),
-            isolation: Isolation::ReadCommitted,
-        };
+        let config = ConsumerConfig::new(format!("{application_id}-start"), Isolation::ReadCommitted);
         let open = || cluster.consumer_of(application_id, &config, Arc::new(ThreadWaker::default()));
         let mut consumer = (!ranges.is_empty()).then(open).transpose()?;
         if let Some(consumer) = &mut consumer {

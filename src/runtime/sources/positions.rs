@@ -14,12 +14,8 @@ pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: 
         ("segment.bytes", "52428800"),
         ("segment.ms", "3600000"),
     ];
-    let topic = TopicInfo {
-        name: HistoryPlan::positions_topic(&config.application_id),
-        partitions: 1,
-        replication_factor: config.replication_factor.unwrap_or(-1),
-        configs: configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-    };
+    let name = HistoryPlan::positions_topic(&config.application_id);
+    let topic = TopicInfo::new(&name, 1, config.replication_factor.unwrap_or(-1), &configs);
     create_topic(admin, topic)
 }
 

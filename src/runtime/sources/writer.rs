@@ -159,14 +159,10 @@ impl SourceWriter {
         while *sent <= batch.len() {
             let outcome = match batch.get(*sent) {
                 Some(record) => record.send(self.producer.as_mut(), topic),
-                None => self.producer.send(&ProducerRecord {
-                    topic: positions,
-                    partition: 0,
-                    key: Some(self.source.as_bytes()),
-                    value: Some(position),
-                    timestamp: None,
-                    headers: None,
-                }),
+                None => {
+                    let record = ProducerRecord::new(positions, 0, Some(self.source.as_bytes()), Some(position));
+                    self.producer.send(&record)
+                }
             };
             if let Sent::Full = outcome.map_err(|error| refused(error, &self.topic))? {
                 self.producer.serve()?;

@@ -89,10 +89,7 @@ impl Reader<'_> {
             return Ok(());
         }
         let (waker, group) = (Arc::new(ThreadWaker::default()), &self.config.application_id);
-        let config = ConsumerConfig {
-            client_id: self.client_id(),
-            isolation: self.config.isolation(),
-        };
+        let config = ConsumerConfig::new(self.client_id(), self.config.isolation());
         let mut consumer = self.cluster.consumer_of(group, &config, waker.clone())?;
         for (partition, range) in open.iter().map(|index| &ranges[*index]) {
             consumer.assign(partition, StartOffset::At(range.start)).map_err(soft)?;

@@ -342,10 +342,7 @@ pub(super) fn at(topic: &Arc<str>, partition: i32) -> TopicPartition {
 }
 
 fn consumer(cluster: &MemoryCluster, isolation: Isolation) -> Check<Box<dyn Consumer>> {
-    let config = ConsumerConfig {
-        client_id: "checker".into(),
-        isolation,
-    };
+    let config = ConsumerConfig::new("checker", isolation);
     cluster.consumer(&config, Arc::new(NoopWaker)).map_err(text)
 }
 

@@ -195,11 +195,7 @@ fn fence_producer(world: &mut World, cluster: &MemoryCluster) {
         .filter(|id| !id.starts_with("feed"))
         .collect();
     let Some(id) = world.random.pick(&ids) else { return };
-    let config = ProducerConfig {
-        client_id: "stranger".into(),
-        transactional_id: Some(id.clone()),
-        transaction_timeout: Duration::from_secs(60),
-    };
+    let config = ProducerConfig::new("stranger", Some(id), Duration::from_secs(60));
     let taken = cluster
         .producer(&config, Arc::new(NoopWaker))
         .and_then(|mut producer| producer.poll_init_transactions());

@@ -112,16 +112,7 @@ fn join(subtopologies: Vec<SubtopologyDescription>) -> HeartbeatRequest {
 }
 
 fn topic(name: &str, replication_factor: i16, configs: &[(&str, &str)]) -> TopicInfo {
-    let configs = configs
-        .iter()
-        .map(|&(name, value)| (name.into(), value.into()))
-        .collect();
-    TopicInfo {
-        name: name.into(),
-        partitions: 0,
-        replication_factor,
-        configs,
-    }
+    TopicInfo::new(name, 0, replication_factor, configs)
 }
 
 fn source(id: &str, topic: &str, sink: Option<&str>) -> SubtopologyDescription {

@@ -186,10 +186,7 @@ mod tests {
             ("socket.keepalive.enable", "true"),
         ]))
         .expect("legal");
-        let config = ConsumerConfig {
-            client_id: "c".into(),
-            isolation: Isolation::ReadCommitted,
-        };
+        let config = ConsumerConfig::new("c", Isolation::ReadCommitted);
         let settings = consumer("b", "g", &config, &properties);
         let last = |name: &str| settings.iter().rev().find(|(n, _)| n == name).map(|(_, v)| v.as_str());
         assert_eq!(last("fetch.wait.max.ms"), Some("10"));

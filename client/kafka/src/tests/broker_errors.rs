@@ -118,14 +118,7 @@ fn the_records_of_a_short_transaction_wait_for_its_offsets() {
         let topic = producer.topic("t").unwrap();
         finish(|| producer.poll_init_transactions()).unwrap();
         producer.begin_transaction().unwrap();
-        let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key: None,
-            value: None,
-            timestamp: Some(1),
-            headers: None,
-        };
+        let record = ProducerRecord::new(topic, 0, None, None).with_timestamp(1);
         assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
         if finish(|| producer.poll_commit(&offsets(), &GroupIdentity::non_member("g"))).is_err() {
             finish(|| producer.poll_abort()).unwrap();

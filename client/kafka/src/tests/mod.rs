@@ -50,11 +50,7 @@ fn finish(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {
 }
 
 fn producer(cluster: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn Producer> {
-    let config = ProducerConfig {
-        client_id: "c".into(),
-        transactional_id: transactional_id.map(str::to_owned),
-        transaction_timeout: Duration::from_secs(60),
-    };
+    let config = ProducerConfig::new("c", transactional_id, Duration::from_secs(60));
     cluster.producer(&config, Arc::new(NoWaker)).unwrap()
 }
 
@@ -62,14 +58,7 @@ fn producer(cluster: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn P
 fn write(producer: &mut dyn Producer, records: i32) -> Result<()> {
     let topic = producer.topic("t")?;
     for number in 0..records {
-        let record = ProducerRecord {
-            topic,
-            partition: number % mock::PARTITIONS,
-            key: None,
-            value: Some(&[0; 1_000]),
-            timestamp: Some(1),
-            headers: None,
-        };
+        let record = ProducerRecord::new(topic, number % mock::PARTITIONS, None, Some(&[0; 1_000])).with_timestamp(1);
         assert!(matches!(producer.send(&record)?, Sent::Queued));
     }
     finish(|| producer.poll_flush())

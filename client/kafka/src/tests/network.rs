@@ -13,10 +13,7 @@ const SHORT_TIMEOUT: (&str, &str) = ("request.timeout.ms", "1500");
 fn topics_are_created_and_deleted_at_the_controller_wherever_it_moves() {
     let mock = Mock::start(1);
     let mut admin = mock.connect(&[0, 1], &[]).admin("c").unwrap();
-    let topic = TopicInfo {
-        name: "t".into(),
-        ..TopicInfo::default()
-    };
+    let topic = TopicInfo::new("t", 0, 0, &[]);
     mock.inject(ApiKey::CreateTopics, Fault::Code(41));
     admin.create_topics(&[topic], LIMIT).unwrap();
     for controller in [1, 0] {

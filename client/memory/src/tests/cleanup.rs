@@ -98,14 +98,7 @@ fn compacted_topic_rejects_null_keys() {
     let world = World::with_topic(1, &[("cleanup.policy", "compact")]);
     let mut producer = world.producer(None);
     let topic = producer.topic("t").unwrap();
-    let record = millstream_cluster::ProducerRecord {
-        topic,
-        partition: 0,
-        key: None,
-        value: Some(b"v"),
-        timestamp: None,
-        headers: None,
-    };
+    let record = millstream_cluster::ProducerRecord::new(topic, 0, None, Some(b"v"));
     producer.send(&record).unwrap();
     let error = producer.serve().unwrap_err();
     assert_eq!(error.code, 87);

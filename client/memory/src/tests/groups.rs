@@ -78,12 +78,7 @@ impl Member {
 
 /// Builds a topology that reads topic `t`, with a changelog `s` if it is stateful.
 pub(super) fn topology(stateful: bool, configs: &[(&str, &str)]) -> TopologyDescription {
-    let changelog = TopicInfo {
-        name: "s".into(),
-        partitions: 0,
-        replication_factor: -1,
-        configs: configs.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect(),
-    };
+    let changelog = TopicInfo::new("s", 0, -1, configs);
     TopologyDescription {
         subtopologies: vec![SubtopologyDescription {
             id: "0".into(),

@@ -53,11 +53,7 @@ impl World {
     }
 
     fn producer(&self, id: Option<&str>) -> Box<dyn Producer> {
-        let config = ProducerConfig {
-            client_id: "test".into(),
-            transactional_id: id.map(str::to_owned),
-            transaction_timeout: Duration::from_secs(10),
-        };
+        let config = ProducerConfig::new("test", id, Duration::from_secs(10));
         let mut producer = self.cluster.producer(&config, self.wakes.clone()).unwrap();
         if id.is_some() {
             assert!(matches!(producer.poll_init_transactions(), Ok(Step::Done(()))));
@@ -66,10 +62,7 @@ impl World {
     }
 
     fn consumer(&self, isolation: Isolation) -> Box<dyn Consumer> {
-        let config = ConsumerConfig {
-            client_id: "test".into(),
-            isolation,
-        };
+        let config = ConsumerConfig::new("test", isolation);
         let mut consumer = self.cluster.consumer(&config, self.wakes.clone()).unwrap();
         consumer.assign(&partition(0), StartOffset::Earliest).unwrap();
         consumer
@@ -107,14 +100,8 @@ fn drain(consumer: &mut dyn Consumer) -> Vec<(i64, String, Option<String>)> {
 
 fn send(producer: &mut dyn Producer, key: &str, value: Option<&str>, timestamp: i64) {
     let topic = producer.topic("t").unwrap();
-    let record = ProducerRecord {
-        topic,
-        partition: 0,
-        key: Some(key.as_bytes()),
-        value: value.map(str::as_bytes),
-        timestamp: Some(timestamp),
-        headers: None,
-    };
+    let record =
+        ProducerRecord::new(topic, 0, Some(key.as_bytes()), value.map(str::as_bytes)).with_timestamp(timestamp);
     producer.send(&record).unwrap();
 }
 

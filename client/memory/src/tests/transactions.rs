@@ -139,14 +139,8 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     let produce = |producer_epoch: i16, sequence: i32| {
         let mut batch = Batch::with_capacity(0, 0);
         for value in [b"a", b"b"] {
-            let record = millstream_cluster::ProducerRecord {
-                topic: millstream_cluster::TopicHandle(0),
-                partition: 0,
-                key: None,
-                value: Some(value),
-                timestamp: None,
-                headers: None,
-            };
+            let record =
+                millstream_cluster::ProducerRecord::new(millstream_cluster::TopicHandle(0), 0, None, Some(value));
             batch.push(&record, 0);
         }
         let stamp = Stamp {

@@ -128,14 +128,7 @@ impl World {
         let partition = self.rng.below(PARTITIONS as u64) as i32;
         let mut value = number.to_be_bytes().to_vec();
         value.resize(8 + self.rng.below(120) as usize, 0);
-        let record = ProducerRecord {
-            topic: TopicHandle(0),
-            partition,
-            key: None,
-            value: Some(&value),
-            timestamp: None,
-            headers: None,
-        };
+        let record = ProducerRecord::new(TopicHandle(0), partition, None, Some(&value));
         match self.accumulator.push(&record, 1) {
             Pushed::Taken | Pushed::BatchReady => self.pushed[partition as usize].push(number),
             Pushed::Full => {}
