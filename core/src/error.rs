@@ -394,12 +394,11 @@ mod tests {
         assert_ne!(advice(StateError::ReadOnlyStore { store: "s".into() }), disk);
         assert_ne!(advice(StateError::MalformedRow { store: "s".into() }), disk);
         assert_ne!(advice(StateError::Changelog("x".into())), disk);
-        let truncated = Error::from(ClusterError {
-            class: ErrorClass::Corrupted,
-            code: ClusterError::LOG_TRUNCATED,
-            message: "x".into(),
-            partition: None,
-        });
+        let truncated = Error::from(ClusterError::new(
+            ErrorClass::Corrupted,
+            ClusterError::LOG_TRUNCATED,
+            "x",
+        ));
         assert_ne!(truncated.advice(), disk);
     }
 

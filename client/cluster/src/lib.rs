@@ -133,6 +133,13 @@ impl ClusterError {
         Self { class, ..self }
     }
 
+    /// Names the partition that the error concerns.
+    #[doc(hidden)]
+    pub fn at(self, partition: TopicPartition) -> Self {
+        let partition = Some(partition);
+        Self { partition, ..self }
+    }
+
     /// Code of a `Corrupted` fetch: the position is outside the log.
     pub const OFFSET_OUT_OF_RANGE: i32 = codes::OFFSET_OUT_OF_RANGE;
     /// Code of a `Corrupted` fetch: the topic's ID has changed since the partition was assigned (INCONSISTENT_TOPIC_ID).

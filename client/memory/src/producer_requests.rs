@@ -100,10 +100,7 @@ impl Request for Produce {
         }
         let base_offset = log
             .append(Some(self.stamp), self.transactional, self.batch)
-            .map_err(|mut error| {
-                error.partition = Some(self.partition.clone());
-                error
-            })?;
+            .map_err(|error| error.at(self.partition.clone()))?;
         broker.grown(&self.partition, !self.transactional);
         Ok(base_offset)
     }

@@ -85,12 +85,8 @@ impl Rejections {
         if !refused.certain {
             return Verdict::Suspect;
         }
-        Verdict::Refused(ClusterError {
-            class: ErrorClass::Refused,
-            code: 0,
-            message: refused.message.clone(),
-            partition: Some(TopicPartition::new(topic.clone(), record.partition)),
-        })
+        let error = ClusterError::new(ErrorClass::Refused, 0, refused.message.clone());
+        Verdict::Refused(error.at(TopicPartition::new(topic.clone(), record.partition)))
     }
 
     /// Clears a suspect record that the broker accepted when it was sent alone.

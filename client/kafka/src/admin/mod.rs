@@ -204,25 +204,15 @@ pub(crate) fn by_leader(
             .partitions
             .iter()
             .find(|partition| partition.partition_index == wanted.partition);
+        let failed = |code: i32, what: &str| {
+            let error = broker_error(Call::DescribeTopics, code, what, None);
+            with_partition(error, &wanted.topic, wanted.partition)
+        };
         let leader = match (i32::from(topic.error_code), found) {
             (0 | LEADER_NOT_AVAILABLE, Some(found)) if found.leader_id.0 >= 0 => found.leader_id.0,
-            (0 | LEADER_NOT_AVAILABLE, Some(_)) => {
-                let error = broker_error(Call::DescribeTopics, LEADER_NOT_AVAILABLE, "no leader", None);
-                return Err(with_partition(error, &wanted.topic, wanted.partition));
-            }
-            (0, None) => {
-                let error = broker_error(
-                    Call::DescribeTopics,
-                    UNKNOWN_TOPIC_OR_PARTITION,
-                    "no such partition",
-                    None,
-                );
-                return Err(with_partition(error, &wanted.topic, wanted.partition));
-            }
-            (code, _) => {
-                let error = broker_error(Call::DescribeTopics, code, "finding the leader", None);
-                return Err(with_partition(error, &wanted.topic, wanted.partition));
-            }
+            (0 | LEADER_NOT_AVAILABLE, Some(_)) => return Err(failed(LEADER_NOT_AVAILABLE, "no leader")),
+            (0, None) => return Err(failed(UNKNOWN_TOPIC_OR_PARTITION, "no such partition")),
+            (code, _) => return Err(failed(code, "finding the leader")),
         };
         leaders
             .entry(leader)

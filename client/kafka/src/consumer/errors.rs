@@ -39,12 +39,7 @@ pub(super) fn describe(api: &str, code: impl Into<ErrorCode>) -> String {
 }
 
 fn error(class: ErrorClass, code: i32, message: String, partition: &TopicPartition) -> ClusterError {
-    ClusterError {
-        class,
-        code,
-        message,
-        partition: Some(partition.clone()),
-    }
+    ClusterError::new(class, code, message).at(partition.clone())
 }
 
 fn label(partition: &TopicPartition) -> String {

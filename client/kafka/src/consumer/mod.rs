@@ -137,12 +137,7 @@ impl Consumer for NativeConsumer {
                 "{}-{} is not assigned to this consumer",
                 partition.topic, partition.partition
             );
-            return Err(ClusterError {
-                class: ErrorClass::Fatal,
-                code: 42,
-                message,
-                partition: Some(partition.clone()),
-            });
+            return Err(ClusterError::new(ErrorClass::Fatal, 42, message).at(partition.clone()));
         }
         self.start(partition, Next::At(offset));
         Ok(())

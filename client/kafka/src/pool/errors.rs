@@ -106,8 +106,7 @@ pub(crate) fn broker_error(call: Call, code: impl Into<ErrorCode>, what: &str, d
 
 pub(crate) fn with_partition(mut error: ClusterError, topic: &str, partition: i32) -> ClusterError {
     error.message = format!("{} for {topic}-{partition}", error.message);
-    error.partition = Some(TopicPartition::new(topic, partition));
-    error
+    error.at(TopicPartition::new(topic, partition))
 }
 
 /// Builds the error for a broker on which streams groups are unsupported or disabled.

@@ -63,11 +63,7 @@ impl Log {
             .as_ref()
             .filter(|(_, since)| since.elapsed() >= PROPAGATION)
         {
-            return Err(ClusterError {
-                class: ErrorClass::Fatal,
-                partition: Some(key.clone()),
-                ..error.clone()
-            });
+            return Err(error.clone().of_class(ErrorClass::Fatal).at(key.clone()));
         }
         if self.confirmed < generation.max(self.assigned) || self.epoch_to_validate.is_some() {
             return Ok(false);

@@ -169,10 +169,7 @@ impl Output {
         // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
         // everything since the last commit.
         let resolved = self.noting(found.map_err(|e| match e.class {
-            ErrorClass::Retry | ErrorClass::Unknown => ClusterError {
-                class: ErrorClass::AbortTransaction,
-                ..e
-            },
+            ErrorClass::Retry | ErrorClass::Unknown => e.of_class(ErrorClass::AbortTransaction),
             _ => e,
         }))?;
         cache.set(Some(resolved));

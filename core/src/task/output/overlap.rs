@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 
 use super::{Output, stopped};
 use crate::{
-    cluster::{ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
+    cluster::{ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
     mutants::{Mutant, is_injected},
     state::Admission,
     task::held_changes::HeldRecords,
@@ -149,10 +149,7 @@ impl Output {
         self.overlap.records.replace(records);
         // Processing has passed these records, so a handler can see a rejection only when their input is processed again.
         self.noting(sent.map_err(|error| match error.class {
-            ErrorClass::Refused | ErrorClass::Retry => ClusterError {
-                class: ErrorClass::AbortTransaction,
-                ..error
-            },
+            ErrorClass::Refused | ErrorClass::Retry => error.of_class(ErrorClass::AbortTransaction),
             _ => error,
         }))
     }

@@ -103,12 +103,9 @@ fn check(
         },
         (Resume::Reassign, _) => {}
         (Resume::Wait, _) => {
-            return Ok(Err(ClusterError {
-                class: ErrorClass::Retry,
-                code: UNKNOWN_TOPIC_OR_PARTITION,
-                message: "the broker still serves the topic that was deleted".into(),
-                partition: Some(partition.clone()),
-            }));
+            let message = "the broker still serves the topic that was deleted";
+            let error = ClusterError::new(ErrorClass::Retry, UNKNOWN_TOPIC_OR_PARTITION, message);
+            return Ok(Err(error.at(partition.clone())));
         }
     }
     task.fetch_again(input);

@@ -112,10 +112,7 @@ impl Script {
 }
 
 fn fatal() -> ClusterError {
-    ClusterError {
-        class: ErrorClass::Fatal,
-        ..error_of(29)
-    }
+    error_of(29).of_class(ErrorClass::Fatal)
 }
 
 #[test]
