@@ -10,16 +10,9 @@ use super::{
     simulator::{Input, Plan},
 };
 use crate::{
-    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Result, Step, Waker, memory::MemoryCluster},
+    cluster::{Cluster, NoopWaker, Producer, ProducerConfig, ProducerRecord, Result, Step, memory::MemoryCluster},
     task::partition_of,
 };
-
-/// A waker for clients that never wait.
-pub(super) struct NoopWaker;
-
-impl Waker for NoopWaker {
-    fn wake(&self) {}
-}
 
 pub(super) struct Feed {
     plain: Box<dyn Producer>,

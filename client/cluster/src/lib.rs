@@ -81,6 +81,14 @@ pub trait Waker: Send + Sync {
     fn wake(&self);
 }
 
+/// A waker for clients that never wait.
+#[doc(hidden)]
+pub struct NoopWaker;
+
+impl Waker for NoopWaker {
+    fn wake(&self) {}
+}
+
 /// Classifies a failure by the caller's next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -7,8 +7,8 @@ use millstream_memory::MemoryCluster;
 use super::*;
 use crate::{
     cluster::{
-        Cluster, Consumer, ConsumerConfig, GroupIdentity, Isolation, Producer, ProducerConfig, ProducerRecord, Sent,
-        Step, TopicPartition, Waker,
+        Cluster, Consumer, ConsumerConfig, GroupIdentity, Isolation, NoopWaker, Producer, ProducerConfig,
+        ProducerRecord, Sent, Step, TopicPartition,
     },
     error::ErrorKind,
     state::{
@@ -16,11 +16,6 @@ use crate::{
         TaskState,
     },
 };
-
-struct NoopWaker;
-impl Waker for NoopWaker {
-    fn wake(&self) {}
-}
 
 const STORE: StoreIndex = StoreIndex(0);
 

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::{
         CloseOptions, KafkaStreams,
-        cluster::{Cluster, GroupRequest, HeartbeatRequest, TaskLists, Waker, memory::MemoryCluster},
+        cluster::{Cluster, GroupRequest, HeartbeatRequest, NoopWaker, TaskLists, memory::MemoryCluster},
         config::StreamsConfig,
         dsl::prelude::*,
         runtime::topology::describe,
@@ -132,11 +132,6 @@ mod tests {
         let app = KafkaStreams::builder("app").state_dir(dir.path());
         let app = app.start_on(cluster, topology).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
-    }
-
-    struct NoopWaker;
-    impl Waker for NoopWaker {
-        fn wake(&self) {}
     }
 
     #[test]

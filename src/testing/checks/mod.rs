@@ -10,7 +10,6 @@ use std::{
 };
 
 use super::{
-    feed::NoopWaker,
     observation::Observation,
     report::SeenRecord,
     simulator::{Plan, Watch},
@@ -18,7 +17,7 @@ use super::{
 };
 use crate::{
     cluster::{
-        Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition,
+        Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, NoopWaker, StartOffset, TopicPartition,
         memory::MemoryCluster,
     },
     dsl::engine::TopicRef,

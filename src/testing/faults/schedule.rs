@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use super::Faults;
-use crate::cluster::{Cluster, ProducerConfig, memory::MemoryCluster};
+use crate::cluster::{Cluster, NoopWaker, ProducerConfig, memory::MemoryCluster};
 use crate::testing::{
-    feed::NoopWaker,
     instance::{Instance, Life},
     random::Random,
     world::World,

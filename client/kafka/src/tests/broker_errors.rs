@@ -57,7 +57,7 @@ fn group_requests_can_be_retried_after_an_unknown_server_error() {
         commit(&mut *group).unwrap();
     }
     let (_, cluster) = with_fault(ApiKey::Heartbeat, Fault::Code(-1));
-    let mut member = cluster.classic_member("c", "g", Arc::new(NoWaker)).unwrap();
+    let mut member = cluster.classic_member("c", "g", Arc::new(NoopWaker)).unwrap();
     member.send(ClassicRequest::Beat(ClassicIdentity::default()));
     assert_eq!(wait(|| member.poll()).unwrap_err().class, ErrorClass::Retry);
 }

@@ -11,18 +11,13 @@ use std::{
 };
 
 use millstream_cluster::{
-    Cluster, GroupClient, GroupIdentity, GroupRequest, OffsetToCommit, Producer, ProducerConfig, ProducerRecord,
-    Result, Sent, Step, TopicPartition, Waker,
+    Cluster, GroupClient, GroupIdentity, GroupRequest, NoopWaker, OffsetToCommit, Producer, ProducerConfig,
+    ProducerRecord, Result, Sent, Step, TopicPartition,
 };
 
 use crate::cluster::KafkaCluster;
 
 const LIMIT: Duration = Duration::from_secs(20);
-
-struct NoWaker;
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
 
 fn owned(properties: &[(&str, &str)]) -> Vec<(String, String)> {
     properties
@@ -51,7 +46,7 @@ fn finish(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {
 
 fn producer(cluster: &KafkaCluster, transactional_id: Option<&str>) -> Box<dyn Producer> {
     let config = ProducerConfig::new("c", transactional_id, Duration::from_secs(60));
-    cluster.producer(&config, Arc::new(NoWaker)).unwrap()
+    cluster.producer(&config, Arc::new(NoopWaker)).unwrap()
 }
 
 /// Writes records of 1,000 bytes to the partitions of topic `t` in turn, and flushes them.
@@ -73,7 +68,7 @@ fn offsets() -> Vec<OffsetToCommit> {
 }
 
 fn group(cluster: &KafkaCluster) -> Box<dyn GroupClient> {
-    cluster.group("c", "g", Arc::new(NoWaker)).unwrap()
+    cluster.group("c", "g", Arc::new(NoopWaker)).unwrap()
 }
 
 fn commit(group: &mut dyn GroupClient) -> Result<()> {

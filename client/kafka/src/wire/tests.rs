@@ -17,17 +17,12 @@ use kafka_protocol::{
     protocol::{Encodable, StrBytes},
 };
 use millstream_cluster::{
-    ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, Result, Waker,
+    ClassicMember, ErrorClass, GroupClient, GroupRequest, GroupResponse, HeartbeatRequest, NoopWaker, Result,
     classic::{ClassicIdentity, ClassicRequest, ClassicResponse, JoinGroup},
     codes::{LOST, NOT_SENT},
 };
 
 use super::{WireClient, WireConfig};
-
-struct NoWaker;
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
 
 /// Starts a broker and returns its port. It offers `apis` in versions 0 to 9, coordinates every group, accepts
 /// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request.
@@ -94,7 +89,7 @@ fn client(port: u16) -> WireClient {
 }
 
 fn group(port: u16) -> impl GroupClient {
-    client(port).group("c", "g", Arc::new(NoWaker))
+    client(port).group("c", "g", Arc::new(NoopWaker))
 }
 
 /// Polls until there is a result.
@@ -160,7 +155,7 @@ fn leave_cancels_a_pending_join() {
             ..JoinGroup::default()
         })
     };
-    let mut member = client(broker(&[10, 11, 13, 18], false)).classic_member("c", "g", Arc::new(NoWaker));
+    let mut member = client(broker(&[10, 11, 13, 18], false)).classic_member("c", "g", Arc::new(NoopWaker));
     member.send(join());
     std::thread::sleep(Duration::from_millis(100));
     assert!(member.poll().is_none());
@@ -172,7 +167,7 @@ fn leave_cancels_a_pending_join() {
     assert!(member.poll().is_none());
 
     // This broker closes the connection on a heartbeat.
-    let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(NoWaker));
+    let mut member = client(broker(&[10, 12, 18], false)).classic_member("c", "g", Arc::new(NoopWaker));
     for _ in 0..2 {
         member.send(ClassicRequest::Beat(identity.clone()));
         let error = wait(|| member.poll()).expect_err("hangs up");
