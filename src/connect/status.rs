@@ -55,6 +55,13 @@ pub(crate) struct StatusKey {
     pub(crate) part: String,
 }
 
+impl StatusKey {
+    pub(crate) fn new(role: Role, name: &str, part: impl ToString) -> Self {
+        let (name, part) = (name.to_owned(), part.to_string());
+        Self { role, name, part }
+    }
+}
+
 impl fmt::Display for StatusKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unit = if self.role == Role::Source {

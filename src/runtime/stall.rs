@@ -41,6 +41,16 @@ const CONNECTOR: &str = "a source or sink";
 const DISK: &str = "flushes or compactions of its stores";
 
 impl Stall {
+    fn new(lasting: Duration, waits_for: &'static str) -> Self {
+        Self {
+            lasting,
+            waits_for,
+            unreadable: Vec::new(),
+            holdups: Vec::new(),
+            connector: None,
+        }
+    }
+
     /// Combines stalled commits, if there are any, with the partitions that have been unreadable for too long.
     pub(crate) fn of(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
         unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
@@ -50,11 +60,8 @@ impl Stall {
             None => (unreadable.first()?.lasting, PARTITION),
         };
         Some(Self {
-            lasting,
-            waits_for,
             unreadable,
-            holdups: Vec::new(),
-            connector: None,
+            ..Self::new(lasting, waits_for)
         })
     }
 
@@ -62,30 +69,14 @@ impl Stall {
     pub(crate) fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
         blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
         blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
-        Some(match other {
-            Some(other) => Self {
-                holdups: blocked,
-                ..other
-            },
-            None => Self {
-                lasting: blocked.first()?.lasting,
-                waits_for: WRITER,
-                unreadable: Vec::new(),
-                holdups: blocked,
-                connector: None,
-            },
-        })
+        let mut stall = other.or_else(|| Some(Self::new(blocked.first()?.lasting, WRITER)))?;
+        stall.holdups = blocked;
+        Some(stall)
     }
 
     /// Reports a task that has been paused for too long.
     pub(crate) fn of_pause(lasting: Duration) -> Option<Self> {
-        (lasting > STALL_THRESHOLD).then(|| Self {
-            lasting,
-            waits_for: DISK,
-            unreadable: Vec::new(),
-            holdups: Vec::new(),
-            connector: None,
-        })
+        (lasting > STALL_THRESHOLD).then(|| Self::new(lasting, DISK))
     }
 
     /// Adds a source or sink without progress.
@@ -93,13 +84,7 @@ impl Stall {
         let Some((lasting, text)) = statuses.stall(now, STALL_THRESHOLD) else {
             return other;
         };
-        let mut stall = other.unwrap_or(Self {
-            lasting,
-            waits_for: CONNECTOR,
-            unreadable: Vec::new(),
-            holdups: Vec::new(),
-            connector: None,
-        });
+        let mut stall = other.unwrap_or(Self::new(lasting, CONNECTOR));
         stall.connector = Some(text);
         Some(stall)
     }
@@ -185,16 +170,11 @@ impl ThreadProgress {
 
     pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let lasting = now.saturating_sub(Duration::from_millis(self.clean_ms.load(Relaxed)));
-        (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall {
-            lasting,
-            waits_for: match self.is_stuck(now, commit_interval) {
-                true => WORK,
-                false => *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
-            },
-            unreadable: Vec::new(),
-            holdups: Vec::new(),
-            connector: None,
-        })
+        let waits_for = || match self.is_stuck(now, commit_interval) {
+            true => WORK,
+            false => *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
+        };
+        (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall::new(lasting, waits_for()))
     }
 }
 
@@ -210,13 +190,9 @@ mod tests {
     fn unreadable_partitions_stall_without_blocking_commits() {
         let unreadable = |partition, seconds| {
             let (failures, since) = (crate::cluster::ReadFailures::default(), std::time::Instant::now());
-            let (topic, now) = ("orders".into(), since + Duration::from_secs(seconds));
-            failures.failed(
-                &crate::cluster::TopicPartition { topic, partition },
-                "no leader",
-                since,
-                now,
-            );
+            let now = since + Duration::from_secs(seconds);
+            let partition = crate::cluster::TopicPartition::new("orders", partition);
+            failures.failed(&partition, "no leader", since, now);
             failures.unreadable(now).remove(0)
         };
         assert_eq!(Stall::of(None, vec![unreadable(0, 20)]), None);

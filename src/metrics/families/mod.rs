@@ -133,25 +133,17 @@ fn gauge<T>(
     help: &'static str,
     value: fn(&T) -> Option<MetricValue>,
 ) -> Metric<T> {
-    let kind = MetricKind::Gauge;
     Metric {
-        kind,
-        name,
-        unit,
-        help,
-        value,
+        kind: MetricKind::Gauge,
+        ..counter(name, unit, help, value)
     }
 }
 
 /// Defines a histogram of durations.
 fn times<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<MetricValue>) -> Metric<T> {
-    let (kind, unit) = (MetricKind::Histogram, "seconds");
     Metric {
-        kind,
-        name,
-        unit,
-        help,
-        value,
+        kind: MetricKind::Histogram,
+        ..counter(name, "seconds", help, value)
     }
 }
 

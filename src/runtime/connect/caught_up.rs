@@ -76,11 +76,7 @@ impl CatchUp {
         let connectors = self.connectors.clone();
         for source in &connectors.sources {
             for split in &source.splits {
-                let key = StatusKey {
-                    role: Role::Source,
-                    name: source.endpoint.name.clone(),
-                    part: split.clone(),
-                };
+                let key = StatusKey::new(Role::Source, &source.endpoint.name, split);
                 let local = self.statuses.lock().get(&key).map(|status| status.caught_up_ms);
                 let caught_up_ms = match local {
                     Some(time) => time,
@@ -134,11 +130,7 @@ impl CatchUp {
                     .get(partition)
                     .is_some_and(|o| o.belongs_to(&id) && o.next >= *end)
                 {
-                    let key = StatusKey {
-                        role: Role::Sink,
-                        name: sink.endpoint.name.clone(),
-                        part: partition.partition.to_string(),
-                    };
+                    let key = StatusKey::new(Role::Sink, &sink.endpoint.name, partition.partition);
                     return Err(self.behind(&key));
                 }
             }

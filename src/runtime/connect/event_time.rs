@@ -69,11 +69,7 @@ impl TimeFollower {
         let all = self.splits.iter_mut().zip(&self.plan.splits);
         if let Some((slowest, name)) = all.min_by_key(|(split, _)| split.complete_to) {
             self.plan.set_complete_to(slowest.complete_to);
-            let key = StatusKey {
-                role: Role::Source,
-                name: self.plan.endpoint.name.clone(),
-                part: name.clone(),
-            };
+            let key = StatusKey::new(Role::Source, &self.plan.endpoint.name, name);
             let since = *slowest.since.get_or_insert(now);
             let statuses = &cx.b.metrics.registry.connectors;
             statuses.set_slowest(SlowestSplit { key, since });

@@ -79,11 +79,7 @@ pub(super) struct SinkWorker {
 impl SinkWorker {
     pub(super) fn new(cx: &Context, plan: &Arc<SinkPlan>, partition: i32, now: Now) -> Self {
         let endpoint = &plan.endpoint;
-        let key = StatusKey {
-            role: Role::Sink,
-            name: endpoint.name.clone(),
-            part: partition.to_string(),
-        };
+        let key = StatusKey::new(Role::Sink, &endpoint.name, partition);
         let statuses = &cx.b.metrics.registry.connectors;
         Self {
             plan: plan.clone(),

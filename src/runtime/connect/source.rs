@@ -92,11 +92,7 @@ pub(super) struct SourceWorker {
 impl SourceWorker {
     pub(super) fn new(cx: &Context, plan: &Arc<SourcePlan>, index: usize, now: Now) -> Self {
         let (endpoint, name) = (&plan.endpoint, plan.splits[index].clone());
-        let key = StatusKey {
-            role: Role::Source,
-            name: endpoint.name.clone(),
-            part: name.clone(),
-        };
+        let key = StatusKey::new(Role::Source, &endpoint.name, name.clone());
         let statuses = &cx.b.metrics.registry.connectors;
         Self {
             status: statuses.register(key, &endpoint.description, now.elapsed),
