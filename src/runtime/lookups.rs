@@ -1,12 +1,11 @@
 //! Shares Metadata and ListOffsets requests among tasks that are opened together.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
+use super::REQUEST_LIMIT;
 use crate::cluster::{Admin, ClusterError, Isolation, TopicId, TopicPartition};
 
 type Result<T> = std::result::Result<T, ClusterError>;
-
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// The responses for one batch of tasks of one sub-topology. It must be created after their committed offsets have arrived,
 /// because an earlier end offset may lack the last transaction of a previous owner.

@@ -50,6 +50,9 @@ pub(crate) mod wake;
 pub use stall::Stall;
 pub use state_machine::State;
 
+/// The default timeout of a blocking admin request.
+const REQUEST_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+
 /// When to call a state machine's `step` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {

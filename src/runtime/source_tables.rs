@@ -3,9 +3,12 @@
 //! The topology alone cannot tell: after the source-table optimisation is switched off, the source topic remains the place to restore
 //! from until a task has backfilled the changelog. The [`TableMarker`] in the committed offsets decides.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
-use super::updater::{OpenedTask, UpdaterParts, soft};
+use super::{
+    REQUEST_LIMIT,
+    updater::{OpenedTask, UpdaterParts, soft},
+};
 use crate::{
     cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::{StreamsConfig, TopologyChanges},
@@ -16,7 +19,6 @@ use crate::{
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// The note in a task's database that lists, one `<store> <topic>` a line, the topics that its checkpointed offsets refer to.
 const STORE_TOPICS: &str = "store-topics";
 

@@ -1,7 +1,6 @@
 //! Opens and cleans the state directory of an instance.
 
-use std::time::Duration;
-
+use super::REQUEST_LIMIT;
 use crate::{
     cluster::Admin,
     config::StreamsConfig,
@@ -9,8 +8,6 @@ use crate::{
     error::{Error, ErrorKind, Result},
     state::{StateEngine, StateError},
 };
-
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns whether the topology has a persistent store.
 fn keeps_state(topology: &Topology) -> bool {

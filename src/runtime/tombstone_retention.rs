@@ -2,8 +2,9 @@
 //!
 //! A topic's `delete.retention.ms` is fetched once, and only if a store may have missed records.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc};
 
+use super::REQUEST_LIMIT;
 use crate::{
     cluster::Admin,
     dsl::engine::repeats,
@@ -12,7 +13,6 @@ use crate::{
     state::{StateError, TaskDatabase},
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const SETTING: &str = "delete.retention.ms";
 
 /// A cache of `delete.retention.ms` by topic.

@@ -1,11 +1,13 @@
 //! Scheduled events: added partitions, temporarily revoked ACLs, and network partitions during a commit.
 
-use super::{random::Random, run::micros, simulator::Plan};
+use super::{
+    random::Random,
+    run::{MS, SECOND, micros},
+    simulator::Plan,
+};
 use crate::cluster::codes::*;
 use crate::cluster::{ClusterError, memory::RequestKind};
 
-const MS: u64 = 1_000;
-const SECOND: u64 = 1_000 * MS;
 /// Separates this random sequence from that of the faults.
 const OWN_NUMBERS: u64 = 0x6a09_e667_f3bc_c908;
 

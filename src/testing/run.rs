@@ -33,8 +33,8 @@ use crate::{
     task::task_name,
 };
 
-const MS: u64 = 1_000;
-const SECOND: u64 = 1_000 * MS;
+pub(super) const MS: u64 = 1_000;
+pub(super) const SECOND: u64 = 1_000 * MS;
 pub(super) const SESSION_TIMEOUT_MS: i64 = 6_000;
 const CHECK_INTERVAL_US: u64 = 250 * MS;
 /// The timeout for a clean shutdown.

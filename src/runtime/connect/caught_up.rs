@@ -12,7 +12,8 @@ use crate::{
     connect::status::{Role, StatusKey, Statuses},
     error::Result,
     runtime::{
-        deployment::{Attempt, Failure, REQUEST_LIMIT},
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure},
         sources::{PositionReader, pending},
         wake::{Park, ThreadWaker},
     },

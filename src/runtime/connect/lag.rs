@@ -6,7 +6,7 @@ use super::runner::Context;
 use crate::{
     cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, RequestId, TopicPartition},
     error::Result,
-    runtime::deployment::REQUEST_LIMIT,
+    runtime::REQUEST_LIMIT,
     task::order::processed_below,
 };
 

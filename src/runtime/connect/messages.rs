@@ -6,7 +6,7 @@ use crate::{
     cluster::{self, Admin, ErrorClass},
     connect::{Message, SourceOptions},
     log_throttle,
-    runtime::{deployment::REQUEST_LIMIT, sources::SourceRecord},
+    runtime::{REQUEST_LIMIT, sources::SourceRecord},
 };
 
 /// The timestamps that a topic accepts and keeps, relative to the clock.

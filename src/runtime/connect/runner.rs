@@ -19,7 +19,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{Next, State, assembly::Blueprint, deployment::REQUEST_LIMIT, stream::UncaughtAction},
+    runtime::{Next, REQUEST_LIMIT, State, assembly::Blueprint, stream::UncaughtAction},
 };
 
 /// The interval at which the assignment is looked at.

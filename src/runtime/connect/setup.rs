@@ -15,7 +15,8 @@ use crate::{
     dsl::engine::{TopicRef, Topology, calls::Spawn},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, Failure, REQUEST_LIMIT},
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure},
         sources::create_positions_topic,
         topology::repartition_topics,
         wake::ThreadWaker,

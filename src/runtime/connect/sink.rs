@@ -29,8 +29,8 @@ use crate::{
     error::{ErrorKind, Result},
     failpoint::fail_point,
     runtime::{
-        Next,
-        deployment::{Attempt, Failure, REQUEST_LIMIT, retry_if_missing},
+        Next, REQUEST_LIMIT,
+        deployment::{Attempt, Failure, retry_if_missing},
     },
 };
 

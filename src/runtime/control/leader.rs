@@ -26,10 +26,9 @@ use crate::{
         derivation::{all_inputs, inputs},
         layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
     },
-    runtime::{Next, patterns::Patterns},
+    runtime::{Next, REQUEST_LIMIT, patterns::Patterns},
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// The whole group waits for the leader, and committed offsets only improve its plan.
 const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(100);

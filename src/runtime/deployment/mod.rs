@@ -19,12 +19,11 @@ pub(super) use backfills::backfill_error;
 pub(super) use manifests::{ManifestReader, Stored, create_topic};
 pub(crate) use manifests::{ManifestWriter, Unrecorded};
 pub(crate) use operator::Operator;
-pub(super) use operator::REQUEST_LIMIT;
 use review::Review;
 pub(super) use review::has_processed;
 pub(super) use scan::{Scan, retry_if_missing};
 
-use super::topology;
+use super::{REQUEST_LIMIT, topology};
 use crate::cluster::codes::*;
 use crate::{
     clock::Now,

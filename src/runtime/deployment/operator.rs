@@ -1,12 +1,11 @@
 //! The admin requests that precede joining the group.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
+use super::REQUEST_LIMIT;
 use crate::cluster::{
     Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
 };
-
-pub(in crate::runtime) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Admin access to the cluster, without group membership.
 pub(crate) struct Operator<'a> {

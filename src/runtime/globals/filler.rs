@@ -12,12 +12,11 @@ use crate::{
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
-    runtime::{assembly::Blueprint, identity::TopicIds, tombstone_retention::TombstoneRetention},
+    runtime::{REQUEST_LIMIT, assembly::Blueprint, identity::TopicIds, tombstone_retention::TombstoneRetention},
     state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
     task::{LogId, at_record},
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// The task name in errors, and the name of the state directory.
 const TASK: &str = "global";
 /// The ID of a topic is stored as the position of this partition, so that it is committed and deleted with the other positions.

@@ -8,7 +8,8 @@ use crate::{
     dsl::engine::InternalTopic,
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, Failure, Operator, REQUEST_LIMIT, Scan, create_topic, has_processed, retry_if_missing},
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure, Operator, Scan, create_topic, has_processed, retry_if_missing},
         sources::{SourceRecord, create_positions_topic},
     },
     task::partition_of,

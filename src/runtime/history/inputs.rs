@@ -8,7 +8,7 @@ use crate::{
     dsl::engine::{OffsetReset, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::REQUEST_LIMIT,
+        REQUEST_LIMIT,
         updater::{OpenRequest, UpdaterParts, soft},
     },
     task::{CommittedInput, CommittedMetadata, order::HistoryPhase},

@@ -6,6 +6,7 @@ mod stores;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    REQUEST_LIMIT,
     lookups::Lookups,
     updater::{OpenRequest, UpdaterParts, soft},
 };
@@ -17,8 +18,6 @@ use crate::{
     state::{StateError, TaskDatabase},
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
-
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns whether any task has a store. A task without one may feed it through a topic.
 pub(super) fn has_state(topology: &Topology) -> bool {

@@ -4,7 +4,10 @@ use crate::{
     cluster::{self, Admin, Cluster, Isolation, TopicInfo},
     config::StreamsConfig,
     dsl::topology::HistoryPlan,
-    runtime::deployment::{Attempt, Failure, REQUEST_LIMIT, Scan, create_topic, retry_if_missing},
+    runtime::{
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure, Scan, create_topic, retry_if_missing},
+    },
 };
 
 pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: &StreamsConfig) -> cluster::Result<()> {

@@ -3,11 +3,7 @@
 //! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. If a sub-topology depends
 //! on that, it continues so, and its tasks record the decision in their offsets.
 
-use super::{
-    Request,
-    reader::{Offsets, REQUEST_LIMIT},
-    survey::Survey,
-};
+use super::{REQUEST_LIMIT, Request, reader::Offsets, survey::Survey};
 use crate::{
     dsl::engine::Subtopology,
     error::{Error, ErrorKind, Result},

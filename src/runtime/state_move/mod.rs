@@ -11,10 +11,10 @@ mod survey;
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
-use reader::{Offsets, REQUEST_LIMIT, Reader};
+use reader::{Offsets, Reader};
 use survey::Survey;
 
-use super::{startup::Startup, updater::soft};
+use super::{REQUEST_LIMIT, startup::Startup, updater::soft};
 use crate::{
     cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::StreamsConfig,

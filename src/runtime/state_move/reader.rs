@@ -16,13 +16,13 @@ use crate::{
     dsl::engine::RawRecord,
     error::{Error, ErrorKind, Result},
     runtime::{
+        REQUEST_LIMIT,
         startup::Startup,
         updater::soft,
         wake::{Park, ThreadWaker},
     },
 };
 
-pub(super) const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const BATCH: usize = 1_000;
 
 pub(super) type Offsets = BTreeMap<TopicPartition, OffsetToCommit>;

@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    Next,
+    Next, REQUEST_LIMIT,
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
     identity::Identified,
@@ -183,7 +183,6 @@ pub(crate) struct StateUpdater {
     cleaner: StateCleaner,
 }
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(100);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -7,11 +7,10 @@ use crate::cluster::{Cluster, NoopWaker, ProducerConfig, memory::MemoryCluster};
 use crate::testing::{
     instance::{Instance, Life},
     random::Random,
+    run::{MS, SECOND},
     world::World,
 };
 
-const MS: u64 = 1_000;
-const SECOND: u64 = 1_000 * MS;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Follow-up work that a fault requires from the simulation loop.

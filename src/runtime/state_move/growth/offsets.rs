@@ -12,10 +12,7 @@ use crate::{
         engine::{Subtopology, TopicRef},
         topology::growth::{Growth, Obstacle},
     },
-    runtime::{
-        deployment::{Attempt, REQUEST_LIMIT},
-        identity::TopicIds,
-    },
+    runtime::{REQUEST_LIMIT, deployment::Attempt, identity::TopicIds},
     task::{
         Lineage, LogId, LogPosition, Succession,
         order::{is_marker, processed_below},

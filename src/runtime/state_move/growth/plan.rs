@@ -19,7 +19,8 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        deployment::{Attempt, Failure, ManifestReader, REQUEST_LIMIT, Stored, create_topic},
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure, ManifestReader, Stored, create_topic},
         sources::{create_positions_topic, pending},
         state_move::reader::Offsets,
         topology::describe,

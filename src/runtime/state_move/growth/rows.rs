@@ -15,7 +15,8 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        deployment::{Attempt, Failure, REQUEST_LIMIT, retry_if_missing},
+        REQUEST_LIMIT,
+        deployment::{Attempt, Failure, retry_if_missing},
         sources::SourceRecord,
         state_move::reader::Reader,
     },
