@@ -49,32 +49,17 @@ impl StorePlan {
     /// changelog; only processed records belong in the store.
     fn of(stored: Option<i64>, bounds: ChangelogBounds, limit: Option<i64>) -> Self {
         let target = limit.map_or(bounds.end, |l| l.min(bounds.end));
-        match stored {
+        let (wipe, start) = match stored {
             // Before the start, retention has deleted the missing records. Beyond the end, a source topic was
             // recreated.
-            Some(offset) if offset < bounds.first || offset > bounds.end => Self {
-                wipe: true,
-                start: StartOffset::Earliest,
-                target,
-            },
+            Some(offset) if offset < bounds.first || offset > bounds.end => (true, StartOffset::Earliest),
             // The store is ahead of the committed offset, because the offsets of its source topic were reset.
-            Some(offset) if limit.is_some_and(|l| offset > l) => Self {
-                wipe: true,
-                start: StartOffset::Earliest,
-                target,
-            },
-            Some(offset) => Self {
-                wipe: false,
-                start: StartOffset::At(offset),
-                target,
-            },
+            Some(offset) if limit.is_some_and(|l| offset > l) => (true, StartOffset::Earliest),
+            Some(offset) => (false, StartOffset::At(offset)),
             // A crash during a wipe or a restore can leave rows without a checkpoint.
-            None => Self {
-                wipe: true,
-                start: StartOffset::Earliest,
-                target,
-            },
-        }
+            None => (true, StartOffset::Earliest),
+        };
+        Self { wipe, start, target }
     }
 
     /// Returns whether there is nothing to read.

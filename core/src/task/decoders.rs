@@ -12,7 +12,7 @@ fn offset_metadata_decoder_never_panics() {
         // Use the bytes as the metadata string, as its base64 payload, and as the payload of the compact form.
         let compact = STANDARD.encode([b"M", bytes].concat());
         let known = OffsetMetadata::decode(&compact);
-        assert_eq!(OffsetMetadata::decode(&known.encode_compact()).work, known.work);
+        assert_eq!(OffsetMetadata::decode(&known.encode_as(true)).work, known.work);
         let texts = [String::from_utf8_lossy(bytes).into_owned(), STANDARD.encode(bytes)];
         for text in texts {
             let known = CommittedMetadata::decode(&text);

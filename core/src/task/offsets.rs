@@ -49,14 +49,8 @@ impl Task {
             // It is not compared, or each offset would be committed again whenever its neighbour moves.
             metadata.lineage = Some(self.lineage_of(n, offset));
             self.inputs[n].attempted = wanted;
-            offsets.push(OffsetToCommit {
-                partition: self.inputs[n].partition.clone(),
-                offset,
-                metadata: match self.compact_offsets {
-                    true => metadata.encode_compact(),
-                    false => metadata.encode(),
-                },
-            });
+            let metadata = metadata.encode_as(self.compact_offsets);
+            offsets.push(OffsetToCommit::new(self.inputs[n].partition.clone(), offset, metadata));
         }
         offsets
     }

@@ -116,8 +116,8 @@ impl OffsetMetadata {
         self.to_envelope().encode()
     }
 
-    pub(in crate::task) fn encode_compact(&self) -> String {
-        self.to_envelope().encode_compact()
+    pub(in crate::task) fn encode_as(&self, is_compact: bool) -> String {
+        self.to_envelope().encode_as(is_compact)
     }
 
     fn to_envelope(&self) -> CommittedMetadata {

@@ -67,6 +67,14 @@ impl CommittedMetadata {
         text.starts_with('T')
     }
 
+    pub(super) fn encode_as(&self, is_compact: bool) -> String {
+        if is_compact {
+            self.encode_compact()
+        } else {
+            self.encode()
+        }
+    }
+
     pub(super) fn encode_compact(&self) -> String {
         let mut bytes = [&[COMPACT][..], &self.partition_time.to_be_bytes()].concat();
         compact::write(self.partition_time, &self.processors, &mut bytes);
@@ -86,10 +94,7 @@ impl CommittedMetadata {
         metadata.processors.retain(|(name, _)| name != names::SIGNATURE);
         metadata.processors.push((names::SIGNATURE.into(), signature));
         metadata.processors.sort();
-        match Self::is_compact(text) {
-            true => metadata.encode_compact(),
-            false => metadata.encode(),
-        }
+        metadata.encode_as(Self::is_compact(text))
     }
 
     pub fn decode(text: &str) -> Self {

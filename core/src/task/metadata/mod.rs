@@ -123,10 +123,7 @@ impl CommittedMetadata {
             .clocks
             .iter()
             .for_each(|id| metadata.operators.clocks.remove(id));
-        (metadata != original).then(|| match Self::is_compact(text) {
-            true => metadata.encode_compact(),
-            false => metadata.encode(),
-        })
+        (metadata != original).then(|| metadata.encode_as(Self::is_compact(text)))
     }
 }
 

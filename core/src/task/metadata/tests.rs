@@ -151,7 +151,7 @@ proptest! {
 
     #[test]
     fn the_compact_form_has_the_same_entries_and_stays_compact_when_signed(metadata in metadata()) {
-        let [long, short] = [metadata.encode(), metadata.encode_compact()].map(|t| CommittedMetadata::signed(&t, 7));
+        let [long, short] = [metadata.encode(), metadata.encode_as(true)].map(|t| CommittedMetadata::signed(&t, 7));
         prop_assert!(short.len() < long.len());
         prop_assert_eq!(CommittedMetadata::decode(&short), CommittedMetadata::decode(&long));
     }
@@ -186,7 +186,7 @@ proptest! {
 
     #[test]
     fn arbitrary_bytes_are_decoded_without_panic(bytes in vec(any::<u8>(), 0..200), at in any::<usize>(), valid in metadata()) {
-        let mut corrupt = STANDARD.decode(if bytes.len() % 2 == 0 { valid.encode() } else { valid.encode_compact() }).unwrap();
+        let mut corrupt = STANDARD.decode(valid.encode_as(bytes.len() % 2 != 0)).unwrap();
         let at = at % corrupt.len();
         corrupt.iter_mut().skip(at).zip(bytes.iter().take(4)).for_each(|(byte, new)| *byte = *new);
         for text in [String::from_utf8_lossy(&bytes).into_owned(), STANDARD.encode(&bytes), STANDARD.encode(corrupt)] {
