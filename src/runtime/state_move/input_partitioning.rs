@@ -33,16 +33,7 @@ impl Request<'_> {
         let mut is_kept = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
         let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
         if !is_kept && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
-            let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
-            let topics: Vec<String> = self.repartition_inputs(part).into_iter().chain(changelogs).collect();
-            let bounds = self.reader.bounds(&topics, self.reader.config.isolation())?;
-            let survey = Survey {
-                topology: &self.topology,
-                part,
-                stores: &stores,
-                bounds: &bounds,
-                committed: &committed,
-            };
+            let survey = Survey::new(&self.topology, part, &stores, &committed, &mut self.reader)?;
             is_kept = survey.finds_input_keys(&mut self.reader, &candidates)?;
             if is_kept {
                 tracing::info!(

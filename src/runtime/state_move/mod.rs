@@ -105,20 +105,13 @@ impl Request<'_> {
             }
             if let Some(mut committed) = self.examine(part)? {
                 seen.append(&mut committed);
-                topics.extend(self.repartition_inputs(part));
+                topics.extend(repartition_inputs(part, &self.reader.config.application_id));
             }
         }
         if topics.is_empty() {
             return Ok(());
         }
         self.commit(&topics, &seen)
-    }
-
-    fn repartition_inputs(&self, part: &Subtopology) -> Vec<String> {
-        let internal = part.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_)));
-        internal
-            .map(|t| t.full_name(&self.reader.config.application_id))
-            .collect()
     }
 
     /// Returns the logged stores that have a route, each with its changelog, and the unlogged ones on disk.
@@ -137,7 +130,7 @@ impl Request<'_> {
 
     /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
     fn examine(&mut self, part: &Subtopology) -> Result<Option<Offsets>> {
-        let (config, inputs) = (self.reader.config, self.repartition_inputs(part));
+        let inputs = repartition_inputs(part, &self.reader.config.application_id);
         let (stores, unlogged) = self.routed_stores(part);
         if stores.is_empty() {
             return Ok(None);
@@ -153,16 +146,7 @@ impl Request<'_> {
             return Ok(None);
         }
         self.is_required |= committed.values().any(|o| !has_checked_keys(&o.metadata));
-        let changelogs = stores.iter().map(|(_, changelog)| changelog.clone());
-        let topics: Vec<String> = inputs.into_iter().chain(changelogs).collect();
-        let bounds = self.reader.bounds(&topics, config.isolation())?;
-        let survey = Survey {
-            topology: &self.topology,
-            part,
-            stores: &stores,
-            bounds: &bounds,
-            committed: &committed,
-        };
+        let survey = Survey::new(&self.topology, part, &stores, &committed, &mut self.reader)?;
         let findings = survey.take(&mut self.reader, true)?;
         // Tasks report unreadable keys. Phases in only some offsets mean that an earlier version has overwritten the others.
         if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
@@ -201,8 +185,7 @@ impl Request<'_> {
             return Ok(());
         }
         let name = task_name(TaskId::new(part.id, placement.0));
-        let specs: Vec<_> = part.stores.iter().map(|store| store.spec.clone()).collect();
-        let database = super::updater::open_database(self.engine, &name, &specs)?;
+        let database = super::updater::open_database(self.engine, &name, part)?;
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
     }
 
@@ -245,4 +228,9 @@ impl Request<'_> {
         );
         Err(Error::new(ErrorKind::Retry, message))
     }
+}
+
+fn repartition_inputs(part: &Subtopology, application_id: &str) -> Vec<String> {
+    let internal = part.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_)));
+    internal.map(|t| t.full_name(application_id)).collect()
 }

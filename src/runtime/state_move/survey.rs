@@ -9,7 +9,10 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::reader::{Offsets, Reader};
+use super::{
+    reader::{Offsets, Reader},
+    repartition_inputs,
+};
 use crate::{
     cluster::TopicPartition,
     dsl::{
@@ -30,13 +33,13 @@ const SCANS_AT_ONCE: usize = 16;
 type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
 
 pub(super) struct Survey<'a> {
-    pub(super) topology: &'a Topology,
-    pub(super) part: &'a Subtopology,
+    topology: &'a Topology,
+    part: &'a Subtopology,
     /// The logged stores that have a route, each with its changelog.
-    pub(super) stores: &'a [(StoreKeys, String)],
+    stores: &'a [(StoreKeys, String)],
     /// Those of the inputs and the changelogs.
-    pub(super) bounds: &'a BTreeMap<TopicPartition, Range<i64>>,
-    pub(super) committed: &'a Offsets,
+    bounds: BTreeMap<TopicPartition, Range<i64>>,
+    committed: &'a Offsets,
 }
 
 #[derive(Default)]
@@ -76,7 +79,26 @@ impl Findings {
     }
 }
 
-impl Survey<'_> {
+impl<'a> Survey<'a> {
+    pub(super) fn new(
+        topology: &'a Topology,
+        part: &'a Subtopology,
+        stores: &'a [(StoreKeys, String)],
+        committed: &'a Offsets,
+        reader: &mut Reader<'_>,
+    ) -> Result<Self> {
+        let mut topics = repartition_inputs(part, &reader.config.application_id);
+        topics.extend(stores.iter().map(|(_, changelog)| changelog.clone()));
+        let bounds = reader.bounds(&topics, reader.config.isolation())?;
+        Ok(Self {
+            topology,
+            part,
+            stores,
+            bounds,
+            committed,
+        })
+    }
+
     /// Unless `with_checked` is set, the partitions of tasks that have checked their keys are left out.
     pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
@@ -144,7 +166,7 @@ impl Survey<'_> {
         Ok(is_foreign)
     }
 
-    fn partitions(&self, topic: &str) -> impl Iterator<Item = (TopicPartition, Range<i64>)> + use<'_> {
+    fn partitions(&self, topic: &str) -> impl Iterator<Item = (TopicPartition, Range<i64>)> + use<'_, 'a> {
         let all = TopicPartition::new(topic, 0)..TopicPartition::new(topic, i32::MAX);
         self.bounds
             .range(all)

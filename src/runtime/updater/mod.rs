@@ -283,6 +283,7 @@ impl StateUpdater {
                 add(&self.parts.metrics.records_restored, task.restored() - before);
                 let stores = &self.parts.metrics.registry.stores;
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
+                let restoring = |task, prepared, next| (Ok(Some(Stage::Restoring(task, prepared))), next);
                 match progress {
                     // If the task committed first and the process died, the next version would be compared with the
                     // previous one, and could drop the pending work of this one.
@@ -292,20 +293,14 @@ impl StateUpdater {
                         } else {
                             Duration::ZERO
                         };
-                        (
-                            Ok(Some(Stage::Restoring(task, prepared))),
-                            Next::WaitUntil(now.elapsed + pause),
-                        )
+                        restoring(task, prepared, Next::WaitUntil(now.elapsed + pause))
                     }
                     Ok(Progress::Done) => {
                         self.done(request, *task, prepared);
                         (Ok(None), Next::Again)
                     }
-                    Ok(Progress::Moved) => (Ok(Some(Stage::Restoring(task, prepared))), Next::Again),
-                    Ok(Progress::Waiting) => (
-                        Ok(Some(Stage::Restoring(task, prepared))),
-                        Next::WaitUntil(now.elapsed + BACKOFF),
-                    ),
+                    Ok(Progress::Moved) => restoring(task, prepared, Next::Again),
+                    Ok(Progress::Waiting) => restoring(task, prepared, Next::WaitUntil(now.elapsed + BACKOFF)),
                     Err(e) => {
                         let name = task_name(request.task);
                         close(&name, task.finish(self.parts.consumer.as_mut()));
@@ -342,21 +337,13 @@ impl StateUpdater {
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
         }
-        let Prepared {
-            inputs,
-            tables,
-            identified,
-            ..
-        } = prepared;
-        respond(
-            request,
-            Ok(OpenedTask {
-                database,
-                inputs,
-                tables,
-                identified,
-            }),
-        );
+        let opened = OpenedTask {
+            database,
+            inputs: prepared.inputs,
+            tables: prepared.tables,
+            identified: prepared.identified,
+        };
+        respond(request, Ok(opened));
     }
 
     fn cancel(&mut self, ticket: u64) {
@@ -449,8 +436,7 @@ impl UpdaterParts {
     }
 
     pub(super) fn open_database(&self, subtopology: &Subtopology, name: &str) -> Result<TaskDatabase> {
-        let specs: Vec<StoreSpec> = subtopology.stores.iter().map(|s| s.spec.clone()).collect();
-        open_database(&self.engine, name, &specs)
+        open_database(&self.engine, name, subtopology)
     }
 }
 
@@ -464,7 +450,12 @@ pub(super) fn soft(error: ClusterError) -> Error {
     }
 }
 
-pub(super) fn open_database(engine: &StateEngine, name: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
+fn store_specs(subtopology: &Subtopology) -> Vec<StoreSpec> {
+    subtopology.stores.iter().map(|store| store.spec.clone()).collect()
+}
+
+pub(super) fn open_database(engine: &StateEngine, name: &str, subtopology: &Subtopology) -> Result<TaskDatabase> {
+    let specs = &store_specs(subtopology);
     let opened = match engine.open_task(name, specs) {
         Err(corruption) if corruption.is_corruption() => {
             repeats::warn(

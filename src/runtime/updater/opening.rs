@@ -2,7 +2,9 @@
 
 use std::{thread, time::Duration};
 
-use super::{BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_LIMIT, Stage, StateUpdater, respond, soft};
+use super::{
+    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_LIMIT, Stage, StateUpdater, respond, soft, store_specs,
+};
 use crate::{
     clock::{Now, before},
     cluster::TopicPartition,
@@ -11,7 +13,7 @@ use crate::{
     mutants::{Mutant, is_injected},
     restore::{Changelog, Purpose},
     runtime::{history::HistoryInputs, identity::Survey, lookups::Lookups, source_tables::SourceTable},
-    state::{StoreIndex, StoreSpec, TaskDatabase},
+    state::{StoreIndex, TaskDatabase},
     task::{CommittedInput, task_name},
 };
 
@@ -106,7 +108,7 @@ impl StateUpdater {
 
     /// Errors are ignored, because `open` tries again and handles them. The database of a standby replica is locked.
     fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
-        let specs: Vec<StoreSpec> = subtopology.stores.iter().map(|store| store.spec.clone()).collect();
+        let specs = store_specs(subtopology);
         let engine = &self.parts.engine;
         let mut tasks: Vec<_> = plans
             .iter_mut()
