@@ -43,14 +43,13 @@ pub(super) fn corrections(
     for (_, store) in added.filter(|(_, store)| is_alone && store.task_inputs.iter().any(was_read)) {
         returning.extend(store.inputs.iter().filter(|topic| !was_read(topic)).map(String::as_str));
     }
-    let outdated =
-        [false, true].map(|with_joins| topology.outdated_entries(&stores, with_joins && !returning.is_empty()));
+    let outdated = topology.outdated_entries(&stores, false);
+    let with_joins = (!returning.is_empty()).then(|| topology.outdated_entries(&stores, true));
     let correct = |offset: &OffsetToCommit| {
-        let outdated = &outdated[usize::from(returning.contains(&*offset.partition.topic))];
-        Some((
-            offset.clone(),
-            CommittedMetadata::without(&offset.metadata, &discarded, outdated)?,
-        ))
+        let is_returning = returning.contains(&*offset.partition.topic);
+        let outdated = with_joins.as_ref().filter(|_| is_returning).unwrap_or(&outdated);
+        let metadata = CommittedMetadata::without(&offset.metadata, &discarded, outdated)?;
+        Some((offset.clone(), metadata))
     };
     Ok(offsets.iter().filter_map(correct).collect())
 }

@@ -48,6 +48,8 @@ pub(super) struct Review {
     old: Manifest,
     new: Manifest,
     changes: Vec<Change>,
+    /// The result of `find_unrollable`, which every poll needs.
+    unrollable: Option<Change>,
     /// The changes below this index have been examined.
     examined: usize,
     rejections: Vec<(String, String)>,
@@ -74,7 +76,7 @@ impl Review {
             _ => Manifest::default(),
         };
         include_group(&mut old, group, &config.application_id);
-        Self {
+        let mut review = Self {
             config: config.clone(),
             cluster: deployment.cluster.clone(),
             topology: deployment.topology.clone(),
@@ -83,6 +85,7 @@ impl Review {
             changes: compare(&old, &deployment.manifest),
             old,
             new: deployment.manifest.clone(),
+            unrollable: None,
             examined: 0,
             rejections: Vec::new(),
             members: (!config.group.is_classic()).then(|| group.map_or(0, |group| group.members)),
@@ -92,7 +95,9 @@ impl Review {
             planned: 0,
             buffered: BTreeMap::new(),
             assumes_no_other_version: false,
-        }
+        };
+        review.unrollable = review.find_unrollable().cloned();
+        review
     }
 
     /// Returns the generation of the stored manifest, or zero.
@@ -112,7 +117,7 @@ impl Review {
             )));
         }
         // Members are counted first, because one that leaves during the review may have written more.
-        let overlap = match self.unrollable().cloned() {
+        let overlap = match self.unrollable.clone() {
             Some(change) if self.members(operator)? > 0 => Some(change),
             _ => None,
         };
@@ -164,7 +169,7 @@ impl Review {
     }
 
     /// Returns a change that is safe only if the previous version writes nothing more, and takes no task back.
-    fn unrollable(&self) -> Option<&Change> {
+    fn find_unrollable(&self) -> Option<&Change> {
         if self.config.topology_changes == TopologyChanges::Always || !matches!(self.stored, Stored::Manifest(_)) {
             return None;
         }
@@ -308,7 +313,7 @@ impl Review {
         let may_be_rejected = match &self.stored {
             Stored::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
             // Otherwise the next instance of this version would wait for this one to leave.
-            Stored::Manifest(_) => has_other_topics && self.unrollable().is_none(),
+            Stored::Manifest(_) => has_other_topics && self.unrollable.is_none(),
             _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
             Stored::Nothing => self.members(operator)? > 0,
             Stored::Forbidden => {
