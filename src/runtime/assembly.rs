@@ -128,7 +128,6 @@ pub(crate) struct Assembly {
     control: ControlHandle,
     updater: UpdaterHandle,
     globals: Arc<Globals>,
-    description: Arc<TopologyDescription>,
 }
 
 impl Assembly {
@@ -143,7 +142,6 @@ impl Assembly {
         let globals = Globals::of(&b.topology, &b.state);
         let (updater, updater_machine) = make_updater(&b, &client_id, wakers.updater, positions, globals.clone())?;
         let assembly = Self {
-            description: b.description.clone(),
             globals,
             b,
             client_id,
@@ -182,7 +180,6 @@ impl Assembly {
             control: self.control.clone(),
             updater: self.updater.clone(),
             globals: self.globals.clone(),
-            description: self.description.clone(),
         }
     }
 
@@ -347,7 +344,6 @@ pub(crate) struct ThreadMaker {
     control: ControlHandle,
     updater: UpdaterHandle,
     globals: Arc<Globals>,
-    description: Arc<TopologyDescription>,
 }
 
 enum Stage {
@@ -537,7 +533,7 @@ impl ThreadMaker {
             // wait for the old session to expire. The state directory lock ensures that no other live process uses it.
             member_id: format!("{}{}", member_prefix(&b.config, b.engine.process_id()), self.index + 1),
             process_id: b.engine.process_id().to_owned(),
-            topology: self.description.clone(),
+            topology: b.description.clone(),
             rebalance_timeout_ms: i32::try_from(b.config.rebalance_timeout.as_millis()).unwrap_or(i32::MAX),
             user_endpoint: b.config.application_server.clone(),
             client_tags: b.config.client_tags.clone(),

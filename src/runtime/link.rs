@@ -57,6 +57,14 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
+    /// Must precede the events of the same step: a thread may commit as soon as it is assigned tasks, and must not once it
+    /// has lost them.
+    pub(crate) fn publish(&self, identity: Option<GroupIdentity>, settled: bool) {
+        if self.shared.publish(identity, settled) {
+            self.waker.wake();
+        }
+    }
+
     pub(crate) fn notify(&self, event: ToThread) {
         tracing::debug!(member = self.config.member_id, ?event, "group");
         if self.to_thread.send(event).is_err() {

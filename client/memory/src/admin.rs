@@ -112,10 +112,7 @@ impl Admin for MemoryAdmin {
         self.admin_request(|broker| {
             for (partition, offset) in below {
                 let (log, _) = broker.topics.log_mut(partition)?;
-                log.delete_below(*offset).map_err(|mut error| {
-                    error.partition = Some(partition.clone());
-                    error
-                })?;
+                log.delete_below(*offset).map_err(|error| error.at(partition.clone()))?;
             }
             Ok(())
         })

@@ -155,8 +155,7 @@ impl Request for Fetch<'_> {
                 "{}-{}: {}",
                 self.partition.topic, self.partition.partition, error.message
             );
-            error.partition = Some(self.partition.clone());
-            error
+            error.at(self.partition.clone())
         })?;
         self.seen.truncations = Some(log.truncations().len());
         if read.at_end {

@@ -6,9 +6,7 @@ pub(crate) trait ToError: Sized {
     fn error(self, message: impl Into<String>) -> ClusterError;
 
     fn on(self, partition: &TopicPartition, message: impl Into<String>) -> ClusterError {
-        let mut error = self.error(message);
-        error.partition = Some(partition.clone());
-        error
+        self.error(message).at(partition.clone())
     }
 }
 

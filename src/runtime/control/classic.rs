@@ -314,13 +314,8 @@ impl ClassicControl {
             None => member.verified(&parts.owners, now),
         };
         let actions = member.membership.step(millis(now.elapsed), response);
-        // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
-        // lost them.
         let membership = &member.membership;
-        let shared = &member.joining.shared;
-        if shared.publish(membership.identity(), membership.is_settled()) {
-            member.joining.waker.wake();
-        }
+        member.joining.publish(membership.identity(), membership.is_settled());
         for action in actions {
             match action {
                 ClassicAction::Join { identity, owned } => match member.join(identity, &owned, parts, topics) {

@@ -270,15 +270,8 @@ impl Member {
     ) -> Option<ClusterError> {
         let mut fatal = None;
         let actions = self.membership.step(millis(now.elapsed), result);
-        // Publish the identity first: a thread may commit as soon as it is assigned tasks, and must not once it has
-        // lost them.
-        let changed = self
-            .joining
-            .shared
+        self.joining
             .publish(self.membership.identity(), self.membership.is_settled());
-        if changed {
-            self.joining.waker.wake();
-        }
         for action in actions {
             match action {
                 Action::Send(request) => {

@@ -18,7 +18,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    pub(super) fn of<R: Request>(version: i16) -> Self {
+    pub(crate) fn of<R: Request>(version: i16) -> Self {
         Self {
             key: R::KEY,
             version,

@@ -10,10 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use kafka_protocol::{
-    messages::ResponseHeader,
-    protocol::{Decodable, HeaderVersion},
-};
+use kafka_protocol::{messages::ResponseHeader, protocol::Decodable};
 use millstream_cluster::{
     ClusterError, Result,
     codes::{LOST, MALFORMED, NOT_SENT, TIMED_OUT},
@@ -134,12 +131,7 @@ impl<T> Channel<T> {
     /// Returns the framing for the highest version in `ours` that the broker supports.
     pub(crate) fn frame<R: Request>(&self, ours: (i16, i16)) -> Result<Frame> {
         let version = self.parts.api_versions.require(R::KEY, ours, &self.parts.address)?;
-        Ok(Frame {
-            key: R::KEY,
-            version,
-            request_header: R::header_version(version),
-            response_header: <R::Response as HeaderVersion>::header_version(version),
-        })
+        Ok(Frame::of::<R>(version))
     }
 
     /// Queues a request whose body the caller encodes. The deadline is extended while the connection makes progress.
