@@ -167,7 +167,7 @@ impl<'a> Simulation<'a> {
     /// Returns the committed records and the recovery time.
     fn phases(&mut self) -> Step<(Records, u64)> {
         let mut rollouts = self.plan.rollouts.iter();
-        if rollouts.any(|rollout| rollout.may_be_rejected && rollout.grown.is_empty()) {
+        if rollouts.any(|rollout| rollout.may_be_rejected() && rollout.grown.is_empty()) {
             self.without_input(Self::until_started)?;
         }
         for rollout in self.plan.rollouts.clone() {
@@ -495,7 +495,7 @@ impl<'a> Simulation<'a> {
                     error.kind(),
                     crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
                 );
-            let is_tolerated = is_outage && self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected);
+            let is_tolerated = is_outage && self.plan.rollouts.iter().any(|rollout| rollout.may_be_rejected());
             if let Some(errors) = &mut self.script_errors {
                 if !is_outage {
                     errors.push((index, error.clone()));

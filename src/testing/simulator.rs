@@ -79,10 +79,25 @@ pub(super) struct Version {
 pub(super) struct Rollout {
     pub(super) at: Duration,
     pub(super) version: Version,
-    pub(super) is_rolling: bool,
-    pub(super) may_be_rejected: bool,
+    pub(super) kind: RolloutKind,
     /// The new partition counts, if the state moves.
     pub(super) grown: Vec<(String, i32)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RolloutKind {
+    /// A full restart, whose rejection fails the run.
+    Required,
+    /// A full restart that may be rejected.
+    Tentative,
+    /// Like `Tentative`, but tries a rolling restart first.
+    Rolling,
+}
+
+impl Rollout {
+    pub(super) fn may_be_rejected(&self) -> bool {
+        self.kind != RolloutKind::Required
+    }
 }
 
 /// An input record.
@@ -143,29 +158,29 @@ impl Simulator {
     /// Start-up checks the change as it does on a real cluster, and a rejection is a [`Failure`] with its error. Call
     /// this once for each version, in order of time and within [`lasting`](Self::lasting).
     #[must_use]
-    pub fn deploy(mut self, at: Duration, topology: Topology) -> Self {
+    pub fn deploy(self, at: Duration, topology: Topology) -> Self {
         let config = self.plan.config.clone();
-        self.plan.rollouts.push(Rollout {
-            at,
-            version: Version { config, topology },
-            is_rolling: false,
-            may_be_rejected: false,
-            grown: Vec::new(),
-        });
-        self
+        self.roll_out(at, Version { config, topology }, RolloutKind::Required)
     }
 
     /// Like [`deploy`](Self::deploy), but after a rejection the previous version continues to the end. A rolling restart
     /// that fails becomes a full one. For Millstream's own tests; not a stable interface.
     #[doc(hidden)]
     #[must_use]
-    pub fn try_deploy(mut self, at: Duration, (config, topology): (StreamsConfig, Topology), is_rolling: bool) -> Self {
+    pub fn try_deploy(self, at: Duration, (config, topology): (StreamsConfig, Topology), is_rolling: bool) -> Self {
         let config = Arc::new(config);
+        let kind = match is_rolling {
+            true => RolloutKind::Rolling,
+            false => RolloutKind::Tentative,
+        };
+        self.roll_out(at, Version { config, topology }, kind)
+    }
+
+    fn roll_out(mut self, at: Duration, version: Version, kind: RolloutKind) -> Self {
         self.plan.rollouts.push(Rollout {
             at,
-            version: Version { config, topology },
-            is_rolling,
-            may_be_rejected: true,
+            version,
+            kind,
             grown: Vec::new(),
         });
         self

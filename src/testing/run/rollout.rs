@@ -7,7 +7,7 @@ use crate::{
     cluster::Cluster,
     testing::{
         instance::Instance,
-        simulator::{Rollout, Version},
+        simulator::{Rollout, RolloutKind, Version},
         world::lock,
     },
 };
@@ -27,12 +27,12 @@ impl Simulation<'_> {
                 .without_input(|sim| sim.move_state(&rollout.version, &rollout.grown))
                 .map(|()| true);
         }
-        if !rollout.may_be_rejected {
+        if !rollout.may_be_rejected() {
             self.stop_all()?;
             return self.start_all(&rollout.version).map(|()| true);
         }
         self.rejections = Some(Vec::new());
-        let has_rolled = rollout.is_rolling && self.roll(&rollout.version)?;
+        let has_rolled = rollout.kind == RolloutKind::Rolling && self.roll(&rollout.version)?;
         let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
         self.rejections = None;
         lock(&self.world).happens(match is_accepted {
