@@ -131,14 +131,6 @@ impl Instance {
         }
     }
 
-    fn now(&self, now_us: u64, started_us: u64) -> Now {
-        let wall_ms = i64::try_from(EPOCH_MS + now_us / 1_000).unwrap_or(i64::MAX);
-        Now {
-            elapsed: Duration::from_micros(now_us.saturating_sub(started_us)),
-            wall_ms: wall_ms.saturating_add(self.skew_ms),
-        }
-    }
-
     pub(super) fn is_up(&self) -> bool {
         matches!(self.life, Life::Up(_))
     }
@@ -197,14 +189,8 @@ impl Instance {
         match &mut self.life {
             Life::Down => ("start", 0, self.begin(now_us, plan).map(|()| Stepped::Went)),
             Life::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| Stepped::Went)),
-            Life::Up(_) => {
-                let now = match &self.life {
-                    Life::Up(m) => self.now(now_us, m.started_us),
-                    _ => return ("gone", 0, Ok(Stepped::Went)),
-                };
-                let Life::Up(machines) = &mut self.life else {
-                    return ("gone", 0, Ok(Stepped::Went));
-                };
+            Life::Up(machines) => {
+                let now = local_time(now_us, machines.started_us, self.skew_ms);
                 let stepped = machines.step(nth_ready, now, now_us);
                 if !matches!(stepped.1, Stepped::Went) {
                     self.go_down();
@@ -239,21 +225,18 @@ impl Instance {
     }
 
     fn check(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
-        let now = match &self.life {
-            Life::Starting { started_us, .. } => self.now(now_us, *started_us),
-            _ => return Ok(()),
-        };
         let Life::Starting {
             check,
             deployment,
             warm_start,
             admin,
             due_us,
-            ..
+            started_us,
         } = &mut self.life
         else {
             return Ok(());
         };
+        let now = local_time(now_us, *started_us, self.skew_ms);
         let mut pause = check.step(admin.as_mut(), now)?;
         if let (None, Some(mut groups)) = (pause, self.cluster.group_admin("start")?) {
             let operator = Operator {
@@ -325,7 +308,7 @@ impl Instance {
         let declared = external.adapters(executor, &self.world);
         let (mut setup, now) = (
             Setup::new(declared, &self.topology, &self.config, executor)?,
-            self.now(0, 0),
+            local_time(0, 0, self.skew_ms),
         );
         while setup.check_adapters(now)?.is_some() {
             actor.step(now, 0);
@@ -378,7 +361,7 @@ impl Instance {
     }
 
     pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
-        let wall_ms = self.now(now_us, 0).wall_ms;
+        let wall_ms = local_time(now_us, 0, self.skew_ms).wall_ms;
         match &self.life {
             Life::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.b, None, move || wall_ms))),
             _ => None,
@@ -411,8 +394,7 @@ impl Instance {
             }
             machines.wake_streams();
         } else {
-            self.life = Life::Down;
-            self.start_at_us = u64::MAX;
+            self.go_down();
         }
     }
 
@@ -443,6 +425,15 @@ impl Instance {
             Life::Starting { due_us, .. } => *due_us = (*due_us).max(until_us),
             Life::Down => {}
         }
+    }
+}
+
+/// Returns the time as an instance sees it.
+fn local_time(now_us: u64, started_us: u64, skew_ms: i64) -> Now {
+    let wall_ms = i64::try_from(EPOCH_MS + now_us / 1_000).unwrap_or(i64::MAX);
+    Now {
+        elapsed: Duration::from_micros(now_us.saturating_sub(started_us)),
+        wall_ms: wall_ms.saturating_add(skew_ms),
     }
 }
 

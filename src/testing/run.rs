@@ -17,7 +17,7 @@ use super::{
         schedule::{Consequence, FaultKind, inject_fault, kinds},
     },
     feed::Feed,
-    instance::{EPOCH_MS, Instance, Stepped},
+    instance::{Counts, EPOCH_MS, Instance, Stepped},
     network::refused,
     observation::Observation,
     random::Random,
@@ -135,32 +135,27 @@ impl<'a> Simulation<'a> {
     }
 
     fn report(self, outcome: Step<(Records, u64)>) -> Result<Run, Failure> {
+        let world = &mut *lock(&self.world);
         match outcome {
-            Ok((records, recovery_ms)) => {
-                let world = &mut *lock(&self.world);
-                Ok(Run {
-                    seed: self.seed,
-                    records,
-                    happened: world.happened.clone(),
-                    fingerprint: world.trace.fingerprint(),
-                    steps: world.trace.lines(),
-                    virtual_ms: world.now_us / MS,
-                    recovery_ms,
-                    observed: std::mem::take(&mut world.observed),
-                    trace: world.trace.take_text(),
-                })
-            }
-            Err(violation) => {
-                let world = &mut *lock(&self.world);
-                Err(Failure {
-                    seed: self.seed,
-                    violation,
-                    at_ms: world.now_us / MS,
-                    happened: world.happened.clone(),
-                    observed: std::mem::take(&mut world.observed),
-                    trace: world.trace.take_text(),
-                })
-            }
+            Ok((records, recovery_ms)) => Ok(Run {
+                seed: self.seed,
+                records,
+                happened: world.happened.clone(),
+                fingerprint: world.trace.fingerprint(),
+                steps: world.trace.lines(),
+                virtual_ms: world.now_us / MS,
+                recovery_ms,
+                observed: std::mem::take(&mut world.observed),
+                trace: world.trace.take_text(),
+            }),
+            Err(violation) => Err(Failure {
+                seed: self.seed,
+                violation,
+                at_ms: world.now_us / MS,
+                happened: world.happened.clone(),
+                observed: std::mem::take(&mut world.observed),
+                trace: world.trace.take_text(),
+            }),
         }
     }
 
@@ -553,33 +548,19 @@ impl<'a> Simulation<'a> {
     /// Adds the totals of the run to its event counts, and checks standby takeovers.
     fn count(&mut self, rows: u64) -> Step {
         let (sessions, transactions) = self.cluster.timed_out();
-        let mut totals = [
+        let total = |count: fn(Counts) -> u64| self.instances.iter().map(Instance::counts).map(count).sum::<u64>();
+        let totals = [
             ("session expired", sessions),
             ("transaction timed out", transactions),
             ("row of state compared with its changelog", rows),
-            ("record processed", 0),
-            ("commit", 0),
-            ("abort", 0),
-            ("record restored", 0),
-            ("record dropped", 0),
-            ("copy of a task's state taken over", 0),
+            ("record processed", total(|c| c.processed)),
+            ("commit", total(|c| c.commits)),
+            ("abort", total(|c| c.aborts)),
+            ("record restored", total(|c| c.restored)),
+            ("record dropped", total(|c| c.dropped)),
+            ("copy of a task's state taken over", total(|c| c.takeovers)),
         ];
-        let mut misfits = 0;
-        for instance in &self.instances {
-            let counts = instance.counts();
-            let more = [
-                counts.processed,
-                counts.commits,
-                counts.aborts,
-                counts.restored,
-                counts.dropped,
-                counts.takeovers,
-            ];
-            misfits += counts.misfits;
-            for ((_, total), more) in totals.iter_mut().skip(3).zip(more) {
-                *total += more;
-            }
-        }
+        let misfits = total(|c| c.misfits);
         let mut world = lock(&self.world);
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;

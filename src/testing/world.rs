@@ -73,6 +73,17 @@ pub(super) struct NetworkConditions {
     pub(super) former_ends: bool,
 }
 
+impl NetworkConditions {
+    fn healthy(instances: usize) -> Self {
+        Self {
+            cut_off_until_us: vec![0; instances],
+            cut_off_commits: vec![None; instances],
+            slow_functions: vec![(0, 0); instances],
+            ..Self::default()
+        }
+    }
+}
+
 pub(super) struct World {
     pub(super) now_us: u64,
     pub(super) random: Random,
@@ -104,12 +115,7 @@ impl World {
             now_us: 0,
             random,
             happened: Happened::new(),
-            network: NetworkConditions {
-                cut_off_until_us: vec![0; instances],
-                cut_off_commits: vec![None; instances],
-                slow_functions: vec![(0, 0); instances],
-                ..NetworkConditions::default()
-            },
+            network: NetworkConditions::healthy(instances),
             trace: Trace::new(keep_trace),
             observed: Vec::new(),
             denied_at_us: vec![None; instances],
@@ -261,12 +267,7 @@ impl World {
     /// Ends all network faults. In-flight messages are unaffected.
     pub(super) fn end_faults(&mut self) {
         let instances = self.network.cut_off_until_us.len();
-        self.network = NetworkConditions {
-            cut_off_until_us: vec![0; instances],
-            cut_off_commits: vec![None; instances],
-            slow_functions: vec![(0, 0); instances],
-            ..NetworkConditions::default()
-        };
+        self.network = NetworkConditions::healthy(instances);
     }
 
     pub(super) fn note(&mut self, actor: &str, what: &str, detail: impl FnOnce() -> String) {
