@@ -195,8 +195,7 @@ mod tests {
     use super::Properties;
 
     fn read(pairs: &[(&str, &str)]) -> Result<Properties, String> {
-        let pairs: Vec<_> = pairs.iter().map(|&(n, v)| (n.to_owned(), v.to_owned())).collect();
-        Properties::read(&pairs).map_err(|error| error.message)
+        Properties::read(&crate::tests::owned(pairs)).map_err(|error| error.message)
     }
 
     #[test]

@@ -216,11 +216,7 @@ mod tests {
     use super::Settings;
 
     fn settings(bootstrap: &str, properties: &[(&str, &str)]) -> Result<Settings, String> {
-        let properties: Vec<_> = properties
-            .iter()
-            .map(|&(n, v)| (n.to_string(), v.to_string()))
-            .collect();
-        Settings::from_properties(bootstrap, &properties).map_err(|error| error.message)
+        Settings::from_properties(bootstrap, &crate::tests::owned(properties)).map_err(|error| error.message)
     }
 
     #[test]

@@ -84,16 +84,11 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::{Properties, Settings};
+    use crate::tests::owned;
 
     #[test]
     fn consumer_prefix_takes_precedence_and_invalid_values_are_named() {
-        let pairs = |pairs: &[(&str, &str)]| {
-            pairs
-                .iter()
-                .map(|(n, v)| ((*n).into(), (*v).into()))
-                .collect::<Vec<_>>()
-        };
-        let read = |set: &[(&str, &str)]| Settings::from_properties(&Properties::read(&pairs(set)).unwrap());
+        let read = |set: &[(&str, &str)]| Settings::from_properties(&Properties::read(&owned(set)).unwrap());
         let set = [
             ("fetch.wait.max.ms", "7"),
             ("consumer.fetch.wait.max.ms", "9"),

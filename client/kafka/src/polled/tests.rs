@@ -1,6 +1,6 @@
 //! Tests channels and broker connections against misbehaving servers.
 use std::{
-    io::{Read, Write},
+    io::Write,
     net::{TcpListener, TcpStream},
     sync::{
         Arc,
@@ -25,7 +25,10 @@ use millstream_cluster::{
 };
 
 use super::brokers::{Brokers, CoordinatorType, Event, Purpose};
-use crate::connection::{Settings, Shared};
+use crate::{
+    connection::{Settings, Shared},
+    tests::{listen, read_request},
+};
 
 /// The mock's reaction to a request other than ApiVersions, Metadata and FindCoordinator.
 #[derive(Clone, Copy)]
@@ -39,25 +42,13 @@ enum Reply {
 /// Starts a broker that leads partition 0 of every topic and is every coordinator, and returns its port. `reply`
 /// receives the number of each request.
 fn broker(reply: impl Fn(usize) -> Reply + Send + Sync + 'static) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let shared = Arc::new((reply, AtomicUsize::new(0)));
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let shared = shared.clone();
-            std::thread::spawn(move || serve(stream, port, || (shared.0)(shared.1.fetch_add(1, SeqCst))));
-        }
-    });
-    port
+    let count = AtomicUsize::new(0);
+    listen(move |stream, port| serve(stream, port, || reply(count.fetch_add(1, SeqCst))))
 }
 
 fn serve(mut stream: TcpStream, port: u16, reply: impl Fn() -> Reply) -> std::io::Result<()> {
     loop {
-        let mut length = [0; 4];
-        stream.read_exact(&mut length)?;
-        let mut request = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut request)?;
-        let mut request = &request[..];
+        let mut request = read_request(&mut stream)?;
         let (key, version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
         let mut out = BytesMut::new();
         out.extend_from_slice(&correlation.to_be_bytes());

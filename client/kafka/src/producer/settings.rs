@@ -171,10 +171,7 @@ mod tests {
     use crate::{batch::compression::Codec, connection::Properties};
 
     fn of(properties: &[(&str, &str)]) -> Result<Settings> {
-        let owned = properties
-            .iter()
-            .map(|(name, value)| (name.to_string(), value.to_string()));
-        Settings::from_properties(&Properties::read(&owned.collect::<Vec<_>>())?)
+        Settings::from_properties(&Properties::read(&crate::tests::owned(properties))?)
     }
 
     #[test]

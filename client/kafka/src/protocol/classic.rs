@@ -164,20 +164,12 @@ pub(crate) fn left(
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-    use kafka_protocol::{
-        messages::{join_group_response::JoinGroupResponseMember, leave_group_response::MemberResponse},
-        protocol::{Decodable, Encodable},
+    use kafka_protocol::messages::{
+        join_group_response::JoinGroupResponseMember, leave_group_response::MemberResponse,
     };
 
     use super::*;
-
-    /// Encodes and decodes a message.
-    fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) -> T {
-        let mut bytes = BytesMut::new();
-        message.encode(&mut bytes, version).unwrap();
-        T::decode(&mut bytes.freeze(), version).unwrap()
-    }
+    use crate::tests::round_trip;
 
     fn identity() -> ClassicIdentity {
         ClassicIdentity {

@@ -172,20 +172,10 @@ fn by_topic<'a, T>(items: &'a [T], partition: impl Fn(&'a T) -> &'a TopicPartiti
 
 #[cfg(test)]
 mod tests {
-    use bytes::BytesMut;
-    use kafka_protocol::{
-        messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic},
-        protocol::{Decodable, Encodable},
-    };
+    use kafka_protocol::messages::offset_fetch_response::{OffsetFetchResponsePartition, OffsetFetchResponseTopic};
 
     use super::*;
-
-    /// Encodes and decodes a message.
-    fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) -> T {
-        let mut bytes = BytesMut::new();
-        message.encode(&mut bytes, version).unwrap();
-        T::decode(&mut bytes.freeze(), version).unwrap()
-    }
+    use crate::tests::round_trip;
 
     fn at(partition: i32) -> TopicPartition {
         TopicPartition::new("in", partition)

@@ -11,6 +11,7 @@ use millstream_cluster::{
 use super::{
     describe,
     heartbeat::{FRAME, Response, decode_response, encode_request},
+    primitives::Decoded,
 };
 use crate::connection::framed;
 
@@ -71,7 +72,7 @@ fn check_request(correlation: i32, client: &'static str, group: &str, request: &
 }
 
 /// Decodes a response and checks that no bytes remain. Its header has only the correlation ID and no tags.
-fn decode(correlation: i32, hex: &str) -> Response {
+fn decode_with<T>(decode_response: fn(&mut Bytes) -> Decoded<T>, correlation: i32, hex: &str) -> T {
     let mut frame = Bytes::from(bytes(hex));
     assert_eq!((frame.get_i32(), frame.get_u8()), (correlation, 0));
     // Truncation at any position is an error, not a panic.
@@ -81,6 +82,10 @@ fn decode(correlation: i32, hex: &str) -> Response {
     let response = decode_response(&mut frame).expect("decodes");
     assert!(frame.is_empty(), "{} bytes left", frame.len());
     response
+}
+
+fn decode(correlation: i32, hex: &str) -> Response {
+    decode_with(decode_response, correlation, hex)
 }
 
 fn active(subtopologies: &[u32]) -> TaskLists {
@@ -288,16 +293,7 @@ fn a_described_group_names_the_tasks_of_its_members() {
     });
     assert_eq!(encoded.expect("encodes")[4..], bytes(DESCRIBE));
 
-    let mut frame = Bytes::from(bytes(DESCRIPTION));
-    assert_eq!((frame.get_i32(), frame.get_u8()), (2, 0));
-    for cut in 0..frame.len() {
-        assert!(
-            describe::decode_response(&mut frame.slice(..cut)).is_err(),
-            "cut at {cut}"
-        );
-    }
-    let groups = describe::decode_response(&mut frame).expect("decodes");
-    assert!(frame.is_empty(), "{} bytes left", frame.len());
+    let groups = decode_with(describe::decode_response, 2, DESCRIPTION);
     let member = MemberDescription {
         member_epoch: 2,
         assigned: active(&[0]),

@@ -1,17 +1,18 @@
 //! Two mock brokers with one topic, `t`. Like brokers with ZooKeeper, they do not forward requests to the controller.
 use std::{
-    io::{Read, Write},
-    net::{TcpListener, TcpStream},
+    io::Write,
+    net::TcpStream,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use kafka_protocol::{
     messages::*,
     protocol::{Decodable, Encodable, StrBytes},
 };
 
+use super::{listen, read_request};
 use crate::cluster::KafkaCluster;
 
 pub(super) const PARTITIONS: i32 = 8;
@@ -54,15 +55,9 @@ impl Mock {
         let mock = Self::default();
         mock.state().leader = leader;
         for node in 0..2 {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            mock.state().ports.push(listener.local_addr().unwrap().port());
-            let mock = mock.clone();
-            std::thread::spawn(move || {
-                for stream in listener.incoming().flatten() {
-                    let mock = mock.clone();
-                    std::thread::spawn(move || mock.serve(node, stream));
-                }
-            });
+            let broker = mock.clone();
+            let port = listen(move |stream, _| broker.serve(node, stream));
+            mock.state().ports.push(port);
         }
         mock
     }
@@ -92,11 +87,7 @@ impl Mock {
     fn serve(&self, node: usize, mut stream: TcpStream) -> std::io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
-            let mut length = [0; 4];
-            stream.read_exact(&mut length)?;
-            let mut request = vec![0; u32::from_be_bytes(length) as usize];
-            stream.read_exact(&mut request)?;
-            let mut request = Bytes::from(request);
+            let mut request = read_request(&mut stream)?;
             let api = ApiKey::try_from((&request[..]).get_i16()).unwrap();
             let version = (&request[2..]).get_i16();
             let header = RequestHeader::decode(&mut request, api.request_header_version(version)).unwrap();

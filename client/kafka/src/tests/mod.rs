@@ -1,4 +1,5 @@
 //! The native clients against a mock cluster on loopback, for faults that a real broker does not produce on demand.
+//! The crate's other tests share some of its helpers.
 mod broker_errors;
 mod java_client;
 mod mock;
@@ -6,10 +7,14 @@ mod network;
 mod security;
 
 use std::{
+    io::{self, Read},
+    net::{TcpListener, TcpStream},
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::protocol::{Decodable, Encodable};
 use millstream_cluster::{
     Cluster, GroupClient, GroupIdentity, GroupRequest, NoopWaker, OffsetToCommit, Producer, ProducerConfig,
     ProducerRecord, Result, Sent, Step, TopicPartition,
@@ -19,14 +24,15 @@ use crate::cluster::KafkaCluster;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-fn owned(properties: &[(&str, &str)]) -> Vec<(String, String)> {
+pub(crate) fn owned(properties: &[(&str, &str)]) -> Vec<(String, String)> {
     properties
         .iter()
         .map(|&(name, value)| (name.into(), value.into()))
         .collect()
 }
 
-fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
+/// Polls until there is a result.
+pub(crate) fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(found) = poll() {
@@ -35,6 +41,34 @@ fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
         assert!(start.elapsed() < LIMIT, "no result within {LIMIT:?}");
         std::thread::sleep(Duration::from_millis(2));
     }
+}
+
+/// Serves each connection to a new loopback port on its own thread. Returns the port, which `serve` also receives.
+pub(crate) fn listen(serve: impl Fn(TcpStream, u16) -> io::Result<()> + Send + Sync + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, serve) = (listener.local_addr().unwrap().port(), Arc::new(serve));
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream, port));
+        }
+    });
+    port
+}
+
+pub(crate) fn read_request(stream: &mut TcpStream) -> io::Result<Bytes> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut request = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut request)?;
+    Ok(request.into())
+}
+
+/// Encodes and decodes a message.
+pub(crate) fn round_trip<T: Encodable + Decodable>(message: &T, version: i16) -> T {
+    let mut bytes = BytesMut::new();
+    message.encode(&mut bytes, version).unwrap();
+    T::decode(&mut bytes.freeze(), version).unwrap()
 }
 
 fn finish(mut step: impl FnMut() -> Result<Step<()>>) -> Result<()> {

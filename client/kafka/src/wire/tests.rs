@@ -1,10 +1,10 @@
 //! Tests the group clients against a broker that is too old, has streams groups disabled, never responds or
 //! disconnects.
 use std::{
-    io::{Read, Write},
+    io::Write,
     net::{TcpListener, TcpStream},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::{Buf, BytesMut};
@@ -23,27 +23,17 @@ use millstream_cluster::{
 };
 
 use super::{WireClient, WireConfig};
+use crate::tests::{listen, read_request, wait};
 
 /// Starts a broker and returns its port. It offers `apis` in versions 0 to 9, coordinates every group, accepts
 /// LeaveGroup, never responds to JoinGroup, and closes the connection on any other request.
 fn broker(apis: &'static [i16], streams: bool) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let port = listener.local_addr().expect("an address").port();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || serve(stream, apis, streams, port));
-        }
-    });
-    port
+    listen(move |stream, port| serve(stream, apis, streams, port))
 }
 
 fn serve(mut stream: TcpStream, apis: &[i16], streams: bool, port: u16) -> std::io::Result<()> {
     loop {
-        let mut length = [0; 4];
-        stream.read_exact(&mut length)?;
-        let mut request = vec![0; u32::from_be_bytes(length) as usize];
-        stream.read_exact(&mut request)?;
-        let mut request = &request[..];
+        let mut request = read_request(&mut stream)?;
         let (key, _version, correlation) = (request.get_i16(), request.get_i16(), request.get_i32());
         let mut out = BytesMut::new();
         out.extend_from_slice(&correlation.to_be_bytes());
@@ -90,18 +80,6 @@ fn client(port: u16) -> WireClient {
 
 fn group(port: u16) -> impl GroupClient {
     client(port).group("c", "g", Arc::new(NoopWaker))
-}
-
-/// Polls until there is a result.
-fn wait<T>(mut poll: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(start.elapsed() < Duration::from_secs(20), "no response");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 fn heartbeat(group: &mut impl GroupClient) -> Result<GroupResponse> {

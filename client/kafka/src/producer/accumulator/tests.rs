@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
-use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply};
+use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply, Request};
 
 const IDENTITY: ProducerIdentity = ProducerIdentity { id: 7, epoch: 1 };
 const PARTITIONS: i32 = 3;
@@ -136,8 +136,27 @@ impl World {
         }
     }
 
+    fn push_all(&mut self, records: u64) {
+        (0..records).for_each(|number| self.push(number));
+    }
+
+    /// Pushes records with fewer than `steps` steps after each, and settles.
+    fn deliver(&mut self, records: u64, steps: u64) {
+        for number in 0..records {
+            self.push(number);
+            for _ in 0..self.rng.below(steps) {
+                self.step();
+            }
+        }
+        self.settle();
+    }
+
+    fn next_request(&mut self) -> Option<Request> {
+        self.accumulator.next_request(self.now, false, &mut |_| true)
+    }
+
     fn send(&mut self) {
-        while let Some(request) = self.accumulator.next_request(self.now, false, &mut |_| true) {
+        while let Some(request) = self.next_request() {
             let open = self
                 .connections
                 .iter()
@@ -265,13 +284,7 @@ fn records_are_written_once_and_in_order_despite_faults() {
     let mut total = 0;
     for seed in 0..400 {
         let mut world = World::new(seed);
-        for number in 0..300 {
-            world.push(number);
-            for _ in 0..world.rng.below(5) {
-                world.step();
-            }
-        }
-        world.settle();
+        world.deliver(300, 5);
         assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
         total += world.pushed.iter().map(Vec::len).sum::<usize>();
@@ -294,13 +307,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
         let mut world = World::new(seed);
         // Each single record fits.
         world.largest = 61 + 140;
-        for number in 0..100 {
-            world.push(number);
-            for _ in 0..world.rng.below(6) {
-                world.step();
-            }
-        }
-        world.settle();
+        world.deliver(100, 6);
         assert_eq!(world.accumulator.failure(), None, "seed {seed}");
         assert_eq!(world.written(), world.pushed, "seed {seed}");
 
@@ -324,15 +331,13 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
 #[test]
 fn delivery_timeout_is_reported_as_one_failure() {
     let mut world = World::new(1);
-    for number in 0..10 {
-        world.push(number);
-    }
+    world.push_all(10);
     world.now += limits().delivery - Duration::from_millis(1);
     world.accumulator.expire(world.now);
     assert_eq!(world.accumulator.failure(), None);
     world.now += Duration::from_millis(1);
     world.accumulator.close_all();
-    let request = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
+    let request = world.next_request().unwrap();
     for (flight, _) in request.batches {
         world
             .accumulator
@@ -343,25 +348,18 @@ fn delivery_timeout_is_reported_as_one_failure() {
     assert_eq!(failure.refused, Some(19), "why it took so long");
     assert_eq!(failure.code, DELIVERY_TIMED_OUT);
     assert_eq!(failure.records, world.pushed[failure.partition as usize].len() as u64);
-    assert!(
-        world
-            .accumulator
-            .next_request(world.now, false, &mut |_| true)
-            .is_none()
-    );
+    assert!(world.next_request().is_none());
 }
 
 #[test]
 fn full_buffer_rejects_records_and_skips_the_linger() {
     let mut world = World::new(3);
-    for number in 0..10_000 {
-        world.push(number);
-    }
+    world.push_all(10_000);
     let taken: usize = world.pushed.iter().map(Vec::len).sum();
     assert!((40..120).contains(&taken), "{taken}");
     // No batch has waited for `linger` yet.
     let mut sent = 0;
-    while let Some(request) = world.accumulator.next_request(world.now, false, &mut |_| true) {
+    while let Some(request) = world.next_request() {
         sent += request.batches.len();
     }
     assert!(sent > 0);
@@ -380,7 +378,7 @@ fn flushed_records_share_a_batch_until_a_request_is_possible() {
                 .is_none()
         );
     }
-    let request = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
+    let request = world.next_request().unwrap();
     let count = |(_, mut batch): (_, Bytes)| RecordBatchDecoder::decode(&mut batch).unwrap().records.len();
     assert_eq!(request.batches.into_iter().map(count).sum::<usize>(), 5);
 }
@@ -388,28 +386,17 @@ fn flushed_records_share_a_batch_until_a_request_is_possible() {
 #[test]
 fn one_batch_is_in_flight_until_the_first_acknowledgement() {
     let mut world = World::new(5);
-    for number in 0..40 {
-        world.push(number);
-    }
+    world.push_all(40);
     world.accumulator.close_all();
-    let first = world.accumulator.next_request(world.now, false, &mut |_| true).unwrap();
+    let first = world.next_request().unwrap();
     assert_eq!(first.batches.len(), PARTITIONS as usize);
-    assert!(
-        world
-            .accumulator
-            .next_request(world.now, false, &mut |_| true)
-            .is_none()
-    );
+    assert!(world.next_request().is_none());
     for (flight, _) in &first.batches {
         world.accumulator.handle_response(*flight, Reply::Code(0, 0), world.now);
     }
     world.accumulator.request_completed(first.node);
     let mut more = 0;
-    while world
-        .accumulator
-        .next_request(world.now, false, &mut |_| true)
-        .is_some()
-    {
+    while world.next_request().is_some() {
         more += 1;
     }
     assert!(more > 1, "{more}");
@@ -427,7 +414,7 @@ fn new_epoch_restarts_sequence_numbers() {
         }
         assert!(world.pushed.iter().map(Vec::len).sum::<usize>() > pushed);
         world.accumulator.close_all();
-        while let Some(request) = world.accumulator.next_request(world.now, false, &mut |_| true) {
+        while let Some(request) = world.next_request() {
             for (flight, _) in &request.batches {
                 if flight.partition == 0 {
                     sequences.push(flight.sequence);

@@ -4,10 +4,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn properties(pairs: &[(&str, &str)]) -> Properties {
-    Properties::read(&Vec::from_iter(
-        pairs.iter().map(|&(name, value)| (name.into(), value.into())),
-    ))
-    .unwrap()
+    Properties::read(&crate::tests::owned(pairs)).unwrap()
 }
 
 fn fetch_token(tokens: &SaslTokens) -> Result<SaslToken, String> {
