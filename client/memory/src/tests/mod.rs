@@ -19,7 +19,9 @@ use millstream_cluster::{
     StartOffset, Step, TopicPartition, Waker,
 };
 
-use crate::{ManualClock, MemoryCluster, MemoryClusterConfig};
+use crate::{
+    ManualClock, MemoryCluster, MemoryClusterConfig, producer_requests::InitProducer, transactions::ProducerIdentity,
+};
 
 #[derive(Default)]
 struct Wakes(AtomicU64);
@@ -59,6 +61,15 @@ impl World {
             assert!(matches!(producer.poll_init_transactions(), Ok(Step::Done(()))));
         }
         producer
+    }
+
+    /// Initializes the transactional ID `id` without a client.
+    fn init_producer(&self) -> ProducerIdentity {
+        let init = InitProducer {
+            transactional_id: Some("id".into()),
+            timeout_ms: 10_000,
+        };
+        self.cluster.apply(init).unwrap()
     }
 
     fn consumer(&self, isolation: Isolation) -> Box<dyn Consumer> {

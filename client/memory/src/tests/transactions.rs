@@ -6,7 +6,7 @@ use millstream_cluster::{Cluster, ErrorClass, GroupRequest, GroupResponse, Isola
 use super::{World, drain, no_member, partition, send};
 use crate::{
     batch::Batch,
-    producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, Produce},
+    producer_requests::{AddOffsets, AddPartition, EndTransaction, Produce},
     sequence::Stamp,
 };
 
@@ -66,11 +66,7 @@ fn a_committed_reader_is_woken_by_the_marker_and_an_uncommitted_one_by_the_recor
 fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
     let world = World::with_topic(1, &[]);
     let cluster = &world.cluster;
-    let init = InitProducer {
-        transactional_id: Some("id".into()),
-        timeout_ms: 10_000,
-    };
-    let producer = cluster.apply(init).unwrap();
+    let producer = world.init_producer();
     let offsets = [OffsetToCommit::new(partition(0), 5, "m")];
     let mut group = cluster.group("test", "g", world.wakes.clone()).unwrap();
     let mut fetch = |require_stable| {
@@ -109,21 +105,14 @@ fn an_offset_held_by_an_open_transaction_is_unstable_until_it_ends() {
 #[test]
 fn epoch_exhaustion_assigns_a_new_producer_id() {
     let world = World::with_topic(1, &[]);
-    let init = || {
-        let init = InitProducer {
-            transactional_id: Some("id".into()),
-            timeout_ms: 10_000,
-        };
-        world.cluster.apply(init).unwrap()
-    };
-    let first = init();
+    let first = world.init_producer();
     assert_eq!(first.epoch, 0);
     let mut last = first;
     for _ in 1..i16::MAX {
-        last = init();
+        last = world.init_producer();
     }
     assert_eq!((last.id, last.epoch), (first.id, i16::MAX - 1));
-    let next = init();
+    let next = world.init_producer();
     assert_ne!(next.id, first.id);
     assert_eq!(next.epoch, 0);
 }
@@ -131,11 +120,7 @@ fn epoch_exhaustion_assigns_a_new_producer_id() {
 #[test]
 fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     let world = World::with_topic(1, &[]);
-    let init = || InitProducer {
-        transactional_id: Some("id".into()),
-        timeout_ms: 10_000,
-    };
-    let producer = world.cluster.apply(init()).unwrap();
+    let producer = world.init_producer();
     let produce = |producer_epoch: i16, sequence: i32| {
         let mut batch = Batch::with_capacity(0, 0);
         for value in [b"a", b"b"] {
@@ -167,7 +152,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
     assert_eq!(produce(0, 0), Ok(0), "a retry returns the original offset");
     assert_eq!(produce(0, 6), Err((ErrorClass::AbortTransaction, 45)));
     assert_eq!(produce(0, 4), Ok(4), "a gap does not harm the partition");
-    let successor = world.cluster.apply(init()).unwrap();
+    let successor = world.init_producer();
     assert_eq!(produce(0, 6), Err((ErrorClass::Migrated, 47)));
     assert_eq!(produce(successor.epoch, 0), Ok(7), "behind the abort marker");
 }

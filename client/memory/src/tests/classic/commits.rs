@@ -1,13 +1,11 @@
 //! Offset commits are fenced by generation and member ID, not by partition ownership.
 use millstream_cluster::ErrorClass;
 
-use super::{Peer, commit, joined, settle, world};
+use super::{Peer, commit, joined, settle, stable_pair, world};
 
 #[test]
 fn only_the_current_generation_of_a_member_commits() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (world, a, b) = stable_pair();
     let generation = a.identity.generation;
     assert_eq!(commit(&world, &a.id(), generation), (0, 0));
     assert_eq!(
@@ -37,9 +35,7 @@ fn a_commit_keeps_a_member_alive() {
 
 #[test]
 fn rebalance_errors_are_retriable_but_unknown_member_is_not() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (_world, mut a, mut b) = stable_pair();
     assert_eq!(a.join(), None);
     let request = millstream_cluster::classic::ClassicRequest::Beat(b.identity.clone());
     b.client.send(request.clone());

@@ -9,7 +9,9 @@ mod timeouts;
 
 use millstream_cluster::{Cluster, classic::ClassicResponse};
 
-use self::peer::{HEARTBEAT_OK, LEFT, Peer, Polled, commit, join_all, joined, offers, settle, synced, world};
+use self::peer::{
+    HEARTBEAT_OK, LEFT, Peer, Polled, commit, join_all, joined, offers, settle, stable_pair, synced, world,
+};
 use super::World;
 use crate::MemoryClusterConfig;
 
@@ -100,9 +102,7 @@ fn followers_wait_for_the_assignment_of_the_leader() {
 
 #[test]
 fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (world, mut a, mut b) = stable_pair();
     assert_eq!(joined(b.join()).generation, 2, "same subscription: no rebalance");
     assert_eq!((a.heartbeat(), b.heartbeat()), (HEARTBEAT_OK, HEARTBEAT_OK));
     assert_eq!((b.sync(), b.sync()), (synced(b"b"), synced(b"b")), "as often as asked");
@@ -120,9 +120,7 @@ fn stable_group_rebalances_only_for_the_leader_or_a_new_subscription() {
 
 #[test]
 fn wrong_generation_or_protocol_is_rejected() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (_world, _a, mut b) = stable_pair();
     assert_eq!(b.sync_as("q", Vec::new()), Some(Err(23)));
     for generation in [1, 3] {
         b.identity.generation = generation;

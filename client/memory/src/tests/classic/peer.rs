@@ -5,7 +5,7 @@ use millstream_cluster::{
 };
 
 use crate::{
-    producer_requests::{AddOffsets, InitProducer},
+    producer_requests::AddOffsets,
     tests::{World, partition},
 };
 
@@ -137,13 +137,9 @@ pub(super) const LEFT: Polled = Some(Ok(ClassicResponse::Left));
 pub(super) fn commit(world: &World, member_id: &str, generation: i32) -> (i32, i32) {
     let identity = GroupIdentity::new("g", member_id, generation);
     let offsets = vec![OffsetToCommit::new(partition(0), 5, "")];
-    let init = InitProducer {
-        transactional_id: Some("id".into()),
-        timeout_ms: 10_000,
-    };
     let inside = AddOffsets {
         transactional_id: "id".into(),
-        producer: world.cluster.apply(init).unwrap(),
+        producer: world.init_producer(),
         group: identity.clone(),
         offsets: offsets.clone().into(),
     };
@@ -188,4 +184,12 @@ pub(super) fn settle(peers: &mut [&mut Peer]) {
     for (peer, (_, bytes)) in peers.iter_mut().zip(&assignments) {
         assert_eq!(peer.sync_as("p", assignments.clone()), synced(bytes));
     }
+}
+
+/// Returns a stable group of two members, of which the first leads.
+pub(super) fn stable_pair() -> (World, Peer, Peer) {
+    let world = world();
+    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
+    settle(&mut [&mut a, &mut b]);
+    (world, a, b)
 }

@@ -1,7 +1,7 @@
 //! Cases that stall real applications: shared connections, unused member IDs and dead members.
 use millstream_cluster::classic::{ClassicRequest, ClassicResponse, JoinGroup};
 
-use super::{HEARTBEAT_OK, LEFT, Peer, join_all, joined, settle, synced, world};
+use super::{HEARTBEAT_OK, LEFT, Peer, join_all, joined, settle, stable_pair, synced, world};
 
 #[test]
 fn two_members_on_one_connection_block_each_other() {
@@ -78,9 +78,7 @@ fn member_that_disconnects_while_joining_stays_in_the_generation() {
 
 #[test]
 fn join_on_a_new_connection_replaces_the_pending_one() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (world, mut a, mut b) = stable_pair();
     assert_eq!(a.join(), None);
     let forgotten = std::mem::replace(&mut a.client, Peer::new(&world).client);
     assert_eq!(a.join(), None);
@@ -95,9 +93,7 @@ fn join_on_a_new_connection_replaces_the_pending_one() {
 
 #[test]
 fn dead_member_blocks_the_rebalance_until_its_session_expires() {
-    let world = world();
-    let (mut a, mut closed) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut closed]);
+    let (world, mut a, closed) = stable_pair();
     drop(closed);
     assert_eq!(a.join(), None);
     world.clock.advance(9_999);
@@ -120,9 +116,7 @@ fn member_omitted_by_the_leader_gets_an_empty_assignment() {
 
 #[test]
 fn leave_cancels_a_pending_join() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (_world, mut a, mut b) = stable_pair();
     assert_eq!(b.join(), Some(joined_again(2, &b)), "nothing has changed");
     b.protocols = super::offers(&["p"], b"2");
     assert_eq!(b.join(), None);

@@ -1,11 +1,17 @@
 //! Static membership: a restarted instance replaces its previous incarnation.
-use super::{HEARTBEAT_OK, LEFT, Peer, commit, joined, offers, settle, synced, world};
+use super::{HEARTBEAT_OK, LEFT, Peer, World, commit, joined, offers, settle, synced, world};
 
-#[test]
-fn static_member_restart_causes_no_rebalance() {
+/// Returns a stable group of the instances `a`, which leads, and `b`.
+fn static_pair() -> (World, Peer, Peer) {
     let world = world();
     let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
     settle(&mut [&mut a, &mut b]);
+    (world, a, b)
+}
+
+#[test]
+fn static_member_restart_causes_no_rebalance() {
+    let (world, mut a, b) = static_pair();
     let mut next = Peer::instance(&world, "b");
     next.protocols = offers(&["p"], b"another topology");
     let group = joined(next.join());
@@ -38,9 +44,7 @@ fn previous_incarnation_is_fenced() {
 
 #[test]
 fn pending_join_of_the_previous_incarnation_is_fenced() {
-    let world = world();
-    let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
-    settle(&mut [&mut a, &mut b]);
+    let (world, mut a, mut b) = static_pair();
     b.protocols = offers(&["p"], b"2");
     assert_eq!(b.join(), None);
     let mut next = Peer::instance(&world, "b");
@@ -52,9 +56,7 @@ fn pending_join_of_the_previous_incarnation_is_fenced() {
 
 #[test]
 fn restarted_leader_skips_the_assignment() {
-    let world = world();
-    let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
-    settle(&mut [&mut a, &mut b]);
+    let (world, _a, mut b) = static_pair();
     let mut next = Peer::instance(&world, "a");
     let group = joined(next.join());
     assert_eq!((group.generation, &group.leader), (2, &next.id()));
@@ -108,9 +110,7 @@ fn late_static_member_stays_until_its_session_expires() {
 
 #[test]
 fn an_instance_leaves_by_its_instance_id_alone() {
-    let world = world();
-    let (mut a, mut b) = (Peer::instance(&world, "a"), Peer::instance(&world, "b"));
-    settle(&mut [&mut a, &mut b]);
+    let (world, mut a, mut b) = static_pair();
     let mut operator = Peer::instance(&world, "b");
     assert_eq!(operator.leave(), LEFT);
     assert_eq!(operator.leave(), Some(Err(25)), "it has gone");

@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use millstream_cluster::Cluster;
 
-use super::{HEARTBEAT_OK, Peer, join_all, joined, settle, synced, world};
+use super::{HEARTBEAT_OK, Peer, join_all, joined, settle, stable_pair, synced, world};
 use crate::{MemoryCluster, MemoryClusterConfig, tests::World};
 
 fn with_initial_delay(initial_rebalance_delay_ms: i64) -> World {
@@ -88,9 +88,7 @@ fn member_that_does_not_sync_is_removed_despite_heartbeats() {
 
 #[test]
 fn session_expires_exactly_at_its_timeout() {
-    let world = world();
-    let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
-    settle(&mut [&mut a, &mut b]);
+    let (world, mut a, mut b) = stable_pair();
     world.clock.advance(9_999);
     assert_eq!(a.heartbeat(), HEARTBEAT_OK);
     world.clock.advance(1);
