@@ -12,7 +12,7 @@ use crate::cluster::{
 /// own commit, its state would reflect changelog records that were rolled back.
 #[test]
 fn equal_offsets_of_another_attempt_do_not_match() {
-    let offsets = vec![OffsetToCommit::new(TopicPartition::new("in", 1), 26, "AgAAAAAAAAAF")];
+    let offsets = vec![offset(1, 26)];
     let [own, other] = [7, 8].map(|signature| Attempt::new(offsets.clone()).signed(signature));
     assert!(own.matches_committed(own.offsets()));
     assert!(!own.matches_committed(other.offsets()));
@@ -37,6 +37,32 @@ struct Script {
     epochs: VecDeque<Option<i32>>,
     unsettled: bool,
     sent: u64,
+}
+
+fn script() -> Script {
+    Script::default()
+}
+
+impl Script {
+    fn on_init(mut self, replies: impl IntoIterator<Item = Reply<Step<()>>>) -> Self {
+        self.init.extend(replies);
+        self
+    }
+
+    fn on_flush(mut self, replies: impl IntoIterator<Item = Reply<Step<()>>>) -> Self {
+        self.flush.extend(replies);
+        self
+    }
+
+    fn on_commit(mut self, replies: impl IntoIterator<Item = Reply<Step<()>>>) -> Self {
+        self.commit.extend(replies);
+        self
+    }
+
+    fn on_request(mut self, replies: impl IntoIterator<Item = Reply<GroupResponse>>) -> Self {
+        self.responses.extend(replies);
+        self
+    }
 }
 
 fn done() -> Reply<Step<()>> {
@@ -135,11 +161,9 @@ fn commit(exactly_once: bool, script: &mut Script) -> Outcome {
 
 #[test]
 fn at_least_once_flushes_then_commits_offsets() {
-    let mut s = Script {
-        flush: [Ok(Step::Pending), done()].into(),
-        responses: [Ok(GroupResponse::CommitOffsets)].into(),
-        ..Script::default()
-    };
+    let mut s = script()
+        .on_flush([Ok(Step::Pending), done()])
+        .on_request([Ok(GroupResponse::CommitOffsets)]);
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
     assert_eq!(s.calls, ["flush", "flush", "offsets 2 as epoch 7"]);
 }
@@ -147,7 +171,7 @@ fn at_least_once_flushes_then_commits_offsets() {
 #[test]
 fn at_least_once_without_offsets_only_flushes() {
     let mut m = machine(false);
-    let mut s = Script::default();
+    let mut s = script();
     m.start_commit(Attempt::default());
     assert!(matches!(run(&mut m, &mut s), Outcome::Committed));
     assert_eq!(s.calls, ["flush"]);
@@ -155,15 +179,11 @@ fn at_least_once_without_offsets_only_flushes() {
 
 #[test]
 fn at_least_once_retries_offsets_after_a_lost_response() {
-    let mut s = Script {
-        responses: [
-            Err(error(ErrorClass::Retry, 16)),
-            Err(error(ErrorClass::Unknown, 0)),
-            Ok(GroupResponse::CommitOffsets),
-        ]
-        .into(),
-        ..Script::default()
-    };
+    let mut s = script().on_request([
+        Err(error(ErrorClass::Retry, 16)),
+        Err(error(ErrorClass::Unknown, 0)),
+        Ok(GroupResponse::CommitOffsets),
+    ]);
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
     assert_eq!(
         s.calls,
@@ -178,7 +198,6 @@ fn at_least_once_retries_offsets_after_a_lost_response() {
 
 #[test]
 fn at_least_once_retries_once_with_the_current_epoch() {
-    struct Moved(Script);
     let mut s = Script {
         responses: [Err(error(ErrorClass::Migrated, 113)), Ok(GroupResponse::CommitOffsets)].into(),
         epochs: [Some(7)].into(),
@@ -188,17 +207,13 @@ fn at_least_once_retries_once_with_the_current_epoch() {
     m.start_commit(Attempt::new(vec![offset(0, 10)]));
     assert!(matches!(m.step(&mut s, Duration::ZERO), CommitStep::Pending { .. }));
     s.epochs = [Some(8)].into();
-    let mut moved = Moved(s);
-    assert!(matches!(run(&mut m, &mut moved.0), Outcome::Committed));
-    assert_eq!(moved.0.calls, ["flush", "offsets 1 as epoch 7", "offsets 1 as epoch 8"]);
+    assert!(matches!(run(&mut m, &mut s), Outcome::Committed));
+    assert_eq!(s.calls, ["flush", "offsets 1 as epoch 7", "offsets 1 as epoch 8"]);
 }
 
 #[test]
 fn at_least_once_with_an_epoch_that_stays_stale_migrates() {
-    let mut s = Script {
-        responses: [Err(error(ErrorClass::Migrated, 113))].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_request([Err(error(ErrorClass::Migrated, 113))]);
     assert!(matches!(commit(false, &mut s), Outcome::Migrated(_)));
     assert_eq!(s.calls, ["flush", "offsets 2 as epoch 7"]);
 }
@@ -206,16 +221,10 @@ fn at_least_once_with_an_epoch_that_stays_stale_migrates() {
 #[test]
 fn at_least_once_a_new_generation_of_a_classic_group_is_waited_for() {
     let rejected = || Err(error(ErrorClass::Migrated, 22));
-    let mut s = Script {
-        responses: [rejected(), rejected(), Ok(GroupResponse::CommitOffsets)].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_request([rejected(), rejected(), Ok(GroupResponse::CommitOffsets)]);
     assert!(matches!(commit(false, &mut s), Outcome::Committed));
     assert_eq!(s.calls.len(), 4, "{:?}", s.calls);
-    let mut s = Script {
-        responses: (0..30).map(|_| rejected()).collect(),
-        ..Script::default()
-    };
+    let mut s = script().on_request((0..30).map(|_| rejected()));
     assert!(
         matches!(commit(false, &mut s), Outcome::Migrated(_)),
         "another process has joined as this member"
@@ -224,10 +233,7 @@ fn at_least_once_a_new_generation_of_a_classic_group_is_waited_for() {
 
 #[test]
 fn at_least_once_an_undelivered_record_undoes_everything_since_the_last_commit() {
-    let mut s = Script {
-        flush: [Err(error(ErrorClass::Unknown, -192))].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_flush([Err(error(ErrorClass::Unknown, -192))]);
     assert!(matches!(commit(false, &mut s), Outcome::Aborted(_)));
     assert_eq!(
         s.calls,
@@ -238,20 +244,14 @@ fn at_least_once_an_undelivered_record_undoes_everything_since_the_last_commit()
 
 #[test]
 fn exactly_once_begins_then_commits_with_the_identity_of_the_first_call() {
-    let mut s = Script {
-        commit: [Ok(Step::Pending), done()].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_commit([Ok(Step::Pending), done()]);
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
     assert_eq!(s.calls, ["begin", "commit 2 as epoch 7", "commit 2 as epoch 7"]);
 }
 
 #[test]
 fn exactly_once_retriable_error_repeats_the_call() {
-    let mut s = Script {
-        commit: [Err(error(ErrorClass::Retry, 51)), done()].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_commit([Err(error(ErrorClass::Retry, 51)), done()]);
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
     assert_eq!(s.calls, ["begin", "commit 2 as epoch 7", "commit 2 as epoch 7"]);
 }
@@ -272,11 +272,9 @@ fn exactly_once_unsettled_commit_replaces_the_producer() {
 
 #[test]
 fn exactly_once_unknown_outcome_with_the_offsets_there_was_committed() {
-    let mut s = Script {
-        commit: [Err(error(ErrorClass::Unknown, -185))].into(),
-        responses: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
-        ..Script::default()
-    };
+    let mut s = script()
+        .on_commit([Err(error(ErrorClass::Unknown, -185))])
+        .on_request([Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))]);
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
     assert_eq!(
         s.calls,
@@ -304,15 +302,10 @@ fn exactly_once_unknown_outcome_with_other_offsets_was_aborted() {
             },
         ],
     ] {
-        let mut s = Script {
-            commit: [Err(error(ErrorClass::Unknown, -185))].into(),
-            responses: [
-                Err(error(ErrorClass::Retry, 88)),
-                Ok(GroupResponse::FetchOffsets(committed)),
-            ]
-            .into(),
-            ..Script::default()
-        };
+        let mut s = script().on_commit([Err(error(ErrorClass::Unknown, -185))]).on_request([
+            Err(error(ErrorClass::Retry, 88)),
+            Ok(GroupResponse::FetchOffsets(committed)),
+        ]);
         assert!(matches!(commit(true, &mut s), Outcome::Aborted(_)));
         assert_eq!(
             s.calls.iter().filter(|c| c.starts_with("read back")).count(),
@@ -326,30 +319,21 @@ fn exactly_once_unknown_outcome_with_other_offsets_was_aborted() {
 fn exactly_once_without_offsets_an_unknown_outcome_counts_as_aborted() {
     let mut m = machine(true);
     m.start_commit(Attempt::default());
-    let mut s = Script {
-        commit: [Err(error(ErrorClass::Unknown, -185))].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_commit([Err(error(ErrorClass::Unknown, -185))]);
     assert!(matches!(run(&mut m, &mut s), Outcome::Aborted(_)));
     assert_eq!(s.calls, ["begin", "commit 0 as epoch 7", "renew", "init"]);
 }
 
 #[test]
 fn exactly_once_rejected_commit_replaces_the_producer() {
-    let mut s = Script {
-        commit: [Err(error(ErrorClass::AbortTransaction, 10))].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_commit([Err(error(ErrorClass::AbortTransaction, 10))]);
     assert!(matches!(commit(true, &mut s), Outcome::Aborted(_)));
     assert_eq!(s.calls, ["begin", "commit 2 as epoch 7", "renew", "init"]);
 }
 
 #[test]
 fn exactly_once_fenced_migrates_with_a_new_producer() {
-    let mut s = Script {
-        commit: [Err(error(ErrorClass::Migrated, 22))].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_commit([Err(error(ErrorClass::Migrated, 22))]);
     assert!(matches!(commit(true, &mut s), Outcome::Migrated(_)));
     assert_eq!(s.calls, ["begin", "commit 2 as epoch 7", "renew", "init"]);
 }
@@ -366,11 +350,9 @@ fn exactly_once_former_member_does_not_commit() {
 
 #[test]
 fn exactly_once_endless_retries_end_in_a_read_back() {
-    let mut s = Script {
-        commit: (0..200).map(|_| Err(error(ErrorClass::Retry, 51))).collect(),
-        responses: [Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))].into(),
-        ..Script::default()
-    };
+    let mut s = script()
+        .on_commit((0..200).map(|_| Err(error(ErrorClass::Retry, 51))))
+        .on_request([Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))]);
     assert!(matches!(commit(true, &mut s), Outcome::Committed));
     assert_eq!(
         s.calls[s.calls.len() - 3..],
@@ -381,11 +363,9 @@ fn exactly_once_endless_retries_end_in_a_read_back() {
 /// librdkafka can wait forever after the coordinator has aborted the transaction (chaos scenario R11).
 #[test]
 fn exactly_once_pending_commit_times_out_into_a_read_back() {
-    let mut s = Script {
-        commit: (0..200).map(|_| Ok(Step::Pending)).collect(),
-        responses: [Ok(GroupResponse::FetchOffsets(vec![]))].into(),
-        ..Script::default()
-    };
+    let mut s = script()
+        .on_commit((0..200).map(|_| Ok(Step::Pending)))
+        .on_request([Ok(GroupResponse::FetchOffsets(vec![]))]);
     assert!(matches!(commit(true, &mut s), Outcome::Aborted(_)));
     assert_eq!(
         s.calls[s.calls.len() - 3..],
@@ -397,10 +377,7 @@ fn exactly_once_pending_commit_times_out_into_a_read_back() {
 fn an_abort_never_touches_the_old_producer() {
     let mut m = machine(true);
     m.start_abort(error(ErrorClass::AbortTransaction, 10));
-    let mut s = Script {
-        init: [Ok(Step::Pending), Err(error(ErrorClass::Retry, 51)), done()].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_init([Ok(Step::Pending), Err(error(ErrorClass::Retry, 51)), done()]);
     assert!(matches!(run(&mut m, &mut s), Outcome::Aborted(_)));
     assert_eq!(s.calls, ["renew", "init", "init", "init"]);
 }
@@ -409,10 +386,7 @@ fn an_abort_never_touches_the_old_producer() {
 fn producer_fenced_during_init_is_replaced() {
     let mut m = machine(true);
     m.start_init();
-    let mut s = Script {
-        init: [Err(error(ErrorClass::Migrated, 90)), done()].into(),
-        ..Script::default()
-    };
+    let mut s = script().on_init([Err(error(ErrorClass::Migrated, 90)), done()]);
     assert!(matches!(run(&mut m, &mut s), Outcome::Ready));
     assert_eq!(s.calls, ["init", "renew", "init"]);
 }
@@ -420,14 +394,8 @@ fn producer_fenced_during_init_is_replaced() {
 #[test]
 fn fatal_errors_end_the_machine_at_every_step() {
     let fatal = || error(ErrorClass::Fatal, 29);
-    let at_flush = Script {
-        flush: [Err(fatal())].into(),
-        ..Script::default()
-    };
-    let at_offsets = Script {
-        responses: [Err(fatal())].into(),
-        ..Script::default()
-    };
+    let at_flush = script().on_flush([Err(fatal())]);
+    let at_offsets = script().on_request([Err(fatal())]);
     for mut s in [at_flush, at_offsets] {
         assert!(matches!(commit(false, &mut s), Outcome::Failed(_)));
     }
@@ -435,15 +403,10 @@ fn fatal_errors_end_the_machine_at_every_step() {
         begin: [Err(fatal())].into(),
         ..Script::default()
     };
-    let at_commit = Script {
-        commit: [Err(fatal())].into(),
-        ..Script::default()
-    };
-    let at_init = Script {
-        commit: [Err(error(ErrorClass::Unknown, 0))].into(),
-        init: [Err(fatal())].into(),
-        ..Script::default()
-    };
+    let at_commit = script().on_commit([Err(fatal())]);
+    let at_init = script()
+        .on_commit([Err(error(ErrorClass::Unknown, 0))])
+        .on_init([Err(fatal())]);
     for mut s in [at_begin, at_commit, at_init] {
         assert!(matches!(commit(true, &mut s), Outcome::Failed(_)));
     }

@@ -58,15 +58,12 @@ fn producer(cluster: &MemoryCluster) -> Box<dyn Producer> {
 
 /// One transaction that writes these rows.
 fn transaction(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], commit: bool) {
-    transaction_with(producer, rows, None, commit);
+    write(producer, rows, None);
+    end(producer, commit);
 }
 
-fn transaction_with(
-    producer: &mut dyn Producer,
-    rows: &[(&str, Option<&str>)],
-    headers: Option<&Headers>,
-    commit: bool,
-) {
+/// Begins a transaction and flushes these rows.
+fn write(producer: &mut dyn Producer, rows: &[(&str, Option<&str>)], headers: Option<&Headers>) {
     producer.begin_transaction().unwrap();
     let topic = producer.topic("app-store-changelog").unwrap();
     for (key, value) in rows {
@@ -81,6 +78,9 @@ fn transaction_with(
         assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
     }
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+}
+
+fn end(producer: &mut dyn Producer, commit: bool) {
     let non_member = GroupIdentity::non_member("app");
     let mut end = || {
         if commit {
@@ -168,11 +168,7 @@ fn an_open_transaction_is_waited_for() {
     let cluster = cluster();
     let mut p = producer(&cluster);
     transaction(p.as_mut(), &[("a", Some("1"))], true);
-    p.begin_transaction().unwrap();
-    let topic = p.topic("app-store-changelog").unwrap();
-    let record = ProducerRecord::new(topic, 0, Some(b"a"), Some(b"2")).with_timestamp(1);
-    p.send(&record).unwrap();
-    while matches!(p.poll_flush().unwrap(), Step::Pending) {}
+    write(p.as_mut(), &[("a", Some("2"))], None);
     let mut consumer = consumer(&cluster);
     let log = changelog(&cluster, None);
     let mut task = RestoringTask::begin("0_0".into(), database(), vec![log], Purpose::Run, consumer.as_mut()).unwrap();
@@ -183,8 +179,7 @@ fn an_open_transaction_is_waited_for() {
             "its outcome is part of the state"
         );
     }
-    let non_member = GroupIdentity::non_member("app");
-    while matches!(p.poll_commit(&[], &non_member).unwrap(), Step::Pending) {}
+    end(p.as_mut(), true);
     while task.step(consumer.as_mut(), 10).unwrap() != Progress::Done {}
     assert_eq!(rows(task.finish(consumer.as_mut()), &["a"]), [some("2")]);
 }
@@ -265,7 +260,8 @@ fn headers_are_restored_from_the_changelog() {
     let headers = Headers::new();
     headers.add("trace", Some(b"x"));
     headers.add("null", None);
-    transaction_with(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], Some(&headers), true);
+    write(p.as_mut(), &[("a", Some("1")), ("b", Some("2"))], Some(&headers));
+    end(p.as_mut(), true);
     transaction(p.as_mut(), &[("b", Some("3")), ("c", Some("4"))], true);
     let (database, restored) = restore(&cluster, opened(LoggedHeaders::Kept), None);
     assert_eq!(restored, 4);

@@ -4,7 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use super::world::{NOW_MS, World, subtopology, task};
+use super::world::{NOW_MS, World, is_final, member, subtopology, task};
 use crate::{
     assignor::{Instructions, PayloadError, Position, Subscription, plan},
     cluster::{TaskId, TopicPartition, classic::JoinedMember},
@@ -26,12 +26,12 @@ fn running(world: &World) -> Vec<usize> {
     world.threads.values().map(|thread| thread.active.len()).collect()
 }
 
-fn member(id: &str, subscription: &Subscription) -> JoinedMember {
-    JoinedMember {
-        member_id: id.to_owned(),
-        instance_id: None,
-        subscription: subscription.encode().unwrap(),
-    }
+/// Settles the group with one member, and starts a second.
+fn with_second_member(mut world: World) -> World {
+    world.start(1, 1);
+    world.settle();
+    world.start(2, 1);
+    world
 }
 
 #[test]
@@ -48,10 +48,7 @@ fn first_member_gets_all_tasks_immediately() {
 
 #[test]
 fn second_member_gets_its_half_after_revocation() {
-    let mut world = World::new([subtopology(0, 4, None)]);
-    world.start(1, 1);
-    world.settle();
-    world.start(2, 1);
+    let mut world = with_second_member(World::new([subtopology(0, 4, None)]));
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]), [task(0, 0), task(0, 1)]);
     assert_eq!(active(&plan.instructions["002-0"]), []);
@@ -60,19 +57,12 @@ fn second_member_gets_its_half_after_revocation() {
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]), [task(0, 0), task(0, 1)]);
     assert_eq!(active(&plan.instructions["002-0"]), [task(0, 2), task(0, 3)]);
-    assert!(
-        plan.instructions
-            .values()
-            .all(|assignment| assignment.join_again_ms.is_none())
-    );
+    assert!(is_final(&plan));
 }
 
 #[test]
 fn tasks_move_after_a_limited_number_of_warmups() {
-    let mut world = World::new([subtopology(0, 8, LONG)]);
-    world.start(1, 1);
-    world.settle();
-    world.start(2, 1);
+    let mut world = with_second_member(World::new([subtopology(0, 8, LONG)]));
     for moved in [0, 2, 4] {
         let (_, plan) = world.rebalance();
         assert_eq!(running(&world), [8 - moved, moved]);
@@ -90,10 +80,7 @@ fn tasks_move_after_a_limited_number_of_warmups() {
 
 #[test]
 fn warmups_in_progress_finish_before_new_ones_start() {
-    let mut world = World::new([subtopology(0, 8, LONG)]);
-    world.start(1, 1);
-    world.settle();
-    world.start(2, 1);
+    let mut world = with_second_member(World::new([subtopology(0, 8, LONG)]));
     let (_, first) = world.rebalance();
     world
         .disks
@@ -177,10 +164,7 @@ fn larger_processes_get_more() {
 
 #[test]
 fn costly_and_cheap_subtopologies_are_mixed() {
-    let mut world = World::new([subtopology(0, 4, None), subtopology(1, 4, None)]);
-    world.start(1, 1);
-    world.settle();
-    world.start(2, 1);
+    let mut world = with_second_member(World::new([subtopology(0, 4, None), subtopology(1, 4, None)]));
     world.settle();
     for thread in world.threads.values() {
         assert_eq!(
@@ -227,10 +211,7 @@ fn a_new_process_takes_standbys_too() {
 
 #[test]
 fn nothing_moves_while_the_ends_of_changelogs_are_unknown() {
-    let mut world = World::new([subtopology(0, 4, LONG)]);
-    world.start(1, 1);
-    world.settle();
-    world.start(2, 1);
+    let mut world = with_second_member(World::new([subtopology(0, 4, LONG)]));
     world.tasks.get_mut(&task(0, 3)).unwrap().end = None;
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]).len(), 4);

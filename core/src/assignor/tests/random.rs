@@ -5,7 +5,7 @@ use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 
 use super::{
     rules,
-    world::{World, subtopology, task},
+    world::{World, member, subtopology, task},
 };
 use crate::{
     assignor::{Position, Subscription, plan},
@@ -131,11 +131,7 @@ fn joined((at, (process, generation, owned, positions)): (usize, &Claims), world
             .collect(),
         ..Subscription::default()
     };
-    JoinedMember {
-        member_id: at.to_string(),
-        instance_id: None,
-        subscription: subscription.encode().unwrap(),
-    }
+    member(&at.to_string(), &subscription)
 }
 
 /// A small, deterministic set of cases.

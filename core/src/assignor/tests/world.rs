@@ -17,6 +17,20 @@ pub(super) fn task(subtopology: u32, partition: i32) -> TaskId {
     TaskId { subtopology, partition }
 }
 
+pub(super) fn member(id: &str, subscription: &Subscription) -> JoinedMember {
+    JoinedMember {
+        member_id: id.to_owned(),
+        instance_id: None,
+        subscription: subscription.encode().unwrap(),
+    }
+}
+
+/// Returns whether the plan schedules no further rebalance.
+pub(super) fn is_final(plan: &Plan) -> bool {
+    let mut assignments = plan.instructions.values();
+    assignments.all(|assignment| assignment.join_again_ms.is_none())
+}
+
 /// Creates the tasks of a sub-topology. `end` is the changelog's end offset, or `None` for stateless tasks.
 pub(super) fn subtopology(number: u32, partitions: i32, end: Option<i64>) -> BTreeMap<TaskId, TaskFacts> {
     let on = |name: &str, partition| TopicPartition::new(Arc::from(format!("{name}-{number}")), partition);
@@ -140,12 +154,8 @@ impl World {
     }
 
     pub(super) fn joined(&self) -> Vec<JoinedMember> {
-        let member = |id: &String| JoinedMember {
-            member_id: id.clone(),
-            instance_id: None,
-            subscription: self.subscription(id).encode().unwrap(),
-        };
-        self.threads.keys().map(member).collect()
+        let joined = |id: &String| member(id, &self.subscription(id));
+        self.threads.keys().map(joined).collect()
     }
 
     pub(super) fn plan(&self) -> Plan {
@@ -212,11 +222,7 @@ impl World {
         for rounds in 0..1_000 {
             let (_, plan) = self.rebalance();
             self.catch_up();
-            if plan
-                .instructions
-                .values()
-                .all(|assignment| assignment.join_again_ms.is_none())
-            {
+            if is_final(&plan) {
                 return rounds;
             }
         }

@@ -336,7 +336,6 @@ fn a_group_that_vanished_is_joined_again_but_a_foreign_one_is_fatal() {
 #[test]
 fn a_failed_join_is_repeated_with_growing_waits() {
     let mut a = Script::new("a");
-    a.now_ms = 0;
     a.step(None)
         .fail(ErrorClass::Retry, -185)
         .wake()
@@ -348,7 +347,6 @@ fn a_failed_join_is_repeated_with_growing_waits() {
 #[test]
 fn beats_eagerly_while_the_broker_reports_a_status() {
     let mut a = Script::new("a");
-    a.now_ms = 0;
     a.step(None)
         .respond_with(1, Some(&[]), &[(3, "Internal topics are missing: r, s"), (5, "delay")]);
     a.wake()
@@ -396,12 +394,10 @@ fn a_failed_acknowledgement_is_sent_again() {
 #[test]
 fn leave_waits_for_the_join_response() {
     let mut a = Script::new("a");
-    a.now_ms = 0;
     a.step(None).leave().respond(2, Some(&[0, 1])).respond(-1, None);
     a.check(&["0 join", "1 leave", "2 LEFT"]);
 
     let mut never = Script::new("b");
-    never.now_ms = 0;
     never.leave();
     never.check(&["0 LEFT"]);
 }
