@@ -1,5 +1,4 @@
 //! Async operators in a running application: limits, restarts, queries, metrics and idle time.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{path::Path, sync::Arc};
 

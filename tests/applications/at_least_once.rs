@@ -1,5 +1,4 @@
 //! After a failure under at-least-once, no store keeps the repeated input from repeating an output that was lost.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
 //! One stream thread gives the same results from a backlog as from live input.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

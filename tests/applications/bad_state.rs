@@ -1,10 +1,4 @@
 //! State directories that are locked, inaccessible or corrupt, at start-up or during processing.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 #![cfg(feature = "rocksdb")]
 
 use std::{

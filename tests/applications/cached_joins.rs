@@ -1,5 +1,4 @@
 //! Table joins converge although both tables change while their updates are in record caches.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};

@@ -1,5 +1,4 @@
 //! Producing and consuming from outside an application, and waiting for it to catch up.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::{
     collections::BTreeMap,
     sync::Arc,

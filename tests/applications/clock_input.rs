@@ -1,5 +1,4 @@
 //! The clock of an ordered topology under bad input, and the warnings about what it cannot order.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::time::{Duration, UNIX_EPOCH};
 
 use millstream::{

@@ -1,5 +1,4 @@
 //! Closing, dropping and restarting an instance. No executor thread blocks, and a successor takes over immediately.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;

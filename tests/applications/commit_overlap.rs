@@ -1,5 +1,4 @@
 //! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever becomes of that commit.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{
     Arc, Mutex,

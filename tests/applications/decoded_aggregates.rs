@@ -1,5 +1,4 @@
 //! JSON aggregates stay decoded in the record cache, without any change to the results.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,4 @@
 //! Results that no input record causes directly: expired rows and updates that leave a record cache.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,5 @@
 //! Due work under ordering: timers, expiry, closed windows and unmatched records give the same results live, after an outage and
 //! on a replay. Each `control_` test shows the same result in the simpler setting.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeMap,

@@ -1,10 +1,4 @@
 //! Error handling in a running application.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     sync::{

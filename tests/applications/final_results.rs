@@ -1,5 +1,4 @@
 //! Every closed window is emitted, and stays closed: on a backlog, after a gap and across restarts.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeSet,

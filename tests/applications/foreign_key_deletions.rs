@@ -1,5 +1,4 @@
 //! An inner foreign-key join deletes its results although rows change while responses are in flight.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,10 +1,4 @@
 //! Global tables, which are restored before processing starts, updated continuously and persisted on disk.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     collections::BTreeMap,

@@ -1,11 +1,5 @@
 //! The HTTP interface: probes, queries routed between instances, and authorization.
 #![cfg(feature = "http")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     sync::Arc,

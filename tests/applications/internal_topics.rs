@@ -1,5 +1,4 @@
 //! Internal topics: purging, and the changelog metadata stored with committed offsets.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! Keyed operators bring equal keys to one task, or name the topics that keep them apart.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millstream::{ErrorKind, prelude::*};
 

@@ -1,5 +1,4 @@
 //! Cache flushes and punctuations do not starve commits, and a paused instance sleeps.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeSet,

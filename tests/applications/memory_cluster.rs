@@ -1,5 +1,4 @@
 //! Guarantees of the in-memory cluster that tests rely on.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::support::plain_producer;
 use millstream::cluster::{ProducerRecord, Step, memory::MemoryCluster};

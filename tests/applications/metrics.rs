@@ -1,10 +1,4 @@
 //! Metrics agree with the cluster: lag with the offsets, and restored records with the changelog.
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::float_cmp,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     sync::Arc,

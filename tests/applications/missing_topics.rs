@@ -1,5 +1,4 @@
 //! Source topics that are deleted while they are being read.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

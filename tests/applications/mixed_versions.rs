@@ -1,5 +1,4 @@
 //! Two versions of an application in one group: compatible versions share the tasks, others never process a record twice.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeMap,

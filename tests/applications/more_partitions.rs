@@ -1,5 +1,4 @@
 //! Topics that get more partitions while an application uses them.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

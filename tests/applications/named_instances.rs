@@ -1,5 +1,4 @@
 //! Replacement of an instance by another of the same name. No session times out within these tests.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{path::Path, time::Duration};
 

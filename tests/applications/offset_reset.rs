@@ -1,5 +1,4 @@
 //! The start position of an application without committed offsets.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{
     sync::{

@@ -1,5 +1,4 @@
 //! A deleted row stays deleted on every instance, however old its local state is.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     path::Path,

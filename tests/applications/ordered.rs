@@ -1,5 +1,4 @@
 //! Ordered repartition: results that do not depend on the speed of the writers, and what happens with bad input.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,10 +1,4 @@
 //! Interactive queries return committed rows from every kind of store, on any thread.
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     collections::BTreeMap,

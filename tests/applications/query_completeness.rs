@@ -1,5 +1,4 @@
 //! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Queries and probes while instances are frozen, cut off from Kafka or restoring.
 #![cfg(feature = "http")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::{
     net::TcpListener,

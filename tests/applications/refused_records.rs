@@ -1,5 +1,4 @@
 //! Records that the client or the broker rejects. The production handler skips them, or the error names their input.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     sync::Arc,

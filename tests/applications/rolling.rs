@@ -1,5 +1,4 @@
 //! Rolling features, top N and collections in a running application: backlogs, queries, metrics and standby replicas.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

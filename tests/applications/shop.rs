@@ -1,5 +1,4 @@
 //! A cluster and a state directory for successive runs of one application. Keys are strings and values are numbers.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::UNIX_EPOCH;
 

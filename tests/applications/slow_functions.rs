@@ -1,6 +1,5 @@
 //! Slow user functions, such as service calls. Commits, shutdown and other tasks do not wait for a whole batch of slow
 //! records.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

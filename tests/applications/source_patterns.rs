@@ -1,5 +1,4 @@
 //! Pattern subscriptions, including topics created while the application runs.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! Tables that use their source topic as their changelog: restoration, standby replicas, and switching the optimisation.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 

@@ -1,5 +1,4 @@
 //! Rolling features after a key change, where one partition is slower than the other.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millstream::{partition_of, prelude::*};
 

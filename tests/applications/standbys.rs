@@ -1,10 +1,4 @@
 //! Standby replicas follow their changelogs and are promoted on failover.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     path::Path,

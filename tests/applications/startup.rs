@@ -1,10 +1,4 @@
 //! An invalid setup makes `start` fail quickly with a typed, actionable error.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
 //! The contents and cleanup of the state directory, and applications that need none.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 

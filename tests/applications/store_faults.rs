@@ -1,5 +1,4 @@
 //! Rows and dead letters that are too large for their topics, and stored rows that no longer deserialize.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

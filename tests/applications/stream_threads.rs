@@ -1,5 +1,4 @@
 //! Adding and removing stream threads at runtime loses and duplicates nothing.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::{Duration, Instant};
 

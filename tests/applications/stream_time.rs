@@ -1,5 +1,4 @@
 //! Time that moves without records: idle input, the end of a bounded run, and a rewind.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     sync::Arc,

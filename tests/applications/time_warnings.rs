@@ -1,5 +1,4 @@
 //! Future timestamps, and the warnings about dropped records, async fallbacks, jumps of stream time and missing repartitions.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

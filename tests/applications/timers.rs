@@ -1,5 +1,4 @@
 //! Timers and TTL in a running application: bursts, restarts, standby replicas, queries and changed deployments.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
 
 use millstream::{dsl::serde::SerdeError, prelude::*};

@@ -1,5 +1,4 @@
 //! Topology changes between releases of a stateful application.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     path::Path,

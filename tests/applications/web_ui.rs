@@ -1,6 +1,5 @@
 //! The data and files of the web UI. The extended integration tests check the page in a browser.
 #![cfg(feature = "http")]
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{collections::BTreeSet, net::TcpListener, sync::Arc, time::Instant};
 

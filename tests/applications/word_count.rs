@@ -1,10 +1,4 @@
 //! Word count from end to end: two instances, three partitions, a repartition topic, a store with its changelog.
-#![allow(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    reason = "a test fails by panicking"
-)]
 
 use std::{
     collections::BTreeMap,

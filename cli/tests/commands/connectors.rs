@@ -1,5 +1,4 @@
 //! Tests of `list` and `reset` for an application with a source and a sink.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[expect(dead_code, reason = "the tests of the runtime use the rest")]
 #[path = "../../../tests/connect/fakes.rs"]

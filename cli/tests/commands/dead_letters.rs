@@ -1,5 +1,4 @@
 //! Tests of `millstream dead-letters`: escaped listing and exactly-once replay.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,4 @@
 //! Tests of `millstream describe`, `lag` and `list`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     io::{self, Write},

@@ -1,4 +1,5 @@
 //! Tests of each command on the in-memory cluster.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod connectors;
 mod dead_letters;

@@ -1,5 +1,4 @@
 //! Tests of `millstream read`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -1,5 +1,4 @@
 //! `millstream dead-letters replay` neither repeats work nor invents records.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 //! Tests of `millstream reset`, including interrupted resets.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeMap,

@@ -1,5 +1,4 @@
 //! Tests of `millstream topology diff`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 

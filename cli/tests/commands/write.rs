@@ -1,5 +1,4 @@
 //! Tests of `millstream write`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use millstream::{
     cluster::{Cluster, TopicInfo},

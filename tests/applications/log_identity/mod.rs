@@ -1,5 +1,4 @@
 //! Topics that are recreated or truncated and offsets that expire: input is neither applied twice nor skipped.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod offsets;
 mod sources;

@@ -1,5 +1,4 @@
 //! Rolling features equal SQLite's `RANGE` windows. Needs the `sqlite3` program, but no broker.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::{
     io::Write as _,
     process::{Command, Stdio},
