@@ -81,10 +81,7 @@ fn read(cluster: &MemoryCluster, topic: &str, mut f: impl FnMut(RawRecord<'_>)) 
 }
 
 fn partition_of(topic: &str) -> TopicPartition {
-    TopicPartition {
-        topic: topic.into(),
-        partition: 0,
-    }
+    TopicPartition::new(topic, 0)
 }
 
 fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
@@ -201,11 +198,7 @@ fn replay(topics: &Value) -> MemoryCluster {
                 offset: committed[0].as_i64().unwrap(),
                 metadata: committed[1].as_str().unwrap().to_owned(),
             };
-            let identity = GroupIdentity {
-                group_id: APP.to_owned(),
-                member_id: String::new(),
-                member_epoch: -1,
-            };
+            let identity = GroupIdentity::non_member(APP);
             let offsets = vec![offset];
             ask(&cluster, GroupRequest::CommitOffsets { identity, offsets });
         }

@@ -248,10 +248,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
     // Delete records beyond the checkpointed offset.
     world.city("c6", Some("gone"));
     world.city("c8", Some("new"));
-    let partition = TopicPartition {
-        topic: "cities".into(),
-        partition: 0,
-    };
+    let partition = TopicPartition::new("cities", 0);
     let mut admin = world.cluster.admin("test").unwrap();
     admin.delete_records(&[(partition, 3)], TIMEOUT).unwrap();
     let again = app(ProcessingGuarantee::AtLeastOnce, dir.path())

@@ -10,10 +10,7 @@ use millstream::{
 };
 
 fn partitions(topic: &str) -> Vec<TopicPartition> {
-    let at = |partition| TopicPartition {
-        topic: topic.into(),
-        partition,
-    };
+    let at = |partition| TopicPartition::new(topic, partition);
     (0..PARTITIONS).map(at).collect()
 }
 

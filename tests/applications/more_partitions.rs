@@ -13,10 +13,7 @@ use millstream::{
 
 /// Records in each partition.
 fn filled(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
-    let place = |partition| TopicPartition {
-        topic: topic.into(),
-        partition,
-    };
+    let place = |partition| TopicPartition::new(topic, partition);
     let all: Vec<_> = (0..partitions).map(place).collect();
     let mut admin = cluster.admin("look").unwrap();
     let offsets = admin.offsets(&all, Isolation::ReadCommitted, TIMEOUT).unwrap();

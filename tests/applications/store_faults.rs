@@ -84,10 +84,7 @@ fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String
         isolation: Isolation::ReadCommitted,
     };
     let mut consumer = cluster.consumer(&config, Arc::new(Polling)).unwrap();
-    let partition = TopicPartition {
-        topic: "dead".into(),
-        partition: 0,
-    };
+    let partition = TopicPartition::new("dead", 0);
     consumer.assign(&partition, StartOffset::Earliest).unwrap();
     let (mut found, headers) = (Vec::new(), Headers::new());
     while let Fetched::Records(records) = consumer.fetch(&partition, 1_000).unwrap() {

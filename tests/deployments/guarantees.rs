@@ -77,10 +77,7 @@ async fn aborted_updates_are_not_restored_under_at_least_once() {
     let app = app.start_on(site.cluster.clone(), version(i64::MAX)).await.unwrap();
     app.until_running(site.left()).await.unwrap();
     site.write("in", [("ann", 1_000_000, t + 1)]);
-    let changelog = [TopicPartition {
-        topic: "shop-totals-changelog".into(),
-        partition: 0,
-    }];
+    let changelog = [TopicPartition::new("shop-totals-changelog", 0)];
     let mut admin = site.cluster.admin("test").unwrap();
     let mut end = |isolation| admin.offsets(&changelog, isolation, seconds(1)).unwrap()[0].1;
     site.until("the update is sent", || {

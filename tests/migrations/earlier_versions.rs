@@ -32,11 +32,7 @@ fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
     offsets
         .iter_mut()
         .for_each(|offset| offset.metadata = STANDARD.encode(&bytes));
-    let identity = GroupIdentity {
-        group_id: "shop".to_owned(),
-        member_id: String::new(),
-        member_epoch: -1,
-    };
+    let identity = GroupIdentity::non_member("shop");
     let mut group = site.cluster.group("earlier", "shop", Arc::new(NoWaker)).unwrap();
     group.send(GroupRequest::CommitOffsets { identity, offsets });
     group.poll().unwrap().1.unwrap();

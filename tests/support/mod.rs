@@ -223,10 +223,7 @@ pub fn visit_records(cluster: &dyn Cluster, topic: &str, isolation: Isolation, m
     };
     let mut consumer = cluster.consumer(&config, Arc::new(NoWaker)).unwrap();
     for partition in 0..PARTITIONS {
-        let partition = TopicPartition {
-            topic: topic.into(),
-            partition,
-        };
+        let partition = TopicPartition::new(topic, partition);
         consumer.assign(&partition, StartOffset::Earliest).unwrap();
         loop {
             match consumer.fetch(&partition, 1000).unwrap() {

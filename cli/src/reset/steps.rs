@@ -78,10 +78,7 @@ fn make_note(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     let mut topics: Vec<&str> = inputs.chain(own).collect();
     topics.dedup();
     let offset = |topic: &str| OffsetToCommit {
-        partition: TopicPartition {
-            topic: topic.into(),
-            partition: 0,
-        },
+        partition: TopicPartition::new(topic, 0),
         offset: 0,
         metadata: String::new(),
     };

@@ -155,10 +155,7 @@ fn topics_of_an_application_with_a_longer_name_stay() {
         .unwrap();
     let mut groups = cluster.group_admin("test").unwrap().unwrap();
     let offset = |topic: &str| millstream::cluster::OffsetToCommit {
-        partition: millstream::cluster::TopicPartition {
-            topic: topic.into(),
-            partition: 0,
-        },
+        partition: millstream::cluster::TopicPartition::new(topic, 0),
         offset: 0,
         metadata: String::new(),
     };
@@ -315,10 +312,7 @@ async fn reset_recovers_from_offset_out_of_range() {
     write(&cluster, &["a a"]);
     count(&cluster, dir.path()).await;
     write(&cluster, &["a"]);
-    let first = millstream::cluster::TopicPartition {
-        topic: "lines".into(),
-        partition: 0,
-    };
+    let first = millstream::cluster::TopicPartition::new("lines", 0);
     cluster
         .admin("test")
         .unwrap()

@@ -152,10 +152,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     let seen = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
     assert_eq!((seen.members, seen.topology.as_ref()), (1, Some(&old)));
     let at = |topic: &String| OffsetToCommit {
-        partition: TopicPartition {
-            topic: topic.as_str().into(),
-            partition: 0,
-        },
+        partition: TopicPartition::new(topic.as_str(), 0),
         offset: 0,
         metadata: "kept".into(),
     };

@@ -46,10 +46,7 @@ impl TestNames {
 
     /// A partition of a topic of this scenario.
     pub fn partition(&self, name: &str, partition: i32) -> TopicPartition {
-        TopicPartition {
-            topic: self.topic(name).into(),
-            partition,
-        }
+        TopicPartition::new(self.topic(name), partition)
     }
 
     /// The group of this scenario.

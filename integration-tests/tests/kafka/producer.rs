@@ -170,11 +170,7 @@ impl<'a> Writer<'a> {
         if self.transactional_id.is_none() {
             return until_done(|| self.producer.poll_flush());
         }
-        let non_member = GroupIdentity {
-            group_id: "nobody".into(),
-            member_id: String::new(),
-            member_epoch: -1,
-        };
+        let non_member = GroupIdentity::non_member("nobody");
         until_done(|| self.producer.poll_commit(&[], &non_member))
     }
 

@@ -52,16 +52,9 @@ fn ask(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResp
 }
 
 fn commit(offset: i64) -> GroupRequest {
-    let partition = TopicPartition {
-        topic: "t".into(),
-        partition: 0,
-    };
+    let partition = TopicPartition::new("t", 0);
     GroupRequest::CommitOffsets {
-        identity: GroupIdentity {
-            group_id: "g".into(),
-            member_id: String::new(),
-            member_epoch: -1,
-        },
+        identity: GroupIdentity::non_member("g"),
         offsets: vec![OffsetToCommit {
             partition,
             offset,
@@ -78,10 +71,7 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
         .secure(ServerConfig::new(1))
         .property("connections.max.reauth.ms", 1_500);
     let _server = KafkaServer::start_with(&config).unwrap();
-    let partition = TopicPartition {
-        topic: "t".into(),
-        partition: 0,
-    };
+    let partition = TopicPartition::new("t", 0);
     for (number, mechanism) in (1..).zip(["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"]) {
         let client = client(security.bootstrap(), &security.admin(mechanism)).unwrap();
         let mut admin = client.admin("test");

@@ -106,10 +106,7 @@ fn total(cluster: &MemoryCluster) -> i64 {
 }
 
 fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: topic.into(),
-        partition,
-    }
+    TopicPartition::new(topic, partition)
 }
 
 fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {

@@ -185,8 +185,5 @@ pub(super) fn ids(row: &str) -> Check<Vec<u64>> {
 }
 
 fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: topic.into(),
-        partition,
-    }
+    TopicPartition::new(topic, partition)
 }

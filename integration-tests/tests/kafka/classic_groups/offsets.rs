@@ -21,10 +21,7 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     let (group, topic) = (unique("offsets"), topics::create(kafka, 2));
     let mut member = Member::new(kafka, &group).settled(b"all");
     let mut client = kafka.group("some-client", &group, waker()).unwrap();
-    let at = |partition| TopicPartition {
-        topic: topic.as_str().into(),
-        partition,
-    };
+    let at = |partition| TopicPartition::new(topic.as_str(), partition);
     let offset = |offset, metadata: &str| OffsetToCommit {
         partition: at(1),
         offset,

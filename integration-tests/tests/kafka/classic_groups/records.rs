@@ -44,10 +44,7 @@ fn read(kafka: &KafkaCluster, topic: &str, isolation: Isolation) -> Vec<String> 
         isolation,
     };
     let mut consumer: Box<dyn Consumer> = kafka.consumer(&config, waker()).unwrap();
-    let partition = TopicPartition {
-        topic: topic.into(),
-        partition: 0,
-    };
+    let partition = TopicPartition::new(topic, 0);
     consumer.assign(&partition, StartOffset::Earliest).unwrap();
     let mut values = Vec::new();
     wait_for("the end of the records", || {
@@ -84,10 +81,7 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
         member_epoch,
     };
     let offset = OffsetToCommit {
-        partition: TopicPartition {
-            topic: topic.as_str().into(),
-            partition: 0,
-        },
+        partition: TopicPartition::new(topic.as_str(), 0),
         offset: 3,
         metadata: "inside".into(),
     };

@@ -38,10 +38,7 @@ pub(crate) fn topics_are_created_altered_and_deleted(kafka: &KafkaCluster) {
         (policy(&mut *admin) == [Some("compact".to_owned())]).then_some(())
     });
 
-    let last = TopicPartition {
-        topic: three.as_str().into(),
-        partition: 2,
-    };
+    let last = TopicPartition::new(three.as_str(), 2);
     assert_eq!(
         admin.offsets(&[last], Isolation::ReadCommitted, TIMEOUT).unwrap(),
         [(0, 0)]

@@ -65,10 +65,7 @@ impl Kafka {
 }
 
 pub(crate) fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition {
-        topic: topic.into(),
-        partition,
-    }
+    TopicPartition::new(topic, partition)
 }
 
 /// Polls a step until it is done.

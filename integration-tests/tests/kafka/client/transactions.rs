@@ -8,11 +8,7 @@ use super::{
 use crate::support::{TIMEOUT, unique};
 
 fn non_member() -> GroupIdentity {
-    GroupIdentity {
-        group_id: "unused".into(),
-        member_id: String::new(),
-        member_epoch: -1,
-    }
+    GroupIdentity::non_member("unused")
 }
 
 fn commit(producer: &mut dyn Producer) {

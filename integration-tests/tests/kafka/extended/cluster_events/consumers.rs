@@ -14,10 +14,7 @@ use crate::support::{TIMEOUT, until, waker};
 const TOPIC: &str = "recreated";
 
 fn partitions(topic: &str) -> impl Iterator<Item = TopicPartition> {
-    (0..PARTITIONS).map(move |partition| TopicPartition {
-        topic: topic.into(),
-        partition,
-    })
+    (0..PARTITIONS).map(move |partition| TopicPartition::new(topic, partition))
 }
 
 /// Returns a consumer of each client, with every partition assigned at `start`. `epoch` is validated.
