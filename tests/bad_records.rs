@@ -15,7 +15,7 @@ use std::{
 };
 
 use millstream::{
-    CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
+    Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     client::ClusterExt,
     cluster::{Isolation, Producer, ProducerRecord, Step, memory::MemoryCluster},
     dsl::{
@@ -23,7 +23,7 @@ use millstream::{
         prelude::*,
     },
 };
-use support::{TIMEOUT, cluster, log, until, visit};
+use support::{close, cluster, log, run_app, start_app, until, visit};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -155,10 +155,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
     log::keep();
     for bad in &BAD {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
-        let broken = app(dir.path())
-            .start_on(cluster.clone(), copying(TimestampExtractor::Record))
-            .await
-            .unwrap();
+        let broken = start_app(app(dir.path()), &cluster, copying(TimestampExtractor::Record)).await;
         // Write after start-up, because `start_on` would return an earlier error itself.
         send_around(&cluster, bad);
         let start = Instant::now();
@@ -188,11 +185,8 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert_no_payload(bad.name, &everything_of(&error));
         drop(broken);
         // An instance that skips the record continues after it and does not repeat earlier records.
-        let repaired = app(dir.path())
-            .handlers(skipping())
-            .start_on(cluster.clone(), copying(TimestampExtractor::LogAndSkip))
-            .await
-            .unwrap();
+        let starting = app(dir.path()).handlers(skipping());
+        let repaired = start_app(starting, &cluster, copying(TimestampExtractor::LogAndSkip)).await;
         until(bad.name, || written(&cluster).len() >= 2).await;
         assert_eq!(
             written(&cluster),
@@ -201,7 +195,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
             bad.name
         );
         assert_eq!(repaired.metrics().records_dropped, 1, "{}", bad.name);
-        repaired.close(CloseOptions::default()).await.unwrap();
+        close(repaired).await;
     }
     let log = log::kept();
     assert!(log.contains("a stream thread has failed"), "the log is being kept");
@@ -213,17 +207,14 @@ async fn missing_timestamp_uses_partition_time_if_configured() {
     log::keep();
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     send_around(&cluster, &BAD[4]);
-    let app = app(dir.path())
-        .start_on(cluster.clone(), copying(TimestampExtractor::PartitionTime))
-        .await
-        .unwrap();
+    let app = start_app(app(dir.path()), &cluster, copying(TimestampExtractor::PartitionTime)).await;
     until("three records", || written(&cluster).len() >= 3).await;
     let mut times = Vec::new();
     support::visit_records(&cluster, "counts", Isolation::ReadCommitted, |r| {
         times.push(r.timestamp)
     });
     assert_eq!(times, [1, 1, 9]);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// Writes numbers as a producer with a different partitioner would.
@@ -262,9 +253,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
     cluster.create_topics(&["sums"], 4).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("disagree").state_dir(dir.path());
-    let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_app(app, &cluster, builder.build().unwrap()).await;
     let warnings = log::kept();
     let warnings: Vec<&str> = warnings
         .lines()
@@ -297,7 +286,7 @@ async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .transaction_timeout(seconds(1))
         .state_dir(dir.path());
-    let _app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    let _app = start_app(app, &cluster, builder.build().unwrap()).await;
     let place = "task 0_0, operator resize, topic photos, partition 0, offset 1";
     let start = Instant::now();
     while !log::kept()
@@ -327,9 +316,7 @@ async fn a_join_of_topics_with_different_key_encodings_is_reported() {
         .stream(topic("compact"))
         .join(&builder.table(topic("spaced")), |a, b| a + b);
     let app = KafkaStreams::builder("encodings").state_dir(dir.path());
-    let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_app(app, &cluster, builder.build().unwrap()).await;
     assert!(
         log::kept()
             .lines()

@@ -11,7 +11,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, MemoryInput, MemoryOutput, Replay, Row, RowOrder},
 };
-use support::{PARTITIONS, TIMEOUT};
+use support::{PARTITIONS, TIMEOUT, caught_up_app, close, drain, run_app, start_app};
 
 fn cluster(topics: &[&str]) -> MemoryCluster {
     let cluster = MemoryCluster::new();
@@ -82,7 +82,7 @@ const TOPICS: [&str; 5] = ["rules", "payments", "out", "bad-rules", "bad-payment
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_in_which_rules_change_equals_its_replay() {
     let (cluster, dir) = (cluster(&TOPICS), tempfile::tempdir().unwrap());
-    let app = application(&dir).start_on(cluster.clone(), limits(None)).await.unwrap();
+    let app = start_app(application(&dir), &cluster, limits(None)).await;
     for n in 0..40_i64 {
         if n == 7 {
             cluster.write("rules", I64Serde, StringSerde, [(0_i64, "bad")]).unwrap();
@@ -92,8 +92,7 @@ async fn a_run_in_which_rules_change_equals_its_replay() {
         cluster.write("payments", I64Serde, I64Serde, [(n, n)]).unwrap();
         tokio::time::sleep(millis(50)).await;
     }
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    drain(app).await;
     let live = read(&cluster, "out");
     assert!(live.len() == 40 && live[39].1 > live[0].1, "{live:?}");
 
@@ -127,9 +126,7 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
     }
     let topology = limits(Some(cut_over));
     let app = application(&dir).history("payments", MemoryInput::new(payments));
-    let app = app.start_on(cluster.clone(), topology.clone()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_app(app, &cluster, topology.clone()).await;
     assert_eq!(read(&cluster, "out"), [(1, -1), (2, 10), (4, 10), (5, 20)]);
     assert_eq!(read(&cluster, "bad-payments"), [(3, 999)]);
 
@@ -213,8 +210,7 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
     let topology = totals(Consumed::topic("payments").history_before(cut_over), false);
     let history = requests(vec![("a", cut_over - 30), ("a", cut_over - 20), ("b", cut_over - 10)]);
     let app = application(&dir).history("payments", history);
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app, &cluster, topology).await;
     assert_eq!(support::records_in(&cluster, "totals", Isolation::ReadCommitted), 0);
 
     let client = cluster.requester::<String, i64, i64>("payments", "totals").unwrap();
@@ -222,7 +218,7 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
         let reply = client.request("card", 5_i64).id(id).timeout(TIMEOUT).await;
         assert_eq!(reply.unwrap(), total);
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::{
 };
 
 use millstream::{
-    CloseOptions, KafkaStreams,
+    KafkaStreams,
     cluster::{
         Cluster, ConsumerConfig, Fetched, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit,
         Producer, ProducerRecord, StartOffset, Step, TopicPartition, memory::MemoryCluster,
@@ -26,7 +26,7 @@ use millstream::{
     },
 };
 use serde_json::{Value, json};
-use support::{NoWaker, TIMEOUT, plain_producer};
+use support::{NoWaker, TIMEOUT, close, plain_producer, start_app};
 
 const APP: &str = "earlier";
 
@@ -95,13 +95,11 @@ fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
 
 /// Counts these words and stops. Returns the number of restored records.
 async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&str, i64)]) -> u64 {
-    let app = KafkaStreams::builder(APP)
+    let starting = KafkaStreams::builder(APP)
         .commit_interval(Duration::from_millis(50))
         .record_cache_bytes(0)
-        .state_dir(dir)
-        .start_on(cluster.clone(), counting())
-        .await
-        .unwrap();
+        .state_dir(dir);
+    let app = start_app(starting, cluster, counting()).await;
     words(cluster, new);
     let expected: BTreeMap<String, i64> = expected.iter().map(|(word, n)| ((*word).to_owned(), *n)).collect();
     let start = Instant::now();
@@ -110,7 +108,7 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let restored = app.metrics().records_restored;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     restored
 }
 

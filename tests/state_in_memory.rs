@@ -6,8 +6,7 @@ mod support;
 
 use std::collections::BTreeMap;
 
-use millstream::CloseOptions;
-use support::{Lines, app, assert_exactly_once, cluster, counted, log, word_count};
+use support::{Lines, app, assert_exactly_once, close, cluster, counted, log, start_app, word_count};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
@@ -15,12 +14,12 @@ async fn restart_restores_counts_and_logs_that_state_is_in_memory() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     for run in 1..=2 {
-        let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+        let app = start_app(app(dir.path()), &cluster, word_count()).await;
         lines.send("again");
         lines.flush();
         let words = BTreeMap::from([("again".to_owned(), run)]);
         assert_exactly_once(&counted(&cluster, &words).await, &words);
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
         let said = log::kept().matches("state is kept in memory").count();
         assert_eq!(said as i64, run, "once a start");
     }

@@ -10,7 +10,7 @@ use millstream::{
     prelude::*,
     testing::{Faults, Run, Simulator, Stage},
 };
-use support::{NoWaker, TIMEOUT};
+use support::{NoWaker, caught_up_app, close};
 
 const LEAD_MS: i64 = 1_000;
 
@@ -312,9 +312,7 @@ fn counting(is_versioned: bool) -> (Topology, Queryable<String, Rule>) {
 
 async fn start(cluster: &MemoryCluster, dir: &Path, topology: Topology) -> KafkaStreams {
     let app = KafkaStreams::with_config(exactly_once().state_dir(dir));
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app
+    caught_up_app(app, cluster, topology).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -340,7 +338,7 @@ async fn versioning_can_be_switched_on_and_off_and_versions_can_be_queried() {
             assert_eq!((version.value.0, version.valid_from), (1, 2_000));
             assert_eq!(store.history(&key, 0, i64::MAX).unwrap().value.len(), 2);
         }
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
     assert_eq!(
         cluster.read("counts", I64Serde, I64Serde).unwrap(),

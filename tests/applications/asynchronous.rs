@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc};
 use millstream::{cluster::Cluster, metrics::CallMetrics, prelude::*};
 use tokio::sync::Semaphore;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, close, drain, running_app, start_app, until};
 
 type Stream = KStream<i64, i64>;
 
@@ -53,11 +53,6 @@ fn values(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
         .collect()
 }
 
-async fn drain(app: KafkaStreams) {
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
-}
-
 #[tokio::test]
 async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
     // By records, by bytes, and with one hot key.
@@ -76,11 +71,7 @@ async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
             .hold(hold.0, hold.1)
             .order(CallOrder::Key);
         let topology = topology(EventTime::default(), |s| gated(&s, &gate, options));
-        let app = app(dir.path())
-            .stream_threads(2)
-            .start_on(cluster.clone(), topology)
-            .await
-            .unwrap();
+        let app = start_app(app(dir.path()).stream_threads(2), &cluster, topology).await;
         until("the limits are reached", || {
             (metrics(&app).held, metrics(&app).in_flight) == (held, in_flight)
         })
@@ -101,18 +92,14 @@ async fn an_orderly_restart_repeats_nothing_and_restores_more_than_the_limit() {
         let topology = topology(EventTime::default(), |s| {
             gated(&s, &gate, Async::named("a").concurrency(1).hold(hold, 1 << 20))
         });
-        let app = app(dir.path())
-            .commit_interval(hours(1))
-            .start_on(cluster.clone(), topology)
-            .await
-            .unwrap();
+        let app = start_app(app(dir.path()).commit_interval(hours(1)), &cluster, topology).await;
         gate.add_permits(permits);
         until("the permits are used", || {
             (metrics(&app).calls, metrics(&app).held) == (permits as u64, left)
         })
         .await;
         let handle = app.metrics_handle();
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
         until("closing cancels the calls", || handle.report().calls[0].in_flight == 0).await;
     }
     assert_eq!(values(&cluster, "out"), Vec::from_iter(0..100));
@@ -143,7 +130,7 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
             sums(gated(&first, &gate, Async::named("b").hold(1, 1)), 1_000)
         },
     );
-    let app = app(dir.path()).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(dir.path()), &cluster, topology).await;
     until("the input is held", || app.metrics().records_processed >= 200).await;
     for permits in [190, 1_000] {
         tokio::time::sleep(millis(700)).await;
@@ -180,12 +167,7 @@ async fn state_is_queryable_and_a_rejected_update_leaves_no_trace() {
         ..Handlers::default()
     };
     let topology = topology(EventTime::default(), |s| s.process_async(Append, Async::named("texts")));
-    let app = app(dir.path())
-        .handlers(handlers)
-        .start_on(cluster.clone(), topology)
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app(dir.path()).handlers(handlers), &cluster, topology).await;
     let limit = [("max.message.bytes".to_owned(), "2000".to_owned())];
     cluster
         .admin("test")

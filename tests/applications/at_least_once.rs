@@ -6,7 +6,7 @@ use millstream::prelude::*;
 
 use crate::{
     shop::{HOUR, Shop, ago, topology},
-    support::until,
+    support::{start_app, until},
 };
 
 type Stream = KStream<String, i64>;
@@ -27,7 +27,7 @@ async fn results_after_a_failure(operators: fn(&Stream) -> Stream) -> [i64; 2] {
         let (mut shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR) / 1_000 * 1_000);
         shop.write("in", (1..=100).map(|n| ("ann", n, t + n * 1_000)));
         let app = shop.app().commit_interval(hours(1));
-        let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+        let app = start_app(app, &shop.cluster, version(false)).await;
         until("the input is processed", || app.metrics().records_processed >= 100).await;
         // Lets the producer deliver what it has been given.
         tokio::time::sleep(millis(300)).await;
@@ -149,7 +149,7 @@ async fn an_idle_thread_logs_a_table_whose_updates_are_acknowledged() {
     let (shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR));
     shop.write("in", (1..=100).map(|n| ("ann", n, t)));
     let app = shop.app().commit_interval(hours(1));
-    let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+    let app = start_app(app, &shop.cluster, version(false)).await;
     let logged = || shop.cluster.read("shop-rows-changelog", StringSerde, BytesSerde);
     until("the table is logged", || logged().is_ok_and(|rows| rows.len() == 100)).await;
     shop.write("in", [("ann", -1, t)]);
@@ -187,7 +187,7 @@ async fn a_ranking_deletes_a_row_that_only_the_failed_run_has_seen() {
         let (shop, t) = (Shop::new(&["in", "out"], 1), ago(HOUR));
         shop.write("in", [("tea", 9, t)]);
         let app = shop.app().commit_interval(hours(1));
-        let app = app.start_on(shop.cluster.clone(), version(false)).await.unwrap();
+        let app = start_app(app, &shop.cluster, version(false)).await;
         until("the list is merged", || app.metrics().records_processed >= 2).await;
         shop.write("in", [("oil", -1, t), ("tea", 1, t), ("jam", 7, t)]);
         until("the application fails", || app.error().is_some()).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millstream::prelude::*;
 
-use crate::support::{self, TIMEOUT};
+use crate::{support, support::run_app};
 
 const RECORDS: i64 = 3_000;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
@@ -28,9 +28,7 @@ async fn total(cluster: &MemoryCluster, builder: &StreamsBuilder, guarantee: Pro
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("backlog").state_dir(dir.path());
     let app = app.processing_guarantee(guarantee).commit_interval(millis(50));
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_app(app, cluster, builder.build().unwrap()).await;
     let results = cluster.read("out", StringSerde, I64Serde).unwrap();
     results.into_iter().collect::<BTreeMap<String, i64>>().values().sum()
 }

@@ -8,10 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, TIMEOUT, assert_exactly_once, cluster, counted, word_count};
+use crate::support::{
+    self, Lines, TIMEOUT, assert_exactly_once, close, cluster, counted, running_app, start_app, word_count,
+};
 use millstream::{
-    CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
-    cluster::memory::MemoryCluster,
+    Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, cluster::memory::MemoryCluster,
 };
 
 fn app(dir: &Path) -> KafkaStreamsBuilder {
@@ -41,7 +42,7 @@ fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
 async fn directory_locked_by_an_instance_of_this_process_fails_start() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let first = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+    let first = start_app(app(dir.path()), &cluster, word_count()).await;
     let error = app(dir.path())
         .start_on(cluster.clone(), word_count())
         .await
@@ -128,7 +129,7 @@ async fn file_in_place_of_a_task_directory_fails_the_instance() {
     fs::write(dir.path().join("word-count/1_0"), "").unwrap();
     let cluster = cluster();
     let start = Instant::now();
-    let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+    let app = start_app(app(dir.path()), &cluster, word_count()).await;
     let error = app.until_running(TIMEOUT).await.unwrap_err();
     assert!(start.elapsed() < TIMEOUT);
     assert_says(
@@ -185,11 +186,10 @@ fn corrupt(file: &Path) {
 /// Runs an application and closes it, so that its rows are flushed to files.
 async fn leave_state(cluster: &MemoryCluster, dir: &Path, lines: &mut Lines) {
     for _ in 0..2 {
-        let app = app(dir).start_on(cluster.clone(), word_count()).await.unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
+        let app = running_app(app(dir), cluster, word_count()).await;
         lines.send_many(100);
         counted(cluster, &lines.words).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -223,14 +223,14 @@ async fn corruption_at_startup_is_repaired_from_the_changelogs() {
         let targets = files(dir.path(), |name| name.contains(part));
         assert!(!targets.is_empty(), "no {part} to corrupt");
         targets.iter().for_each(|file| corruption(file));
-        let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+        let app = start_app(app(dir.path()), &cluster, word_count()).await;
         lines.send_many(100);
         assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
         assert!(
             app.metrics().records_restored > 0,
             "{part} was corrupted, but nothing was restored"
         );
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -239,8 +239,7 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     leave_state(&cluster, dir.path(), &mut lines).await;
-    let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app(dir.path()), &cluster, word_count()).await;
     assert_eq!(app.metrics().records_restored, 0);
     let tables = files(dir.path(), |name| name.ends_with(".sst"));
     assert!(!tables.is_empty());
@@ -251,5 +250,5 @@ async fn corruption_during_processing_is_repaired_from_the_changelogs() {
     let metrics = app.metrics();
     assert!(metrics.records_restored > 0 && metrics.aborts > 0, "{metrics:?}");
     assert_eq!(metrics.failed_threads, 0, "the thread keeps running");
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 
 use millstream::prelude::*;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, caught_up_app, close, until};
 
 type Table = KTable<i64, i64>;
 type Rows = BTreeMap<i64, i64>;
@@ -49,7 +49,7 @@ async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
         app.handle().resume().unwrap();
         app.until_caught_up(TIMEOUT).await.unwrap();
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     topics.map(|topic| {
         let latest = BTreeMap::from_iter(cluster.read(topic, I64Serde, nullable()).unwrap());
         latest.into_iter().filter_map(|(key, row)| Some((key, row?))).collect()
@@ -85,9 +85,7 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
     let right: Table = table("right", Materialized::named("right"));
     let joined = left.join_on(&right, |row| Some(*row), |_, _| JOINED.fetch_add(1, SeqCst));
     joined.to_stream().to("out");
-    let app = app(dir.path()).start_on(cluster.clone(), builder.build().unwrap());
-    let app = app.await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app(dir.path()), &cluster, builder.build().unwrap()).await;
     let write = |topic, round: i64, exists: bool| {
         let rows = (round * KEYS..(round + 1) * KEYS).map(|key| (key, exists.then_some(key)));
         cluster.write(topic, I64Serde, nullable(), rows).unwrap();
@@ -109,5 +107,5 @@ async fn a_foreign_key_join_forgets_a_row_that_never_left_the_cache() {
         app.until_caught_up(TIMEOUT).await.unwrap();
         assert_eq!(results(), 0);
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

@@ -16,7 +16,7 @@ use millstream::{
     testing::Simulator,
 };
 
-use crate::support::NoWaker;
+use crate::support::{NoWaker, caught_up_app, close, start_app};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -129,7 +129,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let folder = tempfile::tempdir().unwrap();
     // Under at-least-once, commits are 30 s apart unless a caller waits for one.
     let app = KafkaStreams::builder("word-count").state_dir(folder.path());
-    let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
+    let app = start_app(app, &cluster, word_count()).await;
     let start = Instant::now();
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
@@ -146,7 +146,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     app.until_caught_up(TIMEOUT).await.unwrap();
     let counts = cluster.read("counts", StringSerde, I64Serde).unwrap();
     assert!(counts.contains(&("b".to_owned(), 6)), "{counts:?}");
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// Writes a record in an open transaction, like a topic in which the coordinator has not written the marker yet.
@@ -194,8 +194,7 @@ async fn catching_up_waits_until_results_are_readable() {
     let folder = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("late").state_dir(folder.path());
     let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     for topic in ["late-spread-repartition", "counts", "of-b"] {
         let results = unmarked(&cluster, topic);
         let left = u64::from(topic.starts_with("late-"));
@@ -207,7 +206,7 @@ async fn catching_up_waits_until_results_are_readable() {
     }
     let copied = cluster.read("of-b", StringSerde, StringSerde).unwrap();
     assert_eq!(copied.len(), lines().count() + 2, "{copied:?}");
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
@@ -220,8 +219,7 @@ async fn catching_up_ignores_records_before_a_latest_reset() {
         .to("counts");
     let folder = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("copy").state_dir(folder.path());
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     cluster
         .write("lines", StringSerde, StringSerde, [("poem", "new")])
         .unwrap();

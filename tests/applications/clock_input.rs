@@ -11,6 +11,7 @@ use tempfile::tempdir;
 
 use crate::{
     final_results::{FINALS, Input, app, cluster, named, run, topology, values, write},
+    support::start_app,
     time_warnings::warnings,
 };
 
@@ -109,7 +110,7 @@ async fn a_first_record_from_next_year_does_not_advance_the_clock() {
         builder.event_time(ordered());
         final_counts(&input).to("out");
     });
-    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(&dir), &cluster, topology).await;
     // The window of partition 1 closes only after the horizon is known.
     let known = [(key("quiet", 1), now - 5 * MINUTE), (key("good", 0), now)];
     let bad = [(key("bad", 2), now + 365 * 24 * 60 * MINUTE)];
@@ -291,7 +292,7 @@ mod extended {
         });
         write(&cluster, "in", (0..1_000).map(|n| (key(&format!("{n}-"), 0), 0)));
         write(&cluster, "in", [(key("later", 1), 60 * MINUTE)]);
-        let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+        let app = start_app(app(&dir), &cluster, topology).await;
         app.until_caught_up(Duration::from_secs(900)).await.unwrap();
         let metrics = app.metrics();
         assert_eq!((metrics.timers_fired, metrics.aborts), (1_000_000, 0));

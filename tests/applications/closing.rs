@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
-use crate::support::{Lines, PARTITIONS, TIMEOUT, cluster, records_in, until};
+use crate::support::{Lines, PARTITIONS, TIMEOUT, close, cluster, records_in, running_app, start_app, until};
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
@@ -39,7 +39,7 @@ async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStre
         let released = gate.lock().unwrap().take();
         let _ = released.map(|released| released.recv_timeout(TIMEOUT / 3));
     });
-    let app = app(dir).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(dir), cluster, topology).await;
     Lines::new(cluster).send_many(30);
     until("the function is called", || entered.lock().unwrap().is_none()).await;
     (app, release)
@@ -58,17 +58,15 @@ async fn the_next_instance_takes_over_after_an_orderly_stop_without_waiting_for_
         cluster.create_topic(topic, PARTITIONS, &[]).unwrap();
     }
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-    first.until_running(TIMEOUT).await.unwrap();
-    let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-    second.until_running(TIMEOUT).await.unwrap();
+    let first = running_app(app(&dirs[0]), &cluster, copies(|| ())).await;
+    let second = running_app(app(&dirs[1]), &cluster, copies(|| ())).await;
     // Wait until the members have returned to the normal heartbeat interval.
     tokio::time::sleep(Duration::from_secs(7)).await;
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     copied(&cluster, 30).await;
-    second.close(CloseOptions::default()).await.unwrap();
+    close(second).await;
 }
 
 /// Uses a single-threaded runtime, so a blocking drop would stall every other task.
@@ -92,8 +90,7 @@ fn instance_can_be_dropped_at_program_exit() {
         .build()
         .unwrap();
     runtime.block_on(async {
-        let app = self::app(&dir).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
+        let _app = running_app(self::app(&dir), &cluster, copies(|| ())).await;
         Lines::new(&cluster).send_many(30);
         copied(&cluster, 30).await;
     });
@@ -121,8 +118,8 @@ async fn close_times_out_when_a_function_hangs() {
 async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     let cluster = cluster();
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
-    let second = app(&dirs[1]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
+    let first = start_app(app(&dirs[0]), &cluster, copies(|| ())).await;
+    let second = start_app(app(&dirs[1]), &cluster, copies(|| ())).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     copied(&cluster, 30).await;
@@ -138,10 +135,10 @@ async fn an_instance_that_remains_in_the_group_commits_and_keeps_its_tasks() {
     assert!(waiting > 0, "they wait for it");
     if cfg!(feature = "rocksdb") {
         // The state directory stores the instance's identity.
-        let again = app(&dirs[0]).start_on(cluster.clone(), copies(|| ())).await.unwrap();
+        let again = start_app(app(&dirs[0]), &cluster, copies(|| ())).await;
         copied(&cluster, 60).await;
         assert_eq!(second.metrics().tasks_restored, before, "nothing has moved");
-        again.close(CloseOptions::default()).await.unwrap();
+        close(again).await;
     }
-    second.close(CloseOptions::default()).await.unwrap();
+    close(second).await;
 }

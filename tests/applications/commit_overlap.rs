@@ -13,7 +13,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, close, until};
 
 /// Delays one EndTxn request until the test decides its fate.
 #[derive(Default)]
@@ -131,7 +131,7 @@ impl Scene {
             assert_eq!(self.counts(key), [1, 2, 3], "key {key}");
         }
         let aborts = self.app.metrics().aborts;
-        self.app.close(CloseOptions::default()).await.unwrap();
+        close(self.app).await;
         aborts
     }
 }

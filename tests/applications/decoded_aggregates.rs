@@ -11,7 +11,7 @@ use std::{
 use millstream::{prelude::*, testing::Simulator};
 use serde::{Deserialize, Serialize};
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{drain, start_app, until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct List(Vec<i64>);
@@ -112,14 +112,12 @@ fn config(dir: &tempfile::TempDir) -> StreamsConfig {
 }
 
 async fn run(config: StreamsConfig, cluster: &MemoryCluster, topology: Topology, records: usize) {
-    let app = KafkaStreams::with_config(config).start_on(cluster.clone(), topology);
-    let app = app.await.unwrap();
+    let app = start_app(KafkaStreams::with_config(config), cluster, topology).await;
     until("the input is processed", || {
         app.metrics().records_processed == records as u64
     })
     .await;
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    drain(app).await;
 }
 
 #[tokio::test]
@@ -223,7 +221,7 @@ async fn an_aggregate_that_cannot_be_stored_stops_the_application_and_names_its_
         grouped.aggregate(Default::default, add).to_stream().to("out");
         let (cluster, dir) = (cluster(&[]), tempfile::tempdir().unwrap());
         let app = KafkaStreams::with_config(config(&dir).commit_interval(millis(100)));
-        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+        let app = start_app(app, &cluster, builder.build().unwrap()).await;
         cluster
             .write("in", I64Serde, I64Serde, [(1, 0), (1, 0), (1, 2 << 20)])
             .unwrap();

@@ -12,6 +12,8 @@ use std::{
 
 use millstream::{partition_of, prelude::*};
 
+use crate::support::{close, start_app};
+
 const MINUTE: i64 = 60_000;
 /// Midnight of a day in 2023.
 const START: i64 = 19_675 * 1440 * MINUTE;
@@ -70,10 +72,10 @@ async fn replay_until(
 ) -> Vec<(String, i64)> {
     let (cluster, state) = (cluster(partitions), tempfile::tempdir().unwrap());
     write(&cluster, input);
-    let app = settings(&state).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(settings(&state), &cluster, topology).await;
     until("the last result", || is_complete(&output(&cluster))).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     output(&cluster)
 }
 
@@ -185,7 +187,7 @@ async fn control_a_row_does_not_expire_early_without_close_when_idle() {
 async fn control_a_row_does_not_expire_early_on_live_input() {
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
     let topology = online(EventTime::ordered().close_when_idle(minutes(1)), Duration::ZERO);
-    let app = settings(&state).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(settings(&state), &cluster, topology).await;
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - START;
     write(&cluster, vec![("in", key(0, 0), 1, now)]);
     for n in 1..=3 {
@@ -193,7 +195,7 @@ async fn control_a_row_does_not_expire_early_on_live_input() {
         write(&cluster, vec![("other", key(0, 0), 0, now + n * 1000)]);
     }
     app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert_eq!(values(output(&cluster)), [1, 1, 1]);
 }
 
@@ -253,15 +255,12 @@ async fn alerts_on_the_third_payment(live: bool) -> Vec<i64> {
         return values(replay(builder.build().unwrap(), 1, input).await);
     }
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
-    let app = settings(&state)
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(settings(&state), &cluster, builder.build().unwrap()).await;
     for record in input {
         write(&cluster, vec![record]);
         app.until_caught_up(TIMEOUT).await.unwrap();
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     values(output(&cluster))
 }
 
@@ -342,19 +341,19 @@ async fn counts_by_minute(restart: bool) -> BTreeMap<i64, i64> {
             ("in", key(0, 0), 0, 10 * MINUTE),
         ],
     );
-    let mut app = settings(&state).start_on(cluster.clone(), topology()).await.unwrap();
+    let mut app = start_app(settings(&state), &cluster, topology()).await;
     if restart {
         until("the first timer", || fired.load(SeqCst) > 0).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
         assert!(fired.load(SeqCst) < 1000, "the restart came too late for this test");
-        app = settings(&state).start_on(cluster.clone(), topology()).await.unwrap();
+        app = start_app(settings(&state), &cluster, topology()).await;
     }
     until("the last timer", || fired.load(SeqCst) >= 1000).await;
     let mut rest: Vec<Input> = (1..=11).map(|n| ("in", key(1, 0), 1, n * MINUTE)).collect();
     rest.push(("in", key(0, 0), 0, 20 * MINUTE));
     write(&cluster, rest);
     until("minute 11", || last(&output(&cluster)).contains_key(&11)).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     last(&output(&cluster))
 }
 

@@ -8,10 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, NoWaker, TIMEOUT, app, assert_exactly_once, cluster, counted, ended, word_count};
+use crate::support::{
+    self, Lines, NoWaker, app, assert_exactly_once, close, cluster, counted, ended, running_app, start_app, word_count,
+};
 use futures::StreamExt;
 use millstream::{
-    CloseOptions, ErrorKind, State, UncaughtAction,
+    ErrorKind, State, UncaughtAction,
     cluster::{Cluster, ProducerConfig, Step, memory::MemoryCluster},
 };
 
@@ -19,7 +21,7 @@ use millstream::{
 async fn processing_error_stops_the_instance_and_names_the_record() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
-    let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+    let app = start_app(app(dir.path()), &cluster, word_count()).await;
     let changes = app.state_changes();
     let mut lines = Lines::new(&cluster);
     lines.send_many(9);
@@ -52,22 +54,18 @@ async fn replaced_thread_resumes_from_the_last_commit() {
     lines.send_many(30);
     let failures = Arc::new(AtomicU32::new(0));
     let seen = failures.clone();
-    let app = app(dir.path())
-        .on_uncaught_error(move |_| {
-            seen.fetch_add(1, SeqCst);
-            UncaughtAction::ReplaceThread
-        })
-        .start_on(cluster.clone(), support::word_count_failing(3))
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let starting = app(dir.path()).on_uncaught_error(move |_| {
+        seen.fetch_add(1, SeqCst);
+        UncaughtAction::ReplaceThread
+    });
+    let app = running_app(starting, &cluster, support::word_count_failing(3)).await;
     lines.send("flaky");
     lines.send_many(30);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     assert_eq!(failures.load(SeqCst), 3);
     assert_eq!(app.metrics().failed_threads, 3);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
@@ -76,16 +74,8 @@ async fn one_instance_can_shut_down_the_application() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut lines = Lines::new(&cluster);
     let all = |_: &millstream::Error| UncaughtAction::ShutdownApplication;
-    let first = app(dirs[0].path())
-        .on_uncaught_error(all)
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    let second = app(dirs[1].path())
-        .on_uncaught_error(all)
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let first = start_app(app(dirs[0].path()).on_uncaught_error(all), &cluster, word_count()).await;
+    let second = start_app(app(dirs[1].path()).on_uncaught_error(all), &cluster, word_count()).await;
     lines.send("poison");
     lines.flush();
     ended(&first).await;
@@ -114,8 +104,7 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app(dir.path()), &cluster, word_count()).await;
     let config = ProducerConfig {
         client_id: "thief".into(),
         transactional_id: Some(format!("word-count-{}-1", app.process_id())),
@@ -131,7 +120,7 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     assert!(app.metrics().aborts >= 2, "{:?}", app.metrics());
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
@@ -139,12 +128,7 @@ async fn several_threads_share_the_tasks_of_an_instance() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    let app = app(dir.path())
-        .stream_threads(3)
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app(dir.path()).stream_threads(3), &cluster, word_count()).await;
     for _ in 0..50 {
         lines.send_many(20);
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -152,19 +136,14 @@ async fn several_threads_share_the_tasks_of_an_instance() {
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     drop(app);
-    let app = self::app(dir.path())
-        .stream_threads(2)
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(self::app(dir.path()).stream_threads(2), &cluster, word_count()).await;
     lines.send_many(20);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     let restored = app.metrics().records_restored;
     let kept = cfg!(feature = "rocksdb");
     assert_eq!(restored == 0, kept, "dropping the handle closes cleanly: {restored}");
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
@@ -172,18 +151,15 @@ async fn too_many_uncommitted_bytes_force_a_commit() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    let app = app(dir.path())
+    let starting = app(dir.path())
         .commit_interval(Duration::from_secs(5))
-        .uncommitted_bytes(64 << 10)
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+        .uncommitted_bytes(64 << 10);
+    let app = running_app(starting, &cluster, word_count()).await;
     for i in 0..20_000 {
         lines.send(&format!("word-{i}"));
     }
     lines.send_many(1);
     counted(&cluster, &lines.words).await;
     assert!(app.metrics().forced_commits > 0, "{:?}", app.metrics());
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

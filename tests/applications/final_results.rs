@@ -19,7 +19,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::TIMEOUT;
+use crate::support::{TIMEOUT, run_app, start_app};
 
 pub(crate) type Input = KStream<String, i64>;
 
@@ -48,9 +48,7 @@ pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology 
 }
 
 pub(crate) async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: &Topology) {
-    let app = app.start_on(cluster.clone(), topology.clone()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_app(app, cluster, topology.clone()).await;
 }
 
 /// Writes keys with their timestamps. Each value is 1.
@@ -173,7 +171,7 @@ async fn final_results_of_a_backlog_reach_a_window_after_a_repartition_in_time()
         });
         let (cluster, dir) = (cluster(4), tempdir().unwrap());
         write(&cluster, "in", (0..1_000).map(|n| (format!("key {n}"), n * 5_000)));
-        let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+        let app = start_app(app(&dir), &cluster, topology).await;
         app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, "").iter().sum::<i64>(), 1_000, "operator {n}");
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use millstream::cluster::StartOffset;
 use millstream::prelude::*;
 
-use crate::support::{TIMEOUT, app};
+use crate::support::{app, run_app};
 
 /// A row is its foreign key and a version. Customers 1 and 2 exist, 3 never does, 4 is deleted, and 0 stands for none.
 const STATES: [Option<i64>; 6] = [None, Some(0), Some(10), Some(20), Some(30), Some(40)];
@@ -31,9 +31,7 @@ async fn converges(cache_bytes: usize) {
         let app = app(dir.path())
             .record_cache_bytes(cache_bytes)
             .commit_interval(Duration::from_millis(20));
-        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-        app.until_caught_up(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        run_app(app, &cluster, builder.build().unwrap()).await;
     };
     write("customers", vec![(1, Some(0)), (2, Some(0)), (4, Some(0))]);
     write("orders", (0..ORDERS).map(|order| (order, row(order, 0))).collect());

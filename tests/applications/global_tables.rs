@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, TIMEOUT, visit};
+use crate::support::{self, PARTITIONS, TIMEOUT, close, running_app, start_app, visit};
 use futures::StreamExt as _;
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State,
@@ -169,10 +169,7 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
             for (visitor, city) in [("a", "c0"), ("bb", "c2999"), ("ccc", "c1500"), ("dddd", "nowhere")] {
                 world.visit(visitor, city);
             }
-            let app = app(guarantee, dir.path())
-                .start_on(world.cluster.clone(), visits(materialized))
-                .await
-                .unwrap();
+            let app = start_app(app(guarantee, dir.path()), &world.cluster, visits(materialized)).await;
             assert_eq!(world.seen("a", 1).await, ["city 0"]);
             assert_eq!(world.seen("bb", 1).await, ["city 2999"]);
             assert_eq!(world.seen("ccc", 1).await, ["city 1500"]);
@@ -190,7 +187,7 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
                 3_000,
                 "up to the end the topic had at the start"
             );
-            app.close(CloseOptions::default()).await.unwrap();
+            close(app).await;
         }
     }
 }
@@ -212,25 +209,21 @@ async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
         for code in 0..100 {
             world.city(&format!("c{code}"), Some("old"));
         }
-        let first = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .start_on(world.cluster.clone(), visits(make()))
-            .await
-            .unwrap();
+        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+        let first = start_app(starting, &world.cluster, visits(make())).await;
         world.sees("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
         world.city("c7", Some("new"));
-        let second = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .start_on(world.cluster.clone(), visits(make()))
-            .await
-            .unwrap();
+        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+        let second = start_app(starting, &world.cluster, visits(make())).await;
         let before = world.out()["a"].len();
         world.visit("a", "c7");
         world.visit("a", "c8");
         assert_eq!(world.seen("a", before + 2).await[before..], ["new", "old"]);
         assert_eq!(second.metrics().records_restored, again);
-        second.close(CloseOptions::default()).await.unwrap();
+        close(second).await;
     }
 }
 
@@ -251,10 +244,8 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
     let partition = TopicPartition::new("cities", 0);
     let mut admin = world.cluster.admin("test").unwrap();
     admin.delete_records(&[(partition, 3)], TIMEOUT).unwrap();
-    let again = app(ProcessingGuarantee::AtLeastOnce, dir.path())
-        .start_on(world.cluster.clone(), visits(Materialized::named("names")))
-        .await
-        .unwrap();
+    let starting = app(ProcessingGuarantee::AtLeastOnce, dir.path());
+    let again = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
     for (visitor, city, name) in [
         ("a", "c8", "new"),
         ("b", "c1", "old"),
@@ -264,7 +255,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
         world.visit(visitor, city);
         assert_eq!(world.seen(visitor, 1).await, [name], "{city}");
     }
-    again.close(CloseOptions::default()).await.unwrap();
+    close(again).await;
 }
 
 #[cfg(feature = "rocksdb")]
@@ -272,20 +263,16 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
 async fn corrupt_directory_is_rebuilt() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
-    let started = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-        .start_on(world.cluster.clone(), visits(Materialized::named("names")))
-        .await
-        .unwrap();
-    started.close(CloseOptions::default()).await.unwrap();
+    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let started = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
+    close(started).await;
     std::fs::write(dir.path().join("visits/global/CURRENT"), "garbage").unwrap();
-    let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-        .start_on(world.cluster.clone(), visits(Materialized::named("names")))
-        .await
-        .unwrap();
+    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let app = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
     world.visit("a", "c1");
     assert_eq!(world.seen("a", 1).await, ["Rome"]);
     assert_eq!(app.metrics().records_restored, 1);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// Writes in place, so that a process with the file open sees the change.
@@ -335,7 +322,7 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
     let repaired = start().await.unwrap();
     assert_eq!(world.seen("a", 1).await, ["Rome"]);
     assert_eq!(repaired.metrics().records_restored, 1);
-    repaired.close(CloseOptions::default()).await.unwrap();
+    close(repaired).await;
 }
 
 #[tokio::test]
@@ -344,10 +331,8 @@ async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
     for _ in 0..20 {
-        let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .start_on(world.cluster.clone(), failing())
-            .await
-            .unwrap();
+        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+        let app = start_app(starting, &world.cluster, failing()).await;
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
         assert_eq!(app.error().unwrap().kind(), ErrorKind::Processing);
@@ -405,15 +390,12 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
             deserialization: Arc::new(LogAndContinue),
             ..Handlers::default()
         };
-        let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .handlers(skipping)
-            .start_on(world.cluster.clone(), counted())
-            .await
-            .unwrap();
+        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path()).handlers(skipping);
+        let app = start_app(starting, &world.cluster, counted()).await;
         world.visit("a", "c1");
         assert_eq!(world.seen("a", 1).await, ["7"]);
         assert_eq!(app.metrics().records_dropped, 1);
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -498,10 +480,8 @@ async fn global_store_is_writable_only_by_its_own_processor() {
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
         world.city(code, Some(name));
     }
-    let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-        .start_on(world.cluster.clone(), atlas())
-        .await
-        .unwrap();
+    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let app = start_app(starting, &world.cluster, atlas()).await;
     world.visit("a", "all");
     assert_eq!(world.seen("a", 1).await, ["Roma aeterna Paris"]);
     world.visit("a", "write");
@@ -517,11 +497,8 @@ async fn a_topology_of_global_tables_alone_runs_and_stops() {
     world.city("c1", Some("Rome"));
     let builder = StreamsBuilder::new();
     builder.global_table::<String, String>("cities");
-    let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-        .start_on(world.cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let app = running_app(starting, &world.cluster, builder.build().unwrap()).await;
     assert_eq!(app.metrics().records_restored, 1);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

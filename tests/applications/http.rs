@@ -17,6 +17,8 @@ use tokio::{
     net::TcpStream,
 };
 
+use crate::support::{close, start_app};
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The whole response.
@@ -137,7 +139,7 @@ async fn any_instance_serves_any_key_while_one_is_killed() {
         assert!(start.elapsed() < TIMEOUT, "{refused} requests were rejected");
     }
     for app in apps {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -160,7 +162,7 @@ async fn probes_respond_before_start_and_after_shutdown() {
         assert_eq!(status(path, token).await, 200, "{path}");
     }
     assert_eq!(*app.remote(&counts).unwrap().get(&"a".into()).await.unwrap(), None);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert_eq!((status("/live", "").await, status("/ready", "").await), (503, 503));
 }
 
@@ -179,10 +181,7 @@ async fn invalid_requests_get_a_clear_error() {
     let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
     writer.send_at(7, 1, 5_000).unwrap();
     writer.flush().unwrap();
-    let app = app(port, dir.path())
-        .start_on(cluster, builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(app(port, dir.path()), &cluster, builder.build().unwrap()).await;
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     tokio::spawn(HttpService::new(app.handle()).hide_state().serve(hidden));
     until_listening(port).await;
@@ -211,7 +210,7 @@ async fn invalid_requests_get_a_clear_error() {
     assert_eq!(get(hidden, "/live", "").await.0, 200);
     let taken = HttpService::new(app.handle()).serve(port).await.unwrap_err();
     assert_eq!(taken.kind(), ErrorKind::Configuration);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// Clients that hold connections open or never read their responses do not affect others.
@@ -220,7 +219,7 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     let (topology, counts) = counting();
     let (port, dir) = (free_port(), tempfile::tempdir().unwrap());
     let cluster = cluster(&["in"], 1);
-    let app = app(port, dir.path()).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(port, dir.path()), &cluster, topology).await;
     tokio::spawn(HttpService::new(app.handle()).serve(port));
     until_listening(port).await;
     let keys: Vec<String> = (0..20_000).map(|n| format!("{n:0>200}")).collect();
@@ -242,5 +241,5 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(*app.local(&counts).unwrap().get(&keys[0]).unwrap(), Some(2));
     drop((deaf, idle));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

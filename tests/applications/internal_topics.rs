@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, Lines, PARTITIONS, TIMEOUT, app, cluster, committed, counted, word_count};
+use crate::support::{
+    self, Lines, PARTITIONS, TIMEOUT, app, close, cluster, committed, counted, start_app, word_count,
+};
 use millstream::{
-    CloseOptions, KafkaStreams,
+    KafkaStreams,
     cluster::{Cluster, Isolation, TopicPartition},
     dsl::prelude::*,
 };
@@ -19,7 +21,7 @@ async fn processed_repartition_records_are_purged() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let app = app(dir.path()).repartition_purge_interval(Duration::from_millis(500));
-    let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
+    let app = start_app(app, &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(3_000);
     counted(&cluster, &lines.words).await;
@@ -43,7 +45,7 @@ async fn processed_repartition_records_are_purged() {
     lines.send_many(300);
     let counts = counted(&cluster, &lines.words).await;
     support::assert_exactly_once(&counts, &lines.words);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// Counts in the first of many stores, and writes to all of them.
@@ -100,7 +102,7 @@ async fn a_task_may_have_any_number_of_stores() {
     for round in 1..=2 {
         let app = KafkaStreams::builder("stores").commit_interval(Duration::from_millis(20));
         let app = app.record_cache_bytes(0).state_dir(dir.path());
-        let app = app.start_on(cluster.clone(), topology()).await.unwrap();
+        let app = start_app(app, &cluster, topology()).await;
         for _ in 0..PARTITIONS {
             lines.send("word");
         }
@@ -111,7 +113,7 @@ async fn a_task_may_have_any_number_of_stores() {
             assert!(start.elapsed() < TIMEOUT && app.error().is_none(), "{:?}", app.error());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
     assert_eq!(committed(&cluster, "counts")["word"].iter().max(), Some(&2));
 }

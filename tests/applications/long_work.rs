@@ -9,6 +9,8 @@ use std::{
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
+use crate::support::{close, start_app};
+
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns a cluster whose topic `in` has `updates` records for each of `keys` keys.
@@ -61,7 +63,7 @@ fn slow_after_cache(second_cache: bool) -> Topology {
 async fn assert_commits_everything(partitions: i32, topology: Topology) {
     let (cluster, dir) = (cluster(partitions, 400, 1), tempdir().unwrap());
     let app = transactional(&dir).commit_interval(millis(500));
-    let _app = app.start_on(cluster.clone(), topology).await.unwrap();
+    let _app = start_app(app, &cluster, topology).await;
     wait(|| cluster.committed_offsets("shop").iter().map(|o| o.offset).sum::<i64>() == 400).await;
     assert_eq!(results(&cluster).len(), 400);
 }
@@ -79,10 +81,7 @@ async fn chained_caches_of_many_tasks_share_one_budget() {
 #[tokio::test]
 async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
     let (cluster, dir) = (cluster(1, 6_000, 1), tempdir().unwrap());
-    let app = app(&dir)
-        .start_on(cluster.clone(), slow_after_cache(false))
-        .await
-        .unwrap();
+    let app = start_app(app(&dir), &cluster, slow_after_cache(false)).await;
     wait(|| app.metrics().records_processed > 100).await;
     tokio::time::sleep(millis(500)).await;
     app.close(CloseOptions::default().timeout(seconds(15))).await.unwrap();
@@ -104,9 +103,9 @@ async fn cheap_work_is_still_deduplicated() {
         counts.to("out");
         let (cluster, dir) = (cluster(2, 1_000, 5), tempdir().unwrap());
         let app = app(&dir).commit_interval(minutes(10));
-        let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+        let app = start_app(app, &cluster, builder.build().unwrap()).await;
         wait(|| app.metrics().records_processed == 5_000).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
         let results = results(&cluster).len();
         assert!((1_000..=most).contains(&results), "{results}");
     }
@@ -156,7 +155,7 @@ fn reports(schedules: usize, every: Duration, work: fn()) -> Topology {
 async fn punctuations_of_many_tasks_need_not_fit_into_one_transaction() {
     let (cluster, dir) = (cluster(16, 0, 0), tempdir().unwrap());
     let topology = reports(1, seconds(1), || sleep(millis(300)));
-    let _app = transactional(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let _app = start_app(transactional(&dir), &cluster, topology).await;
     wait(|| BTreeSet::from_iter(results(&cluster)).len() == 16).await;
 }
 
@@ -164,7 +163,7 @@ async fn punctuations_of_many_tasks_need_not_fit_into_one_transaction() {
 async fn punctuations_of_one_task_need_not_fit_into_one_transaction() {
     let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
     let topology = reports(12, millis(200), || sleep(millis(300)));
-    let _app = transactional(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let _app = start_app(transactional(&dir), &cluster, topology).await;
     wait(|| results(&cluster).len() >= 3).await;
 }
 
@@ -176,7 +175,7 @@ async fn a_paused_instance_with_an_overdue_punctuation_sleeps() {
         THREAD.get_or_init(|| std::fs::canonicalize("/proc/thread-self/status").unwrap());
     });
     let (cluster, dir) = (cluster(1, 0, 0), tempdir().unwrap());
-    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(&dir), &cluster, topology).await;
     wait(|| THREAD.get().is_some()).await;
     app.handle().pause().unwrap();
     tokio::time::sleep(millis(300)).await;

@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PARTITIONS, TIMEOUT, cluster, counted, records_in, word_count};
+use crate::support::{
+    self, Lines, PARTITIONS, TIMEOUT, close, cluster, counted, records_in, running_app, start_app, word_count,
+};
 use millstream::{
     cluster::{
         Isolation,
@@ -48,14 +50,11 @@ async fn lag_counts_unprocessed_records() {
         .merge(&builder.stream::<String, String>("right"))
         .to("out");
     let dir = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("lag")
+    let starting = KafkaStreams::builder("lag")
         .max_task_idle(Duration::from_secs(3600))
         .commit_interval(Duration::from_millis(30))
-        .state_dir(dir.path())
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+        .state_dir(dir.path());
+    let app = running_app(starting, &cluster, builder.build().unwrap()).await;
     let metrics = app.metrics_handle();
 
     // Records without keys are distributed round-robin.
@@ -89,7 +88,7 @@ async fn lag_counts_unprocessed_records() {
     let timed: u64 = done.threads.iter().map(|thread| thread.commit_latency.count).sum();
     assert!(commits > 0 && commits == timed && done.threads[0].last_commit_ms.unwrap() > 0);
     assert!(done.openmetrics().contains(r#"topic="right",partition="0"} "#));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert!(metrics.report().tasks.is_empty());
 }
 
@@ -107,19 +106,12 @@ async fn restored_record_count_matches_the_changelog() {
     let mut lines = Lines::new(&cluster);
     lines.send_many(200);
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let first = support::app(dirs[0].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let first = start_app(support::app(dirs[0].path()), &cluster, word_count()).await;
     counted(&cluster, &lines.words).await;
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
 
     let changelog = records_in(&cluster, "word-count-counts-changelog", Isolation::ReadCommitted) as u64;
-    let second = support::app(dirs[1].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    second.until_running(TIMEOUT).await.unwrap();
+    let second = running_app(support::app(dirs[1].path()), &cluster, word_count()).await;
     let report = second.metrics_handle().report();
     assert_eq!(report.stores.len(), PARTITIONS as usize);
     let restored: u64 = report.stores.iter().map(|store| store.restored_records).sum();
@@ -128,7 +120,7 @@ async fn restored_record_count_matches_the_changelog() {
         assert_eq!((&*store.store, store.is_copy), ("counts", false));
         assert_eq!((store.remaining_records, store.remaining_seconds), (Some(0), Some(0.0)));
     }
-    second.close(CloseOptions::default()).await.unwrap();
+    close(second).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -169,7 +161,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
     // A standby replica already contains what its instance processed before the task moved.
     assert!((1..=changes).contains(&copied), "{copied} of {changes} changes");
     for app in apps {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -190,12 +182,10 @@ async fn dropped_records_have_a_reason() {
         processing: Arc::new(LogAndContinue),
         ..Handlers::default()
     };
-    let app = KafkaStreams::builder("dropped")
+    let starting = KafkaStreams::builder("dropped")
         .handlers(handlers)
-        .state_dir(dir.path())
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     let mut values = vec![(None, "1"); 3];
     values.extend([(Some("a".to_owned()), "no number"), (Some("a".to_owned()), "2")]);
     cluster
@@ -207,6 +197,6 @@ async fn dropped_records_have_a_reason() {
     assert_eq!(report.dropped.of(DropReason::Processing), 1);
     assert_eq!(report.counters.records_dropped, 4);
     assert_eq!(report.tasks[0].dropped, report.dropped);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert_eq!(metrics.report().dropped.total(), 4, "what is counted stays");
 }

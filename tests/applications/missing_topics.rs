@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, cluster, counted, ended, word_count};
+use crate::support::{
+    Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, close, cluster, counted, ended, running_app, word_count,
+};
 use millstream::{
-    CloseOptions, ErrorKind,
+    ErrorKind,
     cluster::{Cluster, memory::MemoryCluster},
 };
 
@@ -18,8 +20,7 @@ async fn recreated_topic_is_read_again() {
     let cluster = cluster();
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
-    let app = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
     counted(&cluster, &lines.words).await;
 
@@ -30,7 +31,7 @@ async fn recreated_topic_is_read_again() {
     lines.send_many(6);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,8 +40,7 @@ async fn deleted_topic_is_named_in_the_error() {
     let dir = tempfile::tempdir().unwrap();
     let timeout = Duration::from_millis(1500);
     let app = app(dir.path()).missing_topic_timeout(timeout);
-    let app = app.start_on(cluster.clone(), word_count()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app, &cluster, word_count()).await;
 
     let start = Instant::now();
     delete_lines(&cluster);

@@ -16,7 +16,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT};
+use crate::support::{self, TIMEOUT, close, start_app};
 
 const KEYS: usize = 16;
 
@@ -95,7 +95,7 @@ impl Shop {
 
     async fn start_earlier_release(&self, dir: usize, version: Version) -> KafkaStreams {
         let cluster = EarlierRelease(self.cluster.clone());
-        self.app(dir).start_on(cluster, topology(version)).await.unwrap()
+        start_app(self.app(dir), &cluster, topology(version)).await
     }
 
     /// Writes one more record for each key, and checks that every record so far was counted exactly once.
@@ -137,10 +137,6 @@ async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Ver
     assert_eq!(error.kind(), ErrorKind::TopologyChanged, "{version:?}: {error}");
 }
 
-async fn close(app: KafkaStreams) {
-    app.close(CloseOptions::default()).await.unwrap();
-}
-
 #[tokio::test]
 async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped() {
     let mut shop = Shop::new();
@@ -167,20 +163,14 @@ async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped()
 async fn a_streams_group_rejects_reordered_subtopologies_until_it_is_empty() {
     let mut shop = Shop::new();
     let app = |shop: &Shop, dir| shop.app(dir).group_protocol(GroupProtocol::Streams);
-    let old = app(&shop, 0)
-        .start_on(shop.cluster.clone(), topology(Version::First))
-        .await
-        .unwrap();
+    let old = start_app(app(&shop, 0), &shop.cluster, topology(Version::First)).await;
     shop.count(&old).await;
     let new = app(&shop, 1)
         .startup_timeout(seconds(1))
         .start_on(shop.cluster.clone(), topology(Version::Reordered));
     assert_rejected(new.await, Version::Reordered).await;
     close(old).await;
-    let new = app(&shop, 0)
-        .start_on(shop.cluster.clone(), topology(Version::Reordered))
-        .await
-        .unwrap();
+    let new = start_app(app(&shop, 0), &shop.cluster, topology(Version::Reordered)).await;
     shop.count(&new).await;
 }
 

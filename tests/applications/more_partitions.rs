@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, counted, ended, plain_producer, visit, word_count,
+    self, Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, close, counted, ended, plain_producer, start_app,
+    visit, word_count,
 };
 use millstream::{
     CloseOptions, ErrorKind, KafkaStreams,
@@ -43,13 +44,11 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
     let builder = StreamsBuilder::new();
     builder.stream::<String, String>("parcels").to("labels");
     let dir = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("labels")
+    let starting = KafkaStreams::builder("labels")
         .commit_interval(Duration::from_millis(50))
         .metadata_max_age(Duration::from_millis(200))
-        .state_dir(dir.path())
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     let mut producer = plain_producer(&cluster);
     let mut hundred =
         || (0..100).for_each(|n| send(producer.as_mut(), "parcels", 0, &format!("parcel {n}"), "to Bern"));
@@ -65,7 +64,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
         hundred();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,7 +84,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
         .commit_interval(Duration::from_millis(50))
         .metadata_max_age(Duration::from_millis(200))
         .state_dir(dir.path());
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
+    let app = start_app(app, &cluster, builder.build().unwrap()).await;
     cluster.add_partitions("prices", 3).unwrap();
     let mut producer = plain_producer(&cluster);
     send(producer.as_mut(), "prices", 2, "tea", "three");
@@ -95,7 +94,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
         send(producer.as_mut(), "sales", 0, "tea", "sold");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,7 +132,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
         });
         seen
     };
-    let running = clicks_app().start_on(cluster.clone(), counting(None)).await.unwrap();
+    let running = start_app(clicks_app(), &cluster, counting(None)).await;
     click(2);
     let start = Instant::now();
     while counts(1) < 4 {
@@ -151,7 +150,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
     assert!(!text.contains("joined"), "nothing is joined: {text}");
 
     // Following the advice in the error preserves the counts.
-    let running = clicks_app().start_on(cluster.clone(), counting(Some(2))).await.unwrap();
+    let running = start_app(clicks_app(), &cluster, counting(Some(2))).await;
     click(4);
     while counts(2) < 4 {
         assert!(
@@ -162,14 +161,14 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!((counts(1), counts(2), counts(3)), (4, 4, 0));
-    running.close(CloseOptions::default()).await.unwrap();
+    close(running).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     let (cluster, dir) = (support::cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    let running = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+    let running = start_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
     counted(&cluster, &lines.words).await;
     cluster.add_partitions("lines", PARTITIONS + 2).unwrap();
@@ -178,11 +177,11 @@ async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     running.close(CloseOptions::default()).await.ok();
 
     // A supervisor starts it again.
-    let running = app(dir.path()).start_on(cluster.clone(), word_count()).await.unwrap();
+    let running = start_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
     send(plain_producer(&cluster).as_mut(), "lines", PARTITIONS + 1, "", "oak");
     *lines.words.entry("oak".into()).or_default() += 1;
     let counts = counted(&cluster, &lines.words).await;
     assert_exactly_once(&counts, &lines.words);
-    running.close(CloseOptions::default()).await.unwrap();
+    close(running).await;
 }

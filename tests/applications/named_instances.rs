@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::{self, Lines, TIMEOUT, assert_exactly_once, counted, ended, until, word_count};
+use crate::support::{self, Lines, assert_exactly_once, close, counted, ended, running_app, until, word_count};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 
@@ -42,7 +42,7 @@ async fn a_replacement_without_a_disk_takes_over_and_aborts_the_open_transaction
         lines.send_many(60);
         assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
         for app in [second, other] {
-            app.close(CloseOptions::default()).await.unwrap();
+            close(app).await;
         }
     }
 }
@@ -72,7 +72,7 @@ async fn of_two_live_instances_with_one_name_the_older_stops_and_results_stay_ex
             assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
             older = newer;
         }
-        older.close(CloseOptions::default()).await.unwrap();
+        close(older).await;
     }
 }
 
@@ -99,9 +99,7 @@ async fn a_new_topology_does_not_wait_for_a_predecessor_that_remained_in_the_gro
         for store in stores {
             lines.count_with(*store).to_stream().to("counts");
         }
-        let app = named("pod", dir.path()).start_on(cluster.clone(), builder.build().unwrap());
-        let app = app.await.unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
+        let app = running_app(named("pod", dir.path()), &cluster, builder.build().unwrap()).await;
         app.close(CloseOptions::default().remain_in_group()).await.unwrap();
     }
 }

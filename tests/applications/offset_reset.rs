@@ -8,9 +8,9 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use crate::support::{self, PARTITIONS, TIMEOUT, visit};
+use crate::support::{self, PARTITIONS, TIMEOUT, close, running_app, visit};
 use millstream::{
-    CloseOptions, KafkaStreams,
+    KafkaStreams,
     cluster::{
         Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupClient, Isolation, Producer,
         ProducerConfig, ProducerRecord, Result as ClusterResult, Sent, StartOffset, Step, TopicPartition, Waker,
@@ -68,9 +68,7 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
     let app = KafkaStreams::builder("recent")
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir);
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
-    app
+    running_app(app, cluster, builder.build().unwrap()).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,13 +81,13 @@ async fn reset_by_duration_skips_older_records() {
     let app = start(&cluster, dir.path()).await;
     // Reading starts at the first recent record. Later records are read regardless of their timestamps.
     until_seen(&cluster, &["young", "late"]).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 
     // A committed offset takes precedence over the reset policy.
     send(&mut *producer, "very late", hours(4));
     let app = start(&cluster, dir.path()).await;
     until_seen(&cluster, &["young", "late", "very late"]).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +98,7 @@ async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
     let app = start(&cluster, dir.path()).await;
     send(&mut *producer, "new", Duration::ZERO);
     until_seen(&cluster, &["new"]).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 /// A cluster in which a leader rejects a valid offset once, after some records.
@@ -188,6 +186,6 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     // A reset to the beginning would deliver these records again.
     until_seen(&cluster, &["one", "two", "three"]).await;
     assert!(refused.load(SeqCst));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert_eq!(seen(&cluster), ["one", "two", "three"]);
 }

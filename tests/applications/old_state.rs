@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{PARTITIONS, TIMEOUT, plain_producer, visit};
+use crate::support::{PARTITIONS, TIMEOUT, close, plain_producer, start_app, visit};
 use millstream::{
-    CloseOptions, KafkaStreams,
+    KafkaStreams,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
@@ -60,12 +60,10 @@ async fn ask(
     dir: &Path,
     rows: &[(&str, Option<&str>)],
 ) -> String {
-    let app = KafkaStreams::builder("calls")
+    let starting = KafkaStreams::builder("calls")
         .commit_interval(Duration::from_millis(50))
-        .state_dir(dir)
-        .start_on(cluster.clone(), topology)
-        .await
-        .unwrap();
+        .state_dir(dir);
+    let app = start_app(starting, cluster, topology).await;
     let start = Instant::now();
     let waits_for = |records: usize| {
         let processed = app.metrics().records_processed;
@@ -87,7 +85,7 @@ async fn ask(
     while waits_for(rows + 1) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     let mut result = String::new();
     visit(cluster, "answers", Isolation::ReadCommitted, |_, value| {
         result = String::from_utf8(value.to_vec()).unwrap();

@@ -13,7 +13,7 @@ use millstream::{
     testing::{Faults, Run, Simulator},
 };
 
-use crate::support::{self, TIMEOUT, plain_producer, visit_records};
+use crate::support::{self, TIMEOUT, caught_up_app, close, plain_producer, run_app, start_app, visit_records};
 
 /// Before the simulator's clock begins, and a whole minute.
 const START_MS: i64 = 1_699_990_020_000;
@@ -268,7 +268,7 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
         (0..3_000).map(|n| (i32::from(n % 10 == 0), START_MS + n)),
     );
     let waiting = build(EventTime::ordered().max_delay(hours(1)), funnel);
-    let first = app(directory.path()).start_on(cluster.clone(), waiting).await.unwrap();
+    let first = start_app(app(directory.path()), &cluster, waiting).await;
     let blockers = || {
         first
             .metrics_handle()
@@ -284,13 +284,9 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
     );
     assert!(first.lag().await.unwrap() >= 3_000);
     assert!(received(&cluster).is_empty());
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
 
-    let second = app(directory.path())
-        .start_on(cluster.clone(), build(strict(), funnel))
-        .await
-        .unwrap();
-    second.until_caught_up(TIMEOUT).await.unwrap();
+    let second = caught_up_app(app(directory.path()), &cluster, build(strict(), funnel)).await;
     assert_eq!(received(&cluster), Vec::from_iter(START_MS..START_MS + 3_000));
 }
 
@@ -299,11 +295,7 @@ async fn late_foreign_and_mistimed_records_pass_and_leave_the_order_intact() {
     let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
     let mut expected = vec![START_MS, START_MS * 1_000, START_MS + 5];
     send(&cluster, "lines", expected.iter().map(|time| (0, *time)));
-    let app = app(directory.path())
-        .start_on(cluster.clone(), build(EventTime::ordered(), funnel))
-        .await
-        .unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app(directory.path()), &cluster, build(EventTime::ordered(), funnel)).await;
     send(&cluster, "lines", [(1, START_MS - 1_000)]);
     app.until_caught_up(TIMEOUT).await.unwrap();
     send(&cluster, "lines", (10..100).map(|n| (n % 3, START_MS + i64::from(n))));
@@ -324,9 +316,9 @@ async fn records_within_the_slack_do_not_wait_for_idle_writers() {
         "lines",
         [(0, 0), (1, 0), (2, 0), (0, 4_999), (0, 5_000)].map(|(p, ms)| (p, START_MS + ms)),
     );
-    let app = app(directory.path()).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(directory.path()), &cluster, topology).await;
     until(|| received(&cluster).contains(&(START_MS + 4_999)).then_some(())).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert!(!received(&cluster).contains(&(START_MS + 5_000)));
 }
 
@@ -338,8 +330,7 @@ async fn markers_are_not_lag() {
     let app = app(directory.path())
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
         .commit_interval(hours(1));
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app, &cluster, topology).await;
     let records = || support::records_in(&cluster, ORDERED_TOPIC, Isolation::ReadUncommitted);
     let before = records();
     until(|| (records() > before + 20).then_some(())).await;
@@ -355,12 +346,7 @@ async fn ordering_can_be_enabled_for_an_application_with_state() {
             "lines",
             (0..30).map(|n| (n % 3, START_MS + i64::from(round * 60 + n * 2))),
         );
-        let app = app(directory.path())
-            .start_on(cluster.clone(), build(event_time, windows))
-            .await
-            .unwrap();
-        app.until_caught_up(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        run_app(app(directory.path()), &cluster, build(event_time, windows)).await;
     }
     let mut counts = BTreeMap::new();
     support::visit(&cluster, "counts", Isolation::ReadCommitted, |key, value| {
@@ -427,7 +413,7 @@ async fn idle_time_and_finish_close_windows_behind_chained_repartitions() {
                 .map(|_, sum| ("all".to_owned(), sum.unwrap_or(0)))
                 .to("counts");
         });
-        let app = app(directory.path()).start_on(cluster.clone(), topology).await.unwrap();
+        let app = start_app(app(directory.path()), &cluster, topology).await;
         if !closes_when_idle {
             app.finish(TIMEOUT).await.unwrap();
         }

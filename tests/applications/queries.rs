@@ -16,7 +16,7 @@ use millstream::{
     queries::Freshness,
 };
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, caught_up_app, close, start_app, until};
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
     let config = MemoryClusterConfig {
@@ -38,9 +38,7 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
 /// Runs the topology until it has processed all input.
 async fn caught_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
     let topology = builder.build().unwrap();
-    let app = app("kinds", dir).start_on(cluster, topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app
+    caught_up_app(app("kinds", dir), &cluster, topology).await
 }
 
 fn write(cluster: &MemoryCluster, topic: &str, records: &[(&str, i64, i64)]) {
@@ -81,7 +79,7 @@ async fn tables_serve_key_and_range_queries() {
     assert_eq!(*app.local(&rates).unwrap().get(&"usd".into()).unwrap(), Some(7));
 
     let handle = app.handle();
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     let gone = sums.get(&ann).unwrap_err();
     assert!(matches!(gone.kind(), ErrorKind::NotHere | ErrorKind::Retry), "{gone}");
     assert!(!handle.is_live());
@@ -155,10 +153,7 @@ async fn concurrent_readers_see_only_committed_state() {
         .queryable();
     let cluster = cluster(&["in"], 1);
     let dir = tempfile::tempdir().unwrap();
-    let app = app("both", dir.path())
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(app("both", dir.path()), &cluster, builder.build().unwrap()).await;
     let (done, local) = (Arc::new(AtomicBool::new(false)), app.local(&sums).unwrap());
     let reader = std::thread::spawn({
         let done = done.clone();
@@ -191,7 +186,7 @@ async fn concurrent_readers_see_only_committed_state() {
         (*local.get(&"a".into()).unwrap(), *local.get(&"b".into()).unwrap()),
         (Some(5_000), Some(5_000))
     );
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 async fn standbys_serve_queries(protocol: GroupProtocol) {
@@ -238,7 +233,7 @@ async fn standbys_serve_queries(protocol: GroupProtocol) {
     })
     .await;
     for app in apps {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -261,10 +256,7 @@ async fn paused_application_keeps_its_tasks_and_resumes() {
     let starting = app("paused", dir.path());
     let handle = starting.handle();
     assert_eq!(handle.local(&counts).unwrap_err().kind(), ErrorKind::Retry);
-    let app = starting
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     handle.caught_up(TIMEOUT).await.unwrap();
     handle.pause().unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
@@ -275,5 +267,5 @@ async fn paused_application_keeps_its_tasks_and_resumes() {
     handle.resume().unwrap();
     handle.caught_up(TIMEOUT).await.unwrap();
     assert_eq!(*app.local(&counts).unwrap().get(&"a".into()).unwrap(), Some(1));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

@@ -13,7 +13,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, plain_producer, until};
+use crate::support::{TIMEOUT, caught_up_app, close, plain_producer, run_app, start_app, until};
 
 const PARTITIONS: i32 = 8;
 
@@ -73,12 +73,6 @@ fn every_store_type() -> Topology {
     builder.build().unwrap()
 }
 
-async fn caught_up(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> KafkaStreams {
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app
-}
-
 fn table(app: &KafkaStreams, name: &str) -> Local<String, i64> {
     app.local(&app.store(name).unwrap()).unwrap()
 }
@@ -90,7 +84,7 @@ fn scanned(table: &Local<String, i64>) -> millstream::Result<usize> {
 #[tokio::test]
 async fn every_store_type_finds_a_key_whichever_partitioner_wrote_it() {
     let (cluster, dir) = (cluster(PARTITIONS, 40), tempdir().unwrap());
-    let app = caught_up(app(&dir), &cluster, every_store_type()).await;
+    let app = caught_up_app(app(&dir), &cluster, every_store_type()).await;
     let (counts, versions) = (table(&app, "counts"), table(&app, "versions"));
     for key in (0..40).map(key) {
         assert_eq!(*counts.get(&key).unwrap(), Some(1), "{key}");
@@ -112,17 +106,17 @@ async fn every_store_type_finds_a_key_whichever_partitioner_wrote_it() {
     let error = counts.get(&split).unwrap_err();
     assert!(error.message().contains("partitions 1 and 2"), "{error}");
     assert_eq!(*counts.in_partition(2).get(&split).unwrap(), Some(2));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
 async fn a_scan_fails_after_close() {
     let (cluster, dir) = (cluster(2, 2), tempdir().unwrap());
-    let app = caught_up(app(&dir), &cluster, counting()).await;
+    let app = caught_up_app(app(&dir), &cluster, counting()).await;
     let counts = table(&app, "counts");
     let mut begun = counts.all();
     begun.next().unwrap().unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert!(begun.next().unwrap().is_err());
     assert!(scanned(&counts).unwrap_err().message().contains("closed"));
     assert!(scanned(&counts.in_partition(0)).is_err());
@@ -131,10 +125,9 @@ async fn a_scan_fails_after_close() {
 #[tokio::test]
 async fn a_scan_during_restoration_is_complete_or_fails() {
     let (cluster, first, second) = (cluster(PARTITIONS, 4_000), tempdir().unwrap(), tempdir().unwrap());
-    let before = caught_up(app(&first), &cluster, counting()).await;
-    before.close(CloseOptions::default()).await.unwrap();
+    run_app(app(&first), &cluster, counting()).await;
     let starting = app(&second).restore_batch_records(10);
-    let app = starting.start_on(cluster, counting()).await.unwrap();
+    let app = start_app(starting, &cluster, counting()).await;
     let counts = table(&app, "counts");
     until("the store is restored", || {
         let complete = scanned(&counts).map(|rows| assert_eq!(rows, 4_000)).is_ok();
@@ -142,14 +135,14 @@ async fn a_scan_during_restoration_is_complete_or_fails() {
         complete
     })
     .await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
 async fn a_scan_is_complete_or_fails_while_tasks_move_between_threads() {
     for protocol in [GroupProtocol::Streams, GroupProtocol::Classic] {
         let (cluster, dir) = (cluster(PARTITIONS, 40), tempdir().unwrap());
-        let app = caught_up(app(&dir).group_protocol(protocol), &cluster, counting()).await;
+        let app = caught_up_app(app(&dir).group_protocol(protocol), &cluster, counting()).await;
         let counts = table(&app, "counts");
         let is_complete = || scanned(&counts).map(|rows| assert_eq!(rows, 40)).is_ok();
         for threads in [2, 1] {
@@ -160,16 +153,16 @@ async fn a_scan_is_complete_or_fails_while_tasks_move_between_threads() {
             })
             .await;
         }
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
 #[tokio::test]
 async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caught_up() {
     let (cluster, first, second) = (cluster(1, 2_000), tempdir().unwrap(), tempdir().unwrap());
-    let active = caught_up(app(&first).standby_replicas(1), &cluster, counting()).await;
+    let active = caught_up_app(app(&first).standby_replicas(1), &cluster, counting()).await;
     let starting = app(&second).standby_replicas(1).restore_batch_records(10);
-    let spare = starting.start_on(cluster, counting()).await.unwrap();
+    let spare = start_app(starting, &cluster, counting()).await;
     let standby = table(&spare, "counts").with_standbys();
     until("the standby replica has caught up", || {
         assert!(!standby.get(&key(1_999)).is_ok_and(|count| count.is_none()));
@@ -183,7 +176,7 @@ async fn an_instance_with_only_standby_replicas_serves_them_once_they_have_caugh
     })
     .await;
     for app in [spare, active] {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -238,7 +231,7 @@ async fn several_instances_find_a_key_whichever_partitioner_wrote_it() {
             "{head}"
         );
         for app in apps {
-            app.close(CloseOptions::default()).await.unwrap();
+            close(app).await;
         }
     }
 }
@@ -253,14 +246,14 @@ async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
     let topology = builder.build().unwrap();
     let (cluster, first, second) = (cluster(1, 40), tempdir().unwrap(), tempdir().unwrap());
     let classic = |dir| app(dir).group_protocol(GroupProtocol::Classic).standby_replicas(1);
-    let active = caught_up(classic(&first), &cluster, topology.clone()).await;
-    let spare = caught_up(classic(&second), &cluster, topology).await;
+    let active = caught_up_app(classic(&first), &cluster, topology.clone()).await;
+    let spare = caught_up_app(classic(&second), &cluster, topology).await;
     let standby = table(&spare, "rows").with_standbys();
     until("the standby replica has caught up", || {
         scanned(&standby).map(|rows| assert_eq!(rows, 40)).is_ok()
     })
     .await;
     for app in [spare, active] {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }

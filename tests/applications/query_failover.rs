@@ -23,7 +23,7 @@ use millstream::{
 
 use crate::{
     http::{free_port, get, request},
-    support::{self, TIMEOUT, until},
+    support::{self, TIMEOUT, close, start_app, until},
 };
 
 /// The connection of one instance to Kafka.
@@ -211,7 +211,7 @@ async fn forwarded_queries_keep_their_status_and_an_instance_serves_while_it_res
         }
     }
     other.link.drops_fetches.store(true, SeqCst);
-    owner.app.close(CloseOptions::default()).await.unwrap();
+    close(owner.app).await;
     until("it restores", || {
         !other.app.handle().is_ready() && !other.app.handle().restoring().is_empty()
     })
@@ -284,7 +284,7 @@ async fn store_with_duplicates_reports_why_it_cannot_be_queried() {
     let path = format!("/tables/{}/k", topology.all_stores().next().unwrap().spec.name);
     let app = support::app(dir.path());
     tokio::spawn(HttpService::new(app.handle()).serve(port));
-    let _app = app.start_on(cluster(), topology).await.unwrap();
+    let _app = start_app(app, &cluster(), topology).await;
     let (status, body) = get(port, &path, "").await;
     assert!(status == 404 && body.contains("retains duplicates"), "{status} {body}");
 }

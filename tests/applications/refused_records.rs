@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{PARTITIONS, plain_producer, records_in};
+use crate::support::{PARTITIONS, plain_producer, records_in, start_app};
 use millstream::{
     CloseOptions, Error, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
@@ -38,14 +38,12 @@ async fn print_documents(by: RefusedBy, guarantee: ProcessingGuarantee, handlers
         .map_values(move |pages| "x".repeat(if pages == "9" { large } else { 100 }))
         .to("documents");
     let dir = tempfile::tempdir().unwrap();
-    let app = KafkaStreams::builder("documents")
+    let starting = KafkaStreams::builder("documents")
         .processing_guarantee(guarantee)
         .commit_interval(Duration::from_millis(50))
         .handlers(handlers)
-        .state_dir(dir.path())
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     // Write only after start-up, because `start` returns no instance if it fails.
     let mut producer = plain_producer(&cluster);
     let topic = producer.topic("orders").unwrap();

@@ -8,7 +8,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, caught_up_app, close, start_app, until};
 
 const START_MS: i64 = 1_700_000_000_000;
 const CARDS: [&str; 4] = ["a", "ab", "b", "c"];
@@ -68,8 +68,7 @@ fn keys<V>(scan: impl Iterator<Item = Result<(String, V), millstream::Error>>) -
 #[tokio::test]
 async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
     let ((cluster, topology, count), dir) = (backlog(2_000), tempfile::tempdir().unwrap());
-    let app = app(&dir).start_on(cluster, topology.clone()).await.unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
+    let app = caught_up_app(app(&dir), &cluster, topology.clone()).await;
     let features = app
         .local(&topology.queryable::<String, Features>("card").unwrap())
         .unwrap();
@@ -113,7 +112,7 @@ async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
         })
         .await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test]
@@ -131,10 +130,7 @@ async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
     cards.rolling(f, |_, r| r.columns()).to("out");
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&["in", "out"], 4).unwrap();
-    let app = app(&dir)
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(app(&dir), &cluster, builder.build().unwrap()).await;
     let (local, mut previews) = (app.local(&query).unwrap(), Vec::new());
     for n in [5i64, 9, 7] {
         app.until_caught_up(TIMEOUT).await.unwrap();
@@ -152,7 +148,7 @@ async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
     previews.sort_by(|a, b| a.0.cmp(&b.0));
     assert_eq!(previews, results);
     assert_eq!(results[2].1.get("card_sum_1d"), Some(12.0));
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[cfg(feature = "http")]
@@ -218,6 +214,6 @@ async fn standby_replicas_and_other_instances_serve_queries() {
         }
     }
     for (app, _, _dir) in instances {
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }

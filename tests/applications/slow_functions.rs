@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PARTITIONS, plain_producer, records_in};
+use crate::support::{PARTITIONS, plain_producer, records_in, start_app};
 use millstream::{
     CloseOptions, KafkaStreams, ProcessingGuarantee,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
@@ -54,13 +54,11 @@ async fn backlog_of_slow_records_is_committed_incrementally() {
     let cluster = cluster(1, 3_000);
     let dir = tempfile::tempdir().unwrap();
     // 1000 records take twice the transaction timeout.
-    let app = KafkaStreams::builder("slow")
+    let starting = KafkaStreams::builder("slow")
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .transaction_timeout(Duration::from_secs(1))
-        .state_dir(dir.path())
-        .start_on(cluster.clone(), slow(Duration::from_millis(2)))
-        .await
-        .unwrap();
+        .state_dir(dir.path());
+    let app = start_app(starting, &cluster, slow(Duration::from_millis(2))).await;
     let start = Instant::now();
     let mut done = 0;
     while done < 3_000 && start.elapsed() < Duration::from_secs(25) {
@@ -78,10 +76,7 @@ async fn close_finishes_the_current_record_and_commits() {
     let cluster = cluster(1, 1_000);
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("slow").state_dir(dir.path());
-    let app = app
-        .start_on(cluster.clone(), slow(Duration::from_millis(20)))
-        .await
-        .unwrap();
+    let app = start_app(app, &cluster, slow(Duration::from_millis(20))).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     let start = Instant::now();
     let closed = app.close(CloseOptions::default().timeout(Duration::from_secs(5))).await;
@@ -105,10 +100,7 @@ async fn slow_tasks_of_one_thread_take_turns() {
     let app = KafkaStreams::builder("slow")
         .commit_interval(Duration::from_millis(100))
         .state_dir(dir.path());
-    let app = app
-        .start_on(cluster.clone(), slow(Duration::from_millis(10)))
-        .await
-        .unwrap();
+    let app = start_app(app, &cluster, slow(Duration::from_millis(10))).await;
     let start = Instant::now();
     while committed(&cluster).len() < 3 && start.elapsed() < Duration::from_secs(10) {
         tokio::time::sleep(Duration::from_millis(20)).await;

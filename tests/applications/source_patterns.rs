@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, TIMEOUT};
+use crate::support::{self, TIMEOUT, close, drain};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
 /// Tags each value with its source topic.
@@ -55,13 +55,12 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     write(&cluster, "log-mail", &["c", "d", "e"]);
     write(&cluster, "log-web", &["f"]);
     gathered(&cluster, &["a", "b", "c", "d", "e", "f"]).await;
-    running.until_caught_up(TIMEOUT).await.unwrap();
-    running.close(CloseOptions::default()).await.unwrap();
+    drain(running).await;
 
     write(&cluster, "log-mail", &["g"]);
     let again = app().await.unwrap();
     gathered(&cluster, &["a", "b", "c", "d", "e", "f", "g"]).await;
-    again.close(CloseOptions::default()).await.unwrap();
+    close(again).await;
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT, until};
+use crate::support::{self, TIMEOUT, close, start_app, until};
 
 const KEYS: i64 = 40;
 
@@ -88,9 +88,9 @@ async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
 }
 
 async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> Vec<i64> {
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app, cluster, topology).await;
     let joined_prices = ask(&app, cluster).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     joined_prices
 }
 
@@ -246,13 +246,10 @@ async fn switching_on_is_rejected_if_the_source_has_lost_rows() {
     let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
     write(&cluster, "prices", 0..KEYS, Some(3));
     // One commit in all.
-    let first = app(&kept)
-        .commit_interval(seconds(5))
-        .start_on(cluster.clone(), prices(Optimizations::NONE))
-        .await
-        .unwrap();
+    let starting = app(&kept).commit_interval(seconds(5));
+    let first = start_app(starting, &cluster, prices(Optimizations::NONE)).await;
     until("prices are processed", || first.metrics().records_processed == 40).await;
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     expire_prices(&cluster);
     for dir in [&kept, &empty] {
         let error = failure_of(app(dir), &cluster, prices(Optimizations::ALL)).await;
@@ -325,12 +322,12 @@ async fn a_read_only_store_is_restored_through_its_processor() {
     builder.add_read_only_store::<String, i64, _, _, _>(store, "source", "prices", "double", || Double);
     let topology = builder.build().unwrap();
     for dir in [tempdir().unwrap(), tempdir().unwrap()] {
-        let app = app(&dir).start_on(cluster.clone(), topology.clone()).await.unwrap();
+        let app = start_app(app(&dir), &cluster, topology.clone()).await;
         until("tasks are restored", || app.metrics().tasks_restored == 4).await;
         let rows = app.local(&app.store::<String, i64>("doubled").unwrap()).unwrap();
         let is_doubled = |n: i64| rows.get(&format!("{n:02}")).is_ok_and(|row| *row == Some(6));
         until("all rows are doubled", || (0..KEYS).all(is_doubled)).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -370,13 +367,13 @@ async fn a_read_only_store_does_not_restore_records_from_the_future() {
     builder.add_read_only_store::<String, i64, _, _, _>(store, "source", prices, "double", || Double);
     let topology = builder.build().unwrap();
     for dir in [tempdir().unwrap(), tempdir().unwrap()] {
-        let app = app(&dir).start_on(cluster.clone(), topology.clone()).await.unwrap();
+        let app = start_app(app(&dir), &cluster, topology.clone()).await;
         until("tasks are restored", || app.metrics().tasks_restored == 4).await;
         app.until_caught_up(TIMEOUT).await.unwrap();
         let rows = app.local(&app.store::<String, i64>("doubled").unwrap()).unwrap();
         let is_kept = |n: i64| rows.get(&format!("{n:02}")).is_ok_and(|row| *row == Some(6));
         until("all rows have the earlier price", || (0..KEYS).all(is_kept)).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -404,7 +401,7 @@ async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
     second.handle().resume().unwrap();
     until("standbys continue", || replicated() == 80).await;
 
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     assert_eq!(ask(&second, &cluster).await, [4; 40]);
     assert_eq!(second.metrics().records_restored, 0);
 }

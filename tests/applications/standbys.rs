@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, counted, records_in, until, word_count};
+use crate::support::{
+    self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, close, counted, records_in, running_app, start_app, until,
+    word_count,
+};
 use millstream::{
     CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     cluster::{
@@ -64,14 +67,8 @@ async fn taken_over_in(protocol: GroupProtocol) {
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
     let cluster = cluster(protocol);
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let first = app(dirs[0].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    let second = app(dirs[1].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let first = start_app(app(dirs[0].path()), &cluster, word_count()).await;
+    let second = start_app(app(dirs[1].path()), &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();
     // A replicated record shows that the other instance has committed. A zombie processes records too.
@@ -107,13 +104,9 @@ async fn taken_over_in(protocol: GroupProtocol) {
     );
 
     // Fail back: the returning instance reuses its local state.
-    let third = app(dirs[0].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    third.until_running(TIMEOUT).await.unwrap();
+    let third = running_app(app(dirs[0].path()), &cluster, word_count()).await;
     send(&mut lines, 300);
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
-    third.close(CloseOptions::default()).await.unwrap();
-    second.close(CloseOptions::default()).await.unwrap();
+    close(third).await;
+    close(second).await;
 }

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, TIMEOUT, plain_producer, until, visit};
+use crate::support::{PARTITIONS, TIMEOUT, close, plain_producer, start_app, until, visit};
 use millstream::{
-    CloseOptions, Error, KafkaStreams, KafkaStreamsBuilder,
+    Error, KafkaStreams, KafkaStreamsBuilder,
     cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
@@ -75,7 +75,7 @@ fn visits(dir: &Path) -> (KafkaStreamsBuilder, Topology) {
 
 async fn start(cluster: &MemoryCluster, dir: &Path) -> KafkaStreams {
     let (app, topology) = visits(dir);
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app, cluster, topology).await;
     until("no task", || app.metrics().tasks_restored > 0).await;
     app
 }
@@ -138,8 +138,8 @@ async fn state_of_unassigned_tasks_is_deleted() {
     let restored = first.metrics().tasks_restored;
     tokio::time::sleep(Duration::from_secs(2)).await;
     assert_eq!(first.metrics().tasks_restored, restored);
-    first.close(CloseOptions::default()).await.unwrap();
-    second.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
+    close(second).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,7 +149,7 @@ async fn a_new_cluster_gets_fresh_state() {
         let cluster = pages();
         let app = start(&cluster, dir.path()).await;
         until("not all are counted", || counts(&cluster).len() == PAGES as usize).await;
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
         assert!(counts(&cluster).values().all(|count| *count == 1), "run {run}");
     }
 }
@@ -163,7 +163,7 @@ async fn state_is_restored_after_clean_up() {
         let refused = visits(dir.path()).0.clean_up().unwrap_err();
         assert_eq!(refused.kind(), millstream::ErrorKind::StateLocked);
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     visits(dir.path()).0.clean_up().unwrap();
     assert_eq!(on_disk(dir.path()), 0);
     let app = start(&cluster, dir.path()).await;
@@ -173,5 +173,5 @@ async fn state_is_restored_after_clean_up() {
     })
     .await;
     assert_eq!(app.metrics().records_restored, PAGES as u64);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

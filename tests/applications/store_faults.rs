@@ -10,7 +10,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::plain_producer;
+use crate::support::{plain_producer, start_app};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -265,7 +265,7 @@ async fn a_row_that_outgrows_the_producer_stops_the_application_only_if_the_hand
 async fn a_limit_that_changes_while_the_application_runs_is_followed() {
     let (cluster, dir) = (cluster(8), tempdir().unwrap());
     let app = lenient(&dir).processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let app = app.start_on(cluster.clone(), stores(&["plain"], false)).await.unwrap();
+    let app = start_app(app, &cluster, stores(&["plain"], false)).await;
     app.until_running(TIMEOUT).await.unwrap();
     for (limit, records, expected) in [(100_000, 1, 600), (2_000, 40, 1_800), (100_000, 2, 3_000)] {
         set_limit(&cluster, "-changelog", limit);

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, counted, word_count};
+use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, close, counted, start_app, word_count};
 use millstream::prelude::*;
 
 /// Waits until the instance has this many active threads and all tasks are running.
@@ -26,10 +26,7 @@ async fn until_there_are(app: &KafkaStreams, threads: usize) {
 async fn counts_stay_exact_while_threads_are_added_and_removed() {
     let cluster = support::cluster();
     let dir = tempfile::tempdir().unwrap();
-    let app = support::app(dir.path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let app = start_app(support::app(dir.path()), &cluster, word_count()).await;
     let handle = app.handle();
     assert!(handle.set_stream_threads(0).is_err());
     let mut lines = Lines::new(&cluster);
@@ -39,5 +36,5 @@ async fn counts_stay_exact_while_threads_are_added_and_removed() {
         until_there_are(&app, threads).await;
     }
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }

@@ -16,7 +16,7 @@ use crate::{
     final_results::{
         FINALS, Finals, Input, app, cluster, forget_clocks, named, run, suppressed, topology, values, write,
     },
-    support::{NoWaker, TIMEOUT},
+    support::{NoWaker, TIMEOUT, caught_up_app, close, start_app},
 };
 
 const MINUTE: i64 = 60_000;
@@ -54,11 +54,7 @@ async fn idle_input_closes_the_windows_that_are_older_than_the_delay() {
     for finals in FINALS {
         let (cluster, dir) = (cluster(4), tempdir().unwrap());
         write(&cluster, "in", (0..400).map(|n| (format!("key {n}"), n * 1_000)));
-        let app = app(&dir)
-            .buffered_records_per_partition(10)
-            .start_on(cluster.clone(), idle(finals))
-            .await
-            .unwrap();
+        let app = start_app(app(&dir).buffered_records_per_partition(10), &cluster, idle(finals)).await;
         until_sum(&cluster, 400).await;
         write(&cluster, "in", [("recent", now_ms() - 5 * MINUTE)]);
         app.until_caught_up(TIMEOUT).await.unwrap();
@@ -93,15 +89,14 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     producer.send(&record).unwrap();
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 
-    let running = app(&dir).start_on(cluster.clone(), idle(suppressed)).await.unwrap();
-    running.until_caught_up(TIMEOUT).await.unwrap();
+    let running = caught_up_app(app(&dir), &cluster, idle(suppressed)).await;
     tokio::time::sleep(millis(500)).await;
     while matches!(
         producer.poll_commit(&[], &GroupIdentity::non_member("slow")).unwrap(),
         Step::Pending
     ) {}
     until_sum(&cluster, 2).await;
-    running.close(CloseOptions::default()).await.unwrap();
+    close(running).await;
 
     write(&cluster, "in", [("ann", 3_000), ("ben", now_ms())]);
     run(app(&dir), &cluster, &idle(suppressed)).await;
@@ -128,8 +123,8 @@ async fn finish_closes_stage_after_stage_on_all_instances_and_a_later_run_contin
         .await
         .unwrap();
     assert_eq!(values(&cluster, ""), [500]);
-    one.close(CloseOptions::default()).await.unwrap();
-    two.close(CloseOptions::default()).await.unwrap();
+    close(one).await;
+    close(two).await;
 
     let again = start(0).await.unwrap();
     again.finish(TIMEOUT).await.unwrap();
@@ -146,11 +141,8 @@ async fn finish_closes_the_windows_of_an_earlier_version() {
         write(&cluster, "in", [("ann", 100_000)]);
         run(app(&dir), &cluster, &topology).await;
         forget_clocks(&cluster);
-        let app = KafkaStreams::builder("shop")
-            .state_dir(dir.path())
-            .start_on(cluster.clone(), topology)
-            .await
-            .unwrap();
+        let starting = KafkaStreams::builder("shop").state_dir(dir.path());
+        let app = start_app(starting, &cluster, topology).await;
         app.finish(TIMEOUT).await.unwrap();
         assert_eq!(values(&cluster, ""), [1]);
     }

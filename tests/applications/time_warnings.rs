@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use millstream::{prelude::*, testing::TopologyTestDriver};
 
+use crate::support::start_app;
+
 const NOW: i64 = 1_800_000_000_000;
 
 /// Returns the warnings that `run` logs on this thread.
@@ -162,10 +164,7 @@ async fn by_default_max_ahead_stops_the_instance_at_the_record() {
     builder
         .stream(Consumed::<String, i64>::topic("lines").max_ahead(minutes(5)))
         .to("counts");
-    let app = crate::support::app(dir.path())
-        .start_on(cluster, builder.build().unwrap())
-        .await
-        .unwrap();
+    let app = start_app(crate::support::app(dir.path()), &cluster, builder.build().unwrap()).await;
     crate::support::ended(&app).await;
     assert_mentions(
         &app.error().unwrap().to_string(),

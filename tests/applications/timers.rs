@@ -6,7 +6,7 @@ use tempfile::tempdir;
 
 use crate::{
     final_results::{Input, app, cluster, run, topology, values, write},
-    support::{TIMEOUT, until},
+    support::{TIMEOUT, caught_up_app, close, start_app, until},
 };
 
 /// A key's first record sets a timer and its second cancels it. The timer emits its timestamp.
@@ -62,8 +62,7 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
         write(&cluster, "in", keys(8_000, 0));
         run(app(0), &cluster, &topology).await;
         write(&cluster, "in", [("key 7999", 1_000)]);
-        let app = app(1).start_on(cluster.clone(), topology).await.unwrap();
-        app.until_caught_up(TIMEOUT).await.unwrap();
+        let app = caught_up_app(app(1), &cluster, topology).await;
         assert!(values(&cluster, "") == [1_000; 8_000]);
         assert_eq!(
             compacted(&cluster, "shop-t-timers-changelog"),
@@ -148,7 +147,7 @@ async fn timers_fire_on_idle_input() {
         timeouts(&input.select_key(|key, _| key.to_uppercase()), "t".into(), in_a_second);
     });
     write(&cluster, "in", keys(30, 0).chain(keys(10, 999)));
-    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(&dir), &cluster, topology).await;
     until("the timers have fired", || values(&cluster, "").len() >= 20).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1_000; 20]);
@@ -167,11 +166,7 @@ async fn overdue_wall_clock_timers_wait_for_the_backlog_and_its_async_calls() {
             At::WallClock(5)
         })
     });
-    let app = app(&dir)
-        .buffered_records_per_partition(10)
-        .start_on(cluster.clone(), topology)
-        .await
-        .unwrap();
+    let app = start_app(app(&dir).buffered_records_per_partition(10), &cluster, topology).await;
     until("the timer has fired", || !values(&cluster, "key 0499").is_empty()).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1]);
@@ -191,7 +186,7 @@ async fn wall_clock_timers_keep_up_with_a_backlog() {
         });
         events.to("out");
     });
-    let app = app(&dir).start_on(cluster.clone(), topology).await.unwrap();
+    let app = start_app(app(&dir), &cluster, topology).await;
     // Timers wait for the input that a task finds at its start.
     write(&cluster, "in", keys(1, 0));
     until("timers fire", || values(&cluster, "").len() == 2).await;
@@ -215,7 +210,7 @@ async fn a_promoted_standby_serves_and_fires_the_timers() {
     let (first, second) = (start(0).await.unwrap(), start(1).await.unwrap());
     write(&cluster, "in", keys(40, 0));
     until("the standby has read timers", || second.metrics().standby_records > 0).await;
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     write(&cluster, "in", keys(40, 5_000));
     second.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(values(&cluster, ""), [1_000; 40]);
@@ -284,7 +279,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
     for start in [0, 100_000] {
         write(&cluster, "in", keys(600, start).chain(keys(2, start + 15_000)));
         run(app(&dir), &cluster, &version(false)).await;
-        let app = app(&dir).start_on(cluster.clone(), version(true)).await.unwrap();
+        let app = start_app(app(&dir), &cluster, version(true)).await;
         until("the old rows are retracted", || {
             values(&cluster, "all").last() == Some(&2)
         })
@@ -294,7 +289,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
         for changelog in ["shop-rows-changelog", "shop-plain-changelog"] {
             assert_eq!(compacted(&cluster, changelog), keys(2, 1).collect::<Vec<_>>());
         }
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 

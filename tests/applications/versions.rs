@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{self, Lines, TIMEOUT, app, assert_exactly_once, cluster, counted};
+use crate::support::{self, Lines, TIMEOUT, app, assert_exactly_once, close, cluster, counted, running_app, start_app};
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
     cluster::{
@@ -127,21 +127,16 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
         .unwrap();
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     let accepting = app(dir.path()).topology_changes(TopologyChanges::Always);
-    let accepting = accepting.start_on(cluster.clone(), unnamed(true)).await.unwrap();
-    accepting.until_running(TIMEOUT).await.unwrap();
-    accepting.close(CloseOptions::default()).await.unwrap();
+    let accepting = running_app(accepting, &cluster, unnamed(true)).await;
+    close(accepting).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn before_there_is_any_state_a_topology_may_change_as_it_likes() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     for filtered in [false, true] {
-        let app = app(dir.path())
-            .start_on(cluster.clone(), unnamed(filtered))
-            .await
-            .unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        let app = running_app(app(dir.path()), &cluster, unnamed(filtered)).await;
+        close(app).await;
     }
 }
 
@@ -164,12 +159,8 @@ async fn a_longer_retention_reaches_the_changelog() {
     };
     let mut seen = Vec::new();
     for kept in [hours(1), hours(2)] {
-        let app = app(dir.path())
-            .start_on(cluster.clone(), per_minute(kept))
-            .await
-            .unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        let app = running_app(app(dir.path()), &cluster, per_minute(kept)).await;
+        close(app).await;
         seen.push(retention());
     }
     assert_eq!(seen[1] - seen[0], 3_600_000, "{seen:?}");
@@ -179,10 +170,7 @@ async fn a_longer_retention_reaches_the_changelog() {
 async fn while_the_version_before_runs_nothing_is_touched() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    let old = app(dir.path())
-        .start_on(cluster.clone(), named(More::Nothing))
-        .await
-        .unwrap();
+    let old = start_app(app(dir.path()), &cluster, named(More::Nothing)).await;
     let beside = tempfile::tempdir().unwrap();
     let new = app(beside.path()).startup_timeout(Duration::from_secs(1));
     let error = new.start_on(cluster.clone(), named(More::Store)).await.unwrap_err();
@@ -193,7 +181,7 @@ async fn while_the_version_before_runs_nothing_is_touched() {
     }
     lines.flush();
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
-    old.close(CloseOptions::default()).await.unwrap();
+    close(old).await;
 }
 
 /// A cluster that becomes permanently unreachable for an instance during a deployment.
@@ -316,10 +304,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let mut admin = cluster.admin("operator").unwrap();
     admin.delete_topics(&internal.collect::<Vec<_>>(), TIMEOUT).unwrap();
     app(dir.path()).clean_up().unwrap();
-    let app: KafkaStreams = app(dir.path())
-        .start_on(cluster.clone(), named(More::Nothing))
-        .await
-        .unwrap();
+    let app = start_app(app(dir.path()), &cluster, named(More::Nothing)).await;
     let start = std::time::Instant::now();
     while support::committed(&cluster, "counts")["oak"]
         .iter()
@@ -330,7 +315,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
         assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -343,7 +328,7 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
             .record_cache_bytes(0)
             .state_dir(dir.path())
     };
-    let running = app().start_on(cluster.clone(), topology.clone()).await.unwrap();
+    let running = start_app(app(), &cluster, topology.clone()).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
     let start = std::time::Instant::now();
@@ -357,7 +342,6 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     running.close(CloseOptions::default()).await.unwrap_err();
     // A broker does this within ten minutes.
     cluster.clean_logs();
-    let running = app().start_on(cluster.clone(), topology).await.unwrap();
-    running.until_running(TIMEOUT).await.unwrap();
-    running.close(CloseOptions::default()).await.unwrap();
+    let running = running_app(app(), &cluster, topology).await;
+    close(running).await;
 }

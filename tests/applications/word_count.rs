@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{Lines, TIMEOUT, assert_exactly_once, cached_word_count, cluster, counted, word_count};
+use crate::support::{
+    Lines, TIMEOUT, assert_exactly_once, cached_word_count, close, cluster, counted, running_app, start_app, word_count,
+};
 use millstream::{CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State};
 
 fn app(guarantee: ProcessingGuarantee, dir: &std::path::Path) -> KafkaStreamsBuilder {
@@ -24,16 +26,9 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
     let mut lines = Lines::new(&cluster);
     lines.send_many(300);
 
-    let first = app(guarantee, dirs[0].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    first.until_running(TIMEOUT).await.unwrap();
+    let first = running_app(app(guarantee, dirs[0].path()), &cluster, word_count()).await;
     lines.send_many(300);
-    let second = app(guarantee, dirs[1].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let second = start_app(app(guarantee, dirs[1].path()), &cluster, word_count()).await;
     // Records flow while the tasks move.
     let start = Instant::now();
     while second.metrics().records_processed < 100 {
@@ -50,24 +45,20 @@ async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) 
     assert!(first.metrics().commits > 0 && second.metrics().commits > 0);
     assert_eq!(second.state(), State::Running);
 
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     lines.send_many(100);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
-    second.close(CloseOptions::default()).await.unwrap();
+    close(second).await;
 
     // After a clean shutdown, persistent state needs no restoration.
-    let third = app(guarantee, dirs[1].path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
-    third.until_running(TIMEOUT).await.unwrap();
+    let third = running_app(app(guarantee, dirs[1].path()), &cluster, word_count()).await;
     lines.send_many(30);
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     assert_eq!(third.metrics().records_restored == 0, cfg!(feature = "rocksdb"));
     assert_eq!(third.metrics().tasks_restored, 6);
-    third.close(CloseOptions::default()).await.unwrap();
+    close(third).await;
 }
 
 #[tokio::test]
@@ -97,13 +88,10 @@ async fn application_resumes_after_switching_the_group_protocol() {
     let mut lines = Lines::new(&cluster);
     for protocol in [GroupProtocol::Classic, GroupProtocol::Streams, GroupProtocol::Classic] {
         lines.send_many(100);
-        let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .group_protocol(protocol)
-            .start_on(cluster.clone(), word_count())
-            .await
-            .unwrap();
+        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path()).group_protocol(protocol);
+        let app = start_app(starting, &cluster, word_count()).await;
         assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
 }
 
@@ -119,12 +107,9 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
         lines.send_many(200);
         // On a busy machine a commit follows each round, so one run has to stop before its first commit.
         let (interval_ms, awaited) = if run == 0 { (5_000, 900) } else { (30, 0) };
-        let app = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .commit_interval(Duration::from_millis(interval_ms))
-            .start_on(cluster.clone(), word_count())
-            .await
-            .unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
+        let starting =
+            app(ProcessingGuarantee::ExactlyOnce, dir.path()).commit_interval(Duration::from_millis(interval_ms));
+        let app = running_app(starting, &cluster, word_count()).await;
         for _ in 0..20 {
             lines.send_many(20);
             tokio::time::sleep(Duration::from_millis(3)).await;
@@ -140,10 +125,8 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
         // A zero timeout stops the threads immediately and leaves their transactions open.
         app.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
     }
-    let last = app(ProcessingGuarantee::ExactlyOnce, dir.path())
-        .start_on(cluster.clone(), word_count())
-        .await
-        .unwrap();
+    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let last = start_app(starting, &cluster, word_count()).await;
     let values = counted(&cluster, &lines.words).await;
     assert_exactly_once(&values, &lines.words);
     processed += last.metrics().records_processed;
@@ -152,7 +135,7 @@ async fn counts_stay_exact_after_a_kill_during_a_transaction() {
         processed > needed,
         "some records were processed again: {processed} for {needed}"
     );
-    last.close(CloseOptions::default()).await.unwrap();
+    close(last).await;
 }
 
 /// The record cache merges updates, so counts may skip values, but they must increase and end at the right total.
@@ -171,21 +154,18 @@ async fn a_lost_disk_is_restored_from_the_changelog() {
     for _ in 0..3 {
         // Use a new directory each time, so that the state must come from the changelog.
         let dir = tempfile::tempdir().unwrap();
-        let app = KafkaStreams::builder("word-count")
+        let starting = KafkaStreams::builder("word-count")
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
             .commit_interval(Duration::from_millis(40))
-            .state_dir(dir.path())
-            .start_on(cluster.clone(), cached_word_count())
-            .await
-            .unwrap();
-        app.until_running(TIMEOUT).await.unwrap();
+            .state_dir(dir.path());
+        let app = running_app(starting, &cluster, cached_word_count()).await;
         restored = app.metrics().records_restored;
         for _ in 0..20 {
             lines.send_many(50);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_rising(&counted(&cluster, &lines.words).await, &lines.words);
-        app.close(CloseOptions::default()).await.unwrap();
+        close(app).await;
     }
     assert!(restored >= 14, "seven words, written at least twice: {restored}");
 }

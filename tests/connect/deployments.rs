@@ -16,9 +16,7 @@ async fn progress_belongs_to_the_name_and_the_manifest_stays_the_same() {
     builder.stream::<String, String>("in").repartition().to("out");
     let topology = builder.build().unwrap();
     let run = async |app: KafkaStreamsBuilder| {
-        let app = app.start_on(site.cluster.clone(), topology.clone()).await.unwrap();
-        app.until_caught_up(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        run_app(app, &site.cluster, topology.clone()).await;
     };
     let manifests = || {
         let (topic, serde) = (manifest::topic("app"), || OptionSerde::new(BytesSerde));
@@ -56,13 +54,13 @@ async fn rolling_deployment_adds_and_removes_a_source_that_holds_back_event_time
     let source = SourceOptions::new(queue.clone()).max_disorder(millis(100));
     let new = start(site.app("b").source("in", source)).await;
     queue.publish((0..20).map(message));
-    old.close(CloseOptions::default()).await.unwrap();
+    close(old).await;
     new.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.numbers("out"), up_to(20));
 
     // Its last position stays in the topic, and must hold nothing back.
     let without = start(site.app("a")).await;
-    new.close(CloseOptions::default()).await.unwrap();
+    close(new).await;
     site.write(20..22);
     without.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.numbers("out"), up_to(22));

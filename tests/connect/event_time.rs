@@ -97,7 +97,7 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
     let is_owner = |app: &KafkaStreams| !app.metrics_handle().report().connectors.is_empty();
     let owner = apps.remove(apps.iter().position(is_owner).unwrap());
     assert_eq!((late(&owner), late(&apps[0])), (0, 0));
-    owner.close(CloseOptions::default()).await.unwrap();
+    close(owner).await;
     stay_live().await;
     queue.withhold("0", 0);
     queue.lock().error = None;
@@ -133,7 +133,7 @@ async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
         source
     };
     let app = site.app("a").source("payments", source);
-    let app = (app.start_on(site.cluster.clone(), builder.build().unwrap()).await).unwrap();
+    let app = start_app(app, &site.cluster, builder.build().unwrap()).await;
     until("the first part is copied", || broker.lock().acknowledged == 260).await;
     // A topic without a source shows that idle time has advanced, however slow the machine is.
     let mut logins = site.cluster.writer("logins", StringSerde, StringSerde).unwrap();
@@ -172,7 +172,7 @@ async fn source_does_not_hold_back_topics_that_never_meet_it() {
     logins.send_at("card", "login", now_ms() - 120_000).unwrap();
     logins.flush().unwrap();
     let app = site.app("a").source("payments", queue);
-    let _app = (app.start_on(site.cluster.clone(), builder.build().unwrap()).await).unwrap();
+    let _app = start_app(app, &site.cluster, builder.build().unwrap()).await;
     until("the window closes", || counted(&site) == 1).await;
 }
 
@@ -209,14 +209,14 @@ async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
         let history = History(Vec::from(&all[..200]).into_iter());
         let app = site.app("a").history("payments", history);
         let app = app.source("payments", source(&queue));
-        app.start_on(site.cluster.clone(), topology.clone()).await.unwrap()
+        start_app(app, &site.cluster, topology.clone()).await
     };
     // The file and the queue overlap from 100 to 200.
     queue.publish(all[100..].to_vec());
     queue.withhold("0", 60);
     let app = start().await;
     until("the windows pass the overlap", || counted(&site) >= 280).await;
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     queue.withhold("0", 0);
     let app = start().await;
     app.finish(TIMEOUT).await.unwrap();

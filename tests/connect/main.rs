@@ -28,7 +28,7 @@ use millstream::{
     connect::*,
     prelude::*,
 };
-use support::{PARTITIONS, TIMEOUT, until};
+use support::{PARTITIONS, TIMEOUT, close, drain, run_app, start_app, until};
 
 fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
@@ -86,14 +86,13 @@ impl Site {
     }
 
     async fn start(&self, app: KafkaStreamsBuilder) -> KafkaStreams {
-        app.start_on(self.cluster.clone(), copy()).await.unwrap()
+        start_app(app, &self.cluster, copy()).await
     }
 
     /// Runs an instance until it has caught up.
     async fn run(&self, app: KafkaStreamsBuilder) {
         let app = self.start(app).await;
-        app.until_caught_up(TIMEOUT).await.unwrap();
-        app.close(CloseOptions::default()).await.unwrap();
+        drain(app).await;
     }
 
     /// Returns the error of the start, or the one that stops the instance.
@@ -157,7 +156,7 @@ async fn messages_pass_once_under_each_guarantee_and_protocol_and_across_a_resta
                 .await;
             app.until_caught_up(TIMEOUT).await.unwrap();
             assert_eq!(target.numbers(), up_to(300 * round));
-            app.close(CloseOptions::default()).await.unwrap();
+            close(app).await;
             assert_eq!(broker.lock().acknowledged, 300 * round);
             until("the readers are dropped", || broker.lock().readers == 0).await;
         }
@@ -179,7 +178,7 @@ async fn splits_and_partitions_move_with_their_tasks() {
     assert_eq!(target.numbers(), up_to(1800));
     assert_eq!(broker.lock().readers, 6);
     broker.publish((1800..2400).map(message));
-    first.close(CloseOptions::default()).await.unwrap();
+    close(first).await;
     second.finish(TIMEOUT).await.unwrap();
     assert_eq!(target.numbers(), up_to(2400));
 }

@@ -34,7 +34,7 @@ async fn ids_are_deleted_after_the_window() {
         broker.publish([message(n)]);
         until("it is acknowledged", || broker.lock().acknowledged == count).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     assert_eq!(site.numbers("in"), sorted((0..9).chain([0])));
 }
 

@@ -74,7 +74,7 @@ async fn aborted_updates_are_not_restored_under_at_least_once() {
     site.write("in", [("ann", 5, t)]);
     site.run(version(i64::MAX)).await.unwrap();
     let app = site.app().transaction_timeout(minutes(5)).commit_interval(minutes(1));
-    let app = app.start_on(site.cluster.clone(), version(i64::MAX)).await.unwrap();
+    let app = site.start(app, version(i64::MAX)).await;
     app.until_running(site.left()).await.unwrap();
     site.write("in", [("ann", 1_000_000, t + 1)]);
     let changelog = [TopicPartition::new("shop-totals-changelog", 0)];

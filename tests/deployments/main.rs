@@ -9,15 +9,15 @@ mod removals;
 mod returns;
 mod settings;
 mod simulator;
-#[path = "../support/site.rs"]
-mod site;
+#[path = "../support/mod.rs"]
+mod support;
 
 use millstream::{
     ErrorKind,
     cluster::{Cluster, Isolation},
     prelude::*,
 };
-use site::{Site, publish, topology};
+use support::site::{self, Site, publish, topology};
 
 const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Classic];
 const MANIFEST: &str = "shop-millstream-manifest";

@@ -11,7 +11,7 @@ const CLASSIC: GroupProtocol = GroupProtocol::Classic;
 async fn needs_a_full_stop(old: Topology, new: Topology, change: &str) {
     let (site, other_host) = (Site::new(&["in", "refunds", "out"], 2), tempfile::tempdir().unwrap());
     let app = site.app().group_protocol(CLASSIC).state_dir(other_host.path());
-    let app = app.start_on(site.cluster.clone(), old).await.unwrap();
+    let app = site.start(app, old).await;
     app.until_running(site.left()).await.unwrap();
     let next = site.app().group_protocol(CLASSIC).startup_timeout(seconds(1));
     let error = next.start_on(site.cluster.clone(), new.clone()).await.err().unwrap();
@@ -62,9 +62,7 @@ async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
         let parts = ["grace period", "would be late", "KafkaStreams::finish"];
         site.rejects(protocol, joined(minutes(1), t), &parts).await;
         let app = site.app().group_protocol(protocol);
-        let app = app.start_on(site.cluster.clone(), joined(hours(1), t)).await.unwrap();
-        app.finish(site.left()).await.unwrap();
-        site.close(app).await.unwrap();
+        site.finish(app, joined(hours(1), t)).await;
         site.run_in(protocol, joined(minutes(1), t)).await;
         assert_eq!(site.values("out", "ann@0"), [1]);
     }

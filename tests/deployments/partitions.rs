@@ -159,10 +159,7 @@ async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
     let ordered = EventTime::ordered().max_delay(millis(100));
     for round in 1..=6 {
         site.write("in", (0..30).map(|n| (format!("user {n}"), n, now_ms())));
-        let old = app()
-            .start_on(site.cluster.clone(), version(ordered.close_when_idle(millis(500))))
-            .await
-            .unwrap();
+        let old = site.start(app(), version(ordered.close_when_idle(millis(500)))).await;
         old.until_caught_up(site.left()).await.unwrap();
         tokio::time::sleep(millis(round * 170)).await;
         assert_eq!(old.lag().await.unwrap(), 0);

@@ -76,9 +76,7 @@ async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
             site.rejects(protocol, without(), &[message, "KafkaStreams::finish"])
                 .await;
             let app = site.app().group_protocol(protocol);
-            let app = app.start_on(site.cluster.clone(), with(define)).await.unwrap();
-            app.finish(site.left()).await.unwrap();
-            site.close(app).await.unwrap();
+            site.finish(app, with(define)).await;
             site.run_in(protocol, without()).await;
             assert_eq!(site.read("out").len(), 1, "{message}");
         }
@@ -131,7 +129,7 @@ async fn hang(site: &Site, app: KafkaStreamsBuilder) {
             .to("out");
     });
     site.write("in", (0..5).map(|n| ("ann", n, ago(HOUR))));
-    let app = app.start_on(site.cluster.clone(), hanging).await.unwrap();
+    let app = site.start(app, hanging).await;
     let is_committed = || site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 5);
     site.until("the input is committed", is_committed).await;
     site.close(app).await.unwrap();
@@ -242,10 +240,7 @@ async fn a_version_that_a_classic_group_rejects_retires_no_store() {
     let (site, second) = (site(), tempfile::tempdir().unwrap());
     let app = || site.app().group_protocol(GroupProtocol::Classic);
     site.write("in", [("ann", 1, ago(HOUR))]);
-    let old = app()
-        .start_on(site.cluster.clone(), counting(&["clicks"]))
-        .await
-        .unwrap();
+    let old = site.start(app(), counting(&["clicks"])).await;
     old.until_caught_up(site.left()).await.unwrap();
     assert!(is_rejected(
         site.run_as(app().state_dir(second.path()), counting(&[])).await
@@ -270,7 +265,7 @@ async fn removing_an_async_operator_does_not_drop_its_held_records() {
             .to("out");
     });
     site.write("in", (0..50).map(|n| ("ann", n, t + n)));
-    let old = site.app().start_on(site.cluster.clone(), hanging).await.unwrap();
+    let old = site.start(site.app(), hanging).await;
     site.until("the input is committed", || {
         site.cluster.committed_offsets("shop").iter().any(|o| o.offset == 50)
     })

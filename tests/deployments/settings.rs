@@ -175,7 +175,7 @@ async fn the_windows_of_an_empty_store_may_change_unless_the_other_version_runs(
             time(s, windows, EmitStrategy::OnWindowUpdate);
         };
         let app = || site.app().group_protocol(protocol);
-        let old = app().start_on(site.cluster.clone(), of(tumbling)).await.unwrap();
+        let old = site.start(app(), of(tumbling)).await;
         let error = site
             .run_as(app().state_dir(second.path()), of(hopping))
             .await
@@ -270,9 +270,7 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
         let parts = ["grace period", "minutes", "would be late", "KafkaStreams::finish"];
         site.rejects(protocol, version(minutes(1)), &parts).await;
         let app = site.app().group_protocol(protocol);
-        let app = app.start_on(site.cluster.clone(), version(hours(1))).await.unwrap();
-        app.finish(site.left()).await.unwrap();
-        site.close(app).await.unwrap();
+        site.finish(app, version(hours(1))).await;
         site.run_in(protocol, version(minutes(1))).await;
         assert_eq!(
             Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),
@@ -288,10 +286,7 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
     site.write("in", (0..15).map(click));
     let other_host = tempfile::tempdir().unwrap();
     let app = site.app().group_protocol(classic).state_dir(other_host.path());
-    let app = app
-        .start_on(site.cluster.clone(), roll_up(t, minutes(1)))
-        .await
-        .unwrap();
+    let app = site.start(app, roll_up(t, minutes(1))).await;
     app.until_caught_up(site.left()).await.unwrap();
     let next = site.app().group_protocol(classic);
     let error = next
@@ -331,7 +326,7 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
     site.write("in", [("ann", 1, t)]);
     let other_host = tempfile::tempdir().unwrap();
     let app = site.app().group_protocol(classic).state_dir(other_host.path());
-    let app = app.start_on(site.cluster.clone(), version(false)).await.unwrap();
+    let app = site.start(app, version(false)).await;
     app.until_caught_up(site.left()).await.unwrap();
     let next = site.app().group_protocol(classic);
     let error = next.start_on(site.cluster.clone(), version(true)).await.err().unwrap();
@@ -354,7 +349,7 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
         tempfile::tempdir().unwrap(),
     );
     let app = classic().state_dir(other_host.path());
-    let app = app.start_on(site.cluster.clone(), roll_up(t, hours(1))).await.unwrap();
+    let app = site.start(app, roll_up(t, hours(1))).await;
     app.until_running(site.left()).await.unwrap();
     let next = classic().start_on(site.cluster.clone(), roll_up(t, minutes(1))).await;
     assert!(next.is_err_and(|error| error.to_string().contains("stop all its instances")));

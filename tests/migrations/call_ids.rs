@@ -21,10 +21,7 @@ async fn records_of_a_recreated_topic_get_new_call_ids() {
         let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
         let builder = || site.app().processing_guarantee(guarantee);
         write(&site, 1..=5);
-        let app = builder()
-            .start_on(site.cluster.clone(), ledger.topology())
-            .await
-            .unwrap();
+        let app = site.start(builder(), ledger.topology()).await;
         app.until_caught_up(site.left()).await.unwrap();
         recreate(&site);
         write(&site, 6..=7);
@@ -43,11 +40,7 @@ async fn records_of_a_recreated_topic_get_new_call_ids() {
 async fn records_after_a_truncation_get_new_call_ids() {
     let (site, ledger) = (Site::new(&["in"], 1), Ledger::default());
     write(&site, 1..=5);
-    let app = site
-        .app()
-        .start_on(site.cluster.clone(), ledger.topology())
-        .await
-        .unwrap();
+    let app = site.start(site.app(), ledger.topology()).await;
     app.until_caught_up(site.left()).await.unwrap();
     site.cluster.truncate("in", 0, 3).unwrap();
     write(&site, 6..=8);
@@ -76,7 +69,7 @@ async fn a_held_record_keeps_its_call_id() {
         topology(|builder| builder.stream::<String, i64>("in").for_each_async(call, options))
     };
     write(&site, 1..=1);
-    let app = site.app().start_on(site.cluster.clone(), version(true)).await.unwrap();
+    let app = site.start(site.app(), version(true)).await;
     site.until("the record is called", || !calls.lock().unwrap().is_empty())
         .await;
     site.close(app).await.unwrap();

@@ -120,13 +120,10 @@ async fn versions_with_different_grace_periods_overlap() {
     let users = |name: &'static str, time| (0..20).map(move |n| (format!("{name} {n}"), 1, time));
     let app = || site.app().group_protocol(GroupProtocol::Classic);
     site.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));
-    let old = app().start_on(site.cluster.clone(), version(hours(1))).await.unwrap();
+    let old = site.start(app(), version(hours(1))).await;
     old.until_caught_up(site.left()).await.unwrap();
     let new = app().state_dir(second.path());
-    let new = new
-        .start_on(site.cluster.clone(), version(Duration::ZERO))
-        .await
-        .unwrap();
+    let new = site.start(new, version(Duration::ZERO)).await;
     site.until("the new version has emitted", || !site.read("out").is_empty())
         .await;
     site.close(new).await.unwrap();

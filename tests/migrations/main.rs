@@ -7,11 +7,11 @@ mod earlier_versions;
 mod grace;
 mod ranking;
 mod rolling;
-#[path = "../support/site.rs"]
-mod site;
+#[path = "../support/mod.rs"]
+mod support;
 
 use millstream::prelude::*;
-use site::Site;
+use support::site::{self, Site};
 
 /// A guarantee, with or without ordering.
 #[derive(Clone, Copy, Debug)]

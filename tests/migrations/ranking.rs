@@ -23,13 +23,9 @@ async fn roll(guarantee: ProcessingGuarantee) {
             .processing_guarantee(guarantee)
             .commit_interval(millis(100))
     };
-    let old = app().start_on(site.cluster.clone(), version(1)).await.unwrap();
+    let old = site.start(app(), version(1)).await;
     old.until_caught_up(site.left()).await.unwrap();
-    let new = app()
-        .state_dir(second.path())
-        .start_on(site.cluster.clone(), version(2))
-        .await
-        .unwrap();
+    let new = site.start(app().state_dir(second.path()), version(2)).await;
     let running = || {
         new.metrics_handle()
             .report()

@@ -43,8 +43,7 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
     let builder = StreamsBuilder::new();
     let cards = builder.stream::<String, i64>("in").group_by_key();
     cards.rolling(features, move |_, recent| recent[count]).to("out");
-    let app = site.app().start_on(site.cluster.clone(), builder.build().unwrap());
-    let app = app.await.unwrap();
+    let app = site.start(site.app(), builder.build().unwrap()).await;
     app.until_running(site.left()).await.unwrap();
     let local = app.local(&query).unwrap();
     let is_complete = |day: i64| {

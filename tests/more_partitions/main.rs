@@ -6,8 +6,8 @@ mod rejections;
 mod results;
 mod resumption;
 mod scenario;
-#[path = "../support/site.rs"]
-mod site;
+#[path = "../support/mod.rs"]
+mod support;
 
 use std::{collections::BTreeMap, sync::LazyLock, time::Instant};
 
@@ -16,7 +16,7 @@ use millstream::{
     prelude::*,
 };
 use scenario::INPUTS;
-use site::{HOUR, Site, ago, topology};
+use support::site::{self, HOUR, Site, ago, topology};
 
 static ORIGIN: LazyLock<i64> = LazyLock::new(|| ago(HOUR));
 

@@ -97,7 +97,7 @@ async fn a_dry_run_reports_the_stores() {
 async fn a_running_application_cannot_move_but_a_dry_run_checks_its_rows() {
     let site = site(2);
     site.write_keys(30);
-    let old = site.app().start_on(site.cluster.clone(), own_keys()).await.unwrap();
+    let old = site.start(site.app(), own_keys()).await;
     old.until_caught_up(site.left()).await.unwrap();
     rejected(&site, site.moved(), own_keys(), "still running").await;
     rejected(&site, site.moved().move_dry_run(true), own_keys(), "keys of its own").await;
@@ -184,11 +184,7 @@ async fn held_async_records_cannot_move() {
         }),
     );
     site.write_keys(1);
-    let old = site
-        .app()
-        .start_on(site.cluster.clone(), topology.clone())
-        .await
-        .unwrap();
+    let old = site.start(site.app(), topology.clone()).await;
     calls.recv().await;
     site.close(old).await.unwrap();
     site.grow(6);

@@ -31,9 +31,7 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
     }
     scenario::write(&site.cluster, origin, scenario::AFTER);
     let app = tuned(if moves { site.moved() } else { site.app() });
-    let app = app.start_on(site.cluster.clone(), topology).await.unwrap();
-    app.finish(site.left()).await.unwrap();
-    site.close(app).await.unwrap();
+    site.finish(app, topology).await;
     assert!(!moves || site.traces_of("shop") == before);
     Results::read(&site.cluster, is_ordered)
 }
@@ -210,11 +208,7 @@ async fn a_retry_after_the_move_gets_the_reply_from_before() {
         });
         let client = site.cluster.requester::<String, i64, i64>("in", "out").unwrap();
         let sums = async |app: KafkaStreamsBuilder, ids: &[&str]| {
-            let app = app
-                .commit_when_idle(true)
-                .start_on(site.cluster.clone(), topology.clone())
-                .await
-                .unwrap();
+            let app = site.start(app.commit_when_idle(true), topology.clone()).await;
             let mut sums = Vec::new();
             for (key, id) in keys.iter().flat_map(|key| ids.iter().map(move |id| (key, *id))) {
                 sums.push(

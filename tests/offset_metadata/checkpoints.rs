@@ -7,7 +7,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::{TIMEOUT, plain_producer as producer, until};
+use crate::support::{TIMEOUT, close, plain_producer as producer, running_app, until};
 
 const START_MS: i64 = 1_700_000_000_000;
 const ORDERED: &str = "shop-ordered-all-repartition";
@@ -53,8 +53,7 @@ async fn start(
     let app = KafkaStreams::builder("shop")
         .state_dir(dir.path())
         .processing_guarantee(guarantee);
-    let app = app.start_on(cluster.clone(), builder.build().unwrap()).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app, cluster, builder.build().unwrap()).await;
     (app, dir)
 }
 
@@ -92,7 +91,7 @@ async fn an_ordered_application_continues_on_a_mirror() {
         write(&old, 0, n..n + 1);
         until("the record is copied", || output(&old).contains(&n)).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
 
     let new = mirror(&old, 1);
     let (_app, _dir) = start(&new, ProcessingGuarantee::ExactlyOnce, millis(200)).await;
@@ -113,7 +112,7 @@ async fn stopped_with_held_records(guarantee: ProcessingGuarantee) -> MemoryClus
         write(&cluster, 1, first..first + 10);
         until("partition 1 is merged", || output(&cluster).contains(&(first + 9))).await;
     }
-    app.close(CloseOptions::default()).await.unwrap();
+    close(app).await;
     cluster
 }
 

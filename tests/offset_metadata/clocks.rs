@@ -210,7 +210,7 @@ async fn held_records_count_as_lag_again_after_an_offset_reset() {
                 .stream::<String, i64>("in")
                 .for_each_async(call, Async::named("call"));
         });
-        let app = site.app().start_on(site.cluster.clone(), hangs).await.unwrap();
+        let app = site.start(site.app(), hangs).await;
         let is_committed = |offset: &OffsetToCommit| offset.offset == 2 && !offset.metadata.is_empty();
         site.until("the offset is committed", || {
             site.cluster.committed_offsets("shop").iter().any(is_committed)

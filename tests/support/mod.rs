@@ -1,11 +1,13 @@
-//! Shared helpers for word count tests on the in-memory cluster.
+//! Shared helpers for tests on the in-memory cluster, and a word count.
 #![allow(
     dead_code,
+    unused_imports,
     unreachable_pub,
     clippy::unwrap_used,
     reason = "tests; every scenario uses its own part"
 )]
 
+mod instances;
 pub mod log;
 pub mod old_broker;
 pub mod site;
@@ -29,6 +31,8 @@ use millstream::dsl::{
     prelude::*,
 };
 use millstream::{KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
+
+pub use instances::*;
 
 /// Counts the words in each line. Processing fails for the word `poison`.
 pub fn word_count() -> Topology {

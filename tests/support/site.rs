@@ -1,10 +1,4 @@
 //! Runs successive versions of one application on the same cluster, and has topology parts for them.
-#![allow(
-    dead_code,
-    unreachable_pub,
-    clippy::unwrap_used,
-    reason = "tests; every scenario uses its own part"
-)]
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +12,8 @@ use millstream::{
     prelude::*,
 };
 use tempfile::{TempDir, tempdir};
+
+use super::start_app;
 
 pub const SECOND: i64 = 1_000;
 pub const MINUTE: i64 = 60 * SECOND;
@@ -64,6 +60,17 @@ impl Site {
             .state_dir(self.dir.path())
             .startup_timeout(self.left())
             .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+    }
+
+    pub async fn start(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {
+        start_app(app, &self.cluster, topology).await
+    }
+
+    /// Starts, emits all pending results with [`KafkaStreams::finish`], and closes.
+    pub async fn finish(&self, app: KafkaStreamsBuilder, topology: Topology) {
+        let app = self.start(app, topology).await;
+        app.finish(self.left()).await.unwrap();
+        self.close(app).await.unwrap();
     }
 
     /// Starts, processes all input, and closes.

@@ -178,7 +178,7 @@ async fn deletion_while_history_is_processed_is_checked_too() {
             is_open.lock().unwrap().recv().ok();
         });
         let app = site.app("a").history("payments", rows(site.payments(-200..0)));
-        let app = app.start_on(site.cluster.clone(), topology).await.unwrap();
+        let app = start_app(app, &site.cluster, topology).await;
         until("history is being processed", || has_arrived.try_recv().is_ok()).await;
         delete_first(&site, 2);
         drop(open);

@@ -19,7 +19,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, Row},
 };
-use support::{PARTITIONS, TIMEOUT};
+use support::{PARTITIONS, TIMEOUT, caught_up_app, close, start_app};
 
 const HISTORY: &str = "fraud-millstream-history-payments";
 const CARDS: i64 = 7;
@@ -123,9 +123,7 @@ impl Site {
     }
 
     async fn run(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {
-        let app = app.start_on(self.cluster.clone(), topology).await.unwrap();
-        app.until_caught_up(TIMEOUT).await.unwrap();
-        app
+        caught_up_app(app, &self.cluster, topology).await
     }
 
     async fn fails(&self, app: KafkaStreamsBuilder, topology: Topology, kind: ErrorKind, text: &str) {
@@ -160,8 +158,4 @@ fn counting_with(cut_over: Option<i64>, peek: impl Fn(i64) + Send + Sync + 'stat
     counts.to(Produced::topic("counts").with_history());
     payments.repartition_with(Repartitioned::named("again")).to("alerts");
     builder.build().unwrap()
-}
-
-async fn close(app: KafkaStreams) {
-    app.close(CloseOptions::default()).await.unwrap();
 }

@@ -77,7 +77,7 @@ async fn no_instance_is_ready_and_history_cannot_be_removed_until_it_is_processe
         }
     });
     let app = site.app("a").history("payments", rows(site.payments(-1_000..0)));
-    let app = app.start_on(site.cluster.clone(), topology).await.unwrap();
+    let app = start_app(app, &site.cluster, topology).await;
     until("history is being processed", || has_arrived.load(SeqCst)).await;
     until("some of it is committed", || !site.values("counts").is_empty()).await;
     app.until_running(TIMEOUT).await.unwrap();

@@ -17,7 +17,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT};
+use crate::support::{self, TIMEOUT, drain, running_app};
 
 const CHANGELOG: &str = "shop-sums-changelog";
 
@@ -43,19 +43,13 @@ async fn start(
     cluster: &(impl Cluster + Clone + 'static),
     topology: Topology,
 ) -> KafkaStreams {
-    let app = app.start_on(cluster.clone(), topology).await.unwrap();
-    app.until_running(TIMEOUT).await.unwrap();
+    let app = running_app(app, cluster, topology).await;
     app.until_caught_up(TIMEOUT).await.unwrap();
     app
 }
 
-async fn finish(app: KafkaStreams) {
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
-}
-
 async fn run(dir: &TempDir, cluster: &(impl Cluster + Clone + 'static), topology: Topology) {
-    finish(start(app(dir), cluster, topology).await).await;
+    drain(start(app(dir), cluster, topology).await).await;
 }
 
 async fn error_of(app: KafkaStreams) -> Error {

@@ -124,8 +124,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
         });
         let first = app(&dir).processing_guarantee(ProcessingGuarantee::AtLeastOnce);
         let first = first.commit_interval(hours(1)).record_cache_bytes(0);
-        let first = first.start_on(cluster.clone(), crashing).await.unwrap();
-        first.until_running(TIMEOUT).await.unwrap();
+        let first = running_app(first, &cluster, crashing).await;
         ones(&cluster, "in", 20);
         until(|| total(&cluster) == 20).await;
         write(&cluster, "in", [("crash", 1)]);

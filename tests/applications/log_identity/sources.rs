@@ -17,7 +17,7 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
         tokio::time::sleep(millis(gap)).await;
         cluster.create_topics(&["in"], 8).unwrap();
         ones(&cluster, "in", 250);
-        finish(app).await;
+        drain(app).await;
         assert_eq!(total(&cluster), 350, "{gap} ms, {reset:?}");
     }
 }
@@ -54,7 +54,7 @@ async fn a_truncated_log_is_continued_where_it_diverges() {
         cluster.truncate("in", 0, 90).unwrap();
         write(&cluster, "in", vec![("new", 1); records]);
         until(|| cluster.committed_offsets("shop")[0].offset == 90 + records as i64).await;
-        finish(app).await;
+        drain(app).await;
         assert_eq!(total(&cluster), 100 + records as i64);
     }
 }

@@ -31,7 +31,7 @@ const NEW_PRICES: [(&str, i64); 3] = [("tea", 4), ("gin", 2), ("rum", 9)];
 async fn assert_new_prices(cluster: &MemoryCluster, app: KafkaStreams) {
     app.until_caught_up(TIMEOUT).await.unwrap();
     write(cluster, "in", [("tea", 0), ("milk", 0)]);
-    finish(app).await;
+    drain(app).await;
     assert_eq!(latest(cluster), [("tea".to_owned(), 4)].into());
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn reset_without(
 
 pub(super) async fn assert_state_after_reset(cluster: &MemoryCluster, app: KafkaStreams) {
     write(cluster, "in", [("ann", 1), ("ben", 1)]);
-    finish(app).await;
+    drain(app).await;
     let sums = latest(cluster);
     assert_eq!((sums["ann"], sums["ben"]), (1, 6));
 }
@@ -97,7 +97,7 @@ pub(super) async fn assert_state_after_reset(cluster: &MemoryCluster, app: Kafka
 #[tokio::test]
 async fn state_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
-    finish(reset_without(&stale, app(&other), &cluster, &cluster).await).await;
+    drain(reset_without(&stale, app(&other), &cluster, &cluster).await).await;
     assert_state_after_reset(&cluster, start(app(&stale), &cluster, sums()).await).await;
 }
 
@@ -107,7 +107,7 @@ async fn a_standby_from_before_a_reset_is_not_continued() {
     let active = reset_without(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
     let standby = start(app(&stale).standby_replicas(1), &cluster, sums()).await;
     until(|| standby.metrics().standby_records == 4).await;
-    finish(active).await;
+    drain(active).await;
     assert_state_after_reset(&cluster, standby).await;
 }
 
@@ -120,7 +120,7 @@ async fn shorter_changelog_copy_requires_confirmation() {
     write(&cluster, CHANGELOG, [("ann", 5); 4]);
     let app = start(app(&dir), &cluster, sums()).await;
     assert_eq!(app.metrics().records_restored, 4);
-    finish(app).await;
+    drain(app).await;
 
     recreate(&cluster, CHANGELOG, 1);
     write(&cluster, CHANGELOG, [("ann", 5)]);

@@ -112,21 +112,21 @@ async fn ids_that_appear_and_disappear_are_adopted() {
         ones(&cluster, "in", 25);
         first.until_caught_up(TIMEOUT).await.unwrap();
     }
-    finish(first).await;
+    drain(first).await;
     assert_eq!(total(&cluster), 100);
     recreate(&cluster, "in", 4);
     ones(&cluster, "in", 200);
     let second = start(app(&dir), &old, sums()).await;
     assert_eq!(second.metrics().records_restored == 0, cfg!(feature = "rocksdb"));
     assert_eq!(total(&cluster), 300);
-    finish(second).await;
+    drain(second).await;
 }
 
 #[tokio::test]
 async fn state_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
     let old = Old::new(&cluster);
-    finish(reset_without(&stale, app(&other), &cluster, &old).await).await;
+    drain(reset_without(&stale, app(&other), &cluster, &old).await).await;
     assert_state_after_reset(&cluster, start(app(&stale), &old, sums()).await).await;
 }
 
