@@ -23,7 +23,7 @@ use millstream::{
         prelude::*,
     },
 };
-use support::{close, cluster, log, run_app, start_app, until, visit};
+use support::{close, cluster, cluster_with, log, run_app, start_app, until, visit};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -239,8 +239,7 @@ fn write_elsewhere(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
 async fn join_of_differently_partitioned_topics_is_reported() {
     log::keep();
     let keys: Vec<String> = (0..2_000).map(|n| format!("key {n}")).collect();
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["orders", "customers"], 4).unwrap();
+    let cluster = cluster_with(&["orders", "customers"], 4);
     let orders = keys.iter().map(|key| (key.clone(), 7_i64));
     cluster.write("orders", StringSerde, I64Serde, orders).unwrap();
     write_elsewhere(&cluster, "customers", &keys);
@@ -270,8 +269,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
 #[tokio::test]
 async fn the_warning_about_an_abort_names_work_that_outlasts_a_transaction() {
     log::keep();
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["photos", "thumbnails"], 1).unwrap();
+    let cluster = cluster_with(&["photos", "thumbnails"], 1);
     cluster
         .write("photos", StringSerde, I64Serde, [("a", 0), ("b", 1), ("c", 0)])
         .unwrap();

@@ -11,13 +11,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, MemoryInput, MemoryOutput, Replay, Row, RowOrder},
 };
-use support::{PARTITIONS, TIMEOUT, caught_up_app, close, drain, run_app, start_app};
-
-fn cluster(topics: &[&str]) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(topics, PARTITIONS).unwrap();
-    cluster
-}
+use support::{PARTITIONS, TIMEOUT, caught_up_app, close, cluster_with, drain, run_app, start_app};
 
 fn application(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
     KafkaStreams::builder("app")
@@ -81,7 +75,7 @@ const TOPICS: [&str; 5] = ["rules", "payments", "out", "bad-rules", "bad-payment
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_in_which_rules_change_equals_its_replay() {
-    let (cluster, dir) = (cluster(&TOPICS), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (cluster_with(&TOPICS, PARTITIONS), tempfile::tempdir().unwrap());
     let app = start_app(application(&dir), &cluster, limits(None)).await;
     for n in 0..40_i64 {
         if n == 7 {
@@ -109,7 +103,11 @@ async fn a_run_in_which_rules_change_equals_its_replay() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
-    let (cluster, dir, cut_over) = (cluster(&TOPICS), tempfile::tempdir().unwrap(), an_hour_ago());
+    let (cluster, dir, cut_over) = (
+        cluster_with(&TOPICS, PARTITIONS),
+        tempfile::tempdir().unwrap(),
+        an_hour_ago(),
+    );
     let rules = [(0_i64, 10_i64, cut_over - 20_000), (0, 20, cut_over - 500)];
     // The first payment is older than every rule.
     let payments = [
@@ -205,7 +203,10 @@ fn a_replay_answers_requests_and_counts_a_retry_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn history_gets_no_replies_but_its_retries_are_recognized() {
-    let (cluster, dir) = (cluster(&["payments", "totals"]), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (
+        cluster_with(&["payments", "totals"], PARTITIONS),
+        tempfile::tempdir().unwrap(),
+    );
     let cut_over = an_hour_ago();
     let topology = totals(Consumed::topic("payments").history_before(cut_over), false);
     let history = requests(vec![("a", cut_over - 30), ("a", cut_over - 20), ("b", cut_over - 10)]);

@@ -2,17 +2,16 @@
 
 use std::{path::Path, sync::Arc};
 
-use millstream::{cluster::Cluster, metrics::CallMetrics, prelude::*};
+use millstream::{metrics::CallMetrics, prelude::*};
 use tokio::sync::Semaphore;
 
-use crate::support::{TIMEOUT, close, drain, running_app, start_app, until};
+use crate::support::{TIMEOUT, close, cluster_with, drain, running_app, set_topic_config, start_app, until};
 
 type Stream = KStream<i64, i64>;
 
 /// The values are 0, 1, .., and are also the timestamps.
 fn cluster(partitions: i32, keys: i64, records: i64) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "out", "dead"], partitions).unwrap();
+    let cluster = cluster_with(&["in", "out", "dead"], partitions);
     let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
     (0..records).for_each(|n| writer.send_at(n % keys, n, n).unwrap());
     writer.flush().unwrap();
@@ -168,12 +167,7 @@ async fn state_is_queryable_and_a_rejected_update_leaves_no_trace() {
     };
     let topology = topology(EventTime::default(), |s| s.process_async(Append, Async::named("texts")));
     let app = running_app(app(dir.path()).handlers(handlers), &cluster, topology).await;
-    let limit = [("max.message.bytes".to_owned(), "2000".to_owned())];
-    cluster
-        .admin("test")
-        .unwrap()
-        .set_topic_configs("app-texts-changelog", &limit, TIMEOUT)
-        .unwrap();
+    set_topic_config(&cluster, "app-texts-changelog", "max.message.bytes", "2000");
     cluster
         .write("in", I64Serde, I64Serde, [(7, 1), (7, 5_000), (7, 2), (7, 1)])
         .unwrap();

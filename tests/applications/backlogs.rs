@@ -1,19 +1,18 @@
 //! One stream thread gives the same results from a backlog as from live input.
 
-use std::collections::BTreeMap;
-
 use millstream::prelude::*;
 
-use crate::{support, support::run_app};
+use crate::{
+    support,
+    support::{cluster_with, latest, run_app},
+};
 
 const RECORDS: i64 = 3_000;
 const GUARANTEES: [ProcessingGuarantee; 2] = [ProcessingGuarantee::ExactlyOnce, ProcessingGuarantee::AtLeastOnce];
 
 fn cluster() -> MemoryCluster {
     support::logging();
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "other", "out"], 6).unwrap();
-    cluster
+    cluster_with(&["in", "other", "out"], 6)
 }
 
 /// Writes each number at that second.
@@ -29,8 +28,7 @@ async fn total(cluster: &MemoryCluster, builder: &StreamsBuilder, guarantee: Pro
     let app = KafkaStreams::builder("backlog").state_dir(dir.path());
     let app = app.processing_guarantee(guarantee).commit_interval(millis(50));
     run_app(app, cluster, builder.build().unwrap()).await;
-    let results = cluster.read("out", StringSerde, I64Serde).unwrap();
-    results.into_iter().collect::<BTreeMap<String, i64>>().values().sum()
+    latest(cluster).values().sum()
 }
 
 /// Regroups what `before` returns, and counts it in windows without grace.

@@ -16,7 +16,7 @@ use millstream::{
     testing::Simulator,
 };
 
-use crate::support::{NoWaker, caught_up_app, close, start_app};
+use crate::support::{NoWaker, caught_up_app, close, cluster_with, start_app};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -32,19 +32,13 @@ fn word_count() -> Topology {
     builder.build().unwrap()
 }
 
-fn cluster(topics: &[&str]) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(topics, 3).unwrap();
-    cluster
-}
-
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     ["a b", "b", "b a"].into_iter().map(|line| ("poem", line))
 }
 
 #[test]
 fn keys_are_partitioned_like_kafka_streams_and_null_keys_are_spread() {
-    let cluster = cluster(&["words"]);
+    let cluster = cluster_with(&["words"], 3);
     let mut writer = cluster
         .writer("words", OptionSerde::new(StringSerde), I64Serde)
         .unwrap();
@@ -81,7 +75,7 @@ fn keys_are_partitioned_like_kafka_streams_and_null_keys_are_spread() {
 
 #[test]
 fn reader_resumes_at_its_position_and_a_late_reader_sees_only_new_records() {
-    let cluster = cluster(&["words"]);
+    let cluster = cluster_with(&["words"], 3);
     cluster.write("words", StringSerde, I64Serde, [("a", 1)]).unwrap();
     let mut early = cluster
         .reader("words", StringSerde, I64Serde, StartOffset::Earliest)
@@ -103,7 +97,7 @@ fn reader_resumes_at_its_position_and_a_late_reader_sees_only_new_records() {
 
 #[test]
 fn read_and_write_errors_name_their_location() {
-    let cluster = cluster(&["words"]);
+    let cluster = cluster_with(&["words"], 3);
     let missing = cluster.write("word", StringSerde, I64Serde, [("a", 1)]).unwrap_err();
     assert_eq!(missing.kind(), ErrorKind::MissingSourceTopic);
     let missing = cluster.read("word", StringSerde, I64Serde).unwrap_err();
@@ -124,7 +118,7 @@ fn read_and_write_errors_name_their_location() {
 
 #[tokio::test]
 async fn results_can_be_read_when_the_application_has_caught_up() {
-    let cluster = cluster(&["lines", "counts"]);
+    let cluster = cluster_with(&["lines", "counts"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     // Under at-least-once, commits are 30 s apart unless a caller waits for one.
@@ -183,7 +177,7 @@ fn mark(mut producer: Box<dyn Producer>) {
 /// The offsets of a commit can become visible before its results.
 #[tokio::test]
 async fn catching_up_waits_until_results_are_readable() {
-    let cluster = cluster(&["lines", "counts", "of-b"]);
+    let cluster = cluster_with(&["lines", "counts", "of-b"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let builder = StreamsBuilder::new();
     let grouped = builder
@@ -211,7 +205,7 @@ async fn catching_up_waits_until_results_are_readable() {
 
 #[tokio::test]
 async fn catching_up_ignores_records_before_a_latest_reset() {
-    let cluster = cluster(&["lines", "counts"]);
+    let cluster = cluster_with(&["lines", "counts"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
     let builder = StreamsBuilder::new();
     builder

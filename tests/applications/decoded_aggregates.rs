@@ -11,7 +11,7 @@ use std::{
 use millstream::{prelude::*, testing::Simulator};
 use serde::{Deserialize, Serialize};
 
-use crate::support::{drain, start_app, until};
+use crate::support::{cluster_with, drain, start_app, until};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct List(Vec<i64>);
@@ -95,8 +95,7 @@ fn expected(kind: Kind, input: &[(i64, i64, i64)]) -> BTreeMap<String, List> {
 }
 
 fn cluster(input: &[(i64, i64, i64)]) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "out"], 3).unwrap();
+    let cluster = cluster_with(&["in", "out"], 3);
     let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
     for (key, value, timestamp) in input {
         writer.send_at(*key, *value, *timestamp).unwrap();

@@ -12,7 +12,7 @@ use std::{
 
 use millstream::{partition_of, prelude::*};
 
-use crate::support::{close, start_app};
+use crate::support::{close, cluster_with, start_app, write_timed};
 
 const MINUTE: i64 = 60_000;
 /// Midnight of a day in 2023.
@@ -31,17 +31,13 @@ fn key(partition: i32, n: i64) -> String {
 }
 
 fn cluster(partitions: i32) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "other", "out"], partitions).unwrap();
-    cluster
+    cluster_with(&["in", "other", "out"], partitions)
 }
 
 fn write(cluster: &MemoryCluster, mut input: Vec<Input>) {
     input.sort_by_key(|record| record.3);
     for (topic, key, value, time) in input {
-        let mut writer = cluster.writer::<String, i64>(topic, StringSerde, I64Serde).unwrap();
-        writer.send_at(key, value, START + time).unwrap();
-        writer.flush().unwrap();
+        write_timed(cluster, topic, [(key, value, START + time)]);
     }
 }
 

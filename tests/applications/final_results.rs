@@ -9,30 +9,15 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use millstream::{
-    UncaughtAction,
-    cluster::{
-        Cluster,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
-    prelude::*,
-};
+use millstream::{UncaughtAction, prelude::*};
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, run_app, start_app};
+use crate::support::{TIMEOUT, cluster_with_heartbeat, commit_offsets, run_app, start_app, write_timed};
 
 pub(crate) type Input = KStream<String, i64>;
 
 pub(crate) fn cluster(partitions: i32) -> MemoryCluster {
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 100,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
-    cluster
-        .create_topics(&["in", "other", "out", "late"], partitions)
-        .unwrap();
-    cluster
+    cluster_with_heartbeat(100, &["in", "other", "out", "late"], partitions)
 }
 
 pub(crate) fn app(dir: &TempDir) -> KafkaStreamsBuilder {
@@ -57,11 +42,7 @@ pub(crate) fn write<K: Into<String>>(
     topic: &str,
     records: impl IntoIterator<Item = (K, i64)>,
 ) {
-    let mut writer = cluster.writer(topic, StringSerde, I64Serde).unwrap();
-    for (key, time) in records {
-        writer.send_at(key, 1i64, time).unwrap();
-    }
-    writer.flush().unwrap();
+    write_timed(cluster, topic, records.into_iter().map(|(key, time)| (key, 1, time)));
 }
 
 /// The values in `out` whose keys begin with `prefix`.
@@ -183,8 +164,7 @@ pub(crate) fn forget_clocks(cluster: &MemoryCluster) {
     for offset in &mut offsets {
         offset.metadata = STANDARD.encode(&STANDARD.decode(&offset.metadata).unwrap()[..9]);
     }
-    let mut admin = cluster.group_admin("operator").unwrap().unwrap();
-    admin.commit("shop", &offsets, TIMEOUT).unwrap();
+    commit_offsets(cluster, "shop", &offsets);
 }
 
 #[tokio::test]

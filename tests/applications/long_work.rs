@@ -9,14 +9,13 @@ use std::{
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{close, start_app};
+use crate::support::{close, cluster_with, start_app};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns a cluster whose topic `in` has `updates` records for each of `keys` keys.
 fn cluster(partitions: i32, keys: usize, updates: usize) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "out"], partitions).unwrap();
+    let cluster = cluster_with(&["in", "out"], partitions);
     let records = (0..keys * updates).map(|n| (format!("key {}", n % keys), 1));
     cluster.write("in", StringSerde, I64Serde, records).unwrap();
     cluster

@@ -6,13 +6,11 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, PARTITIONS, TIMEOUT, close, cluster, counted, records_in, running_app, start_app, word_count,
+    self, Lines, PARTITIONS, TIMEOUT, close, cluster, cluster_with, cluster_with_heartbeat, counted, records_in,
+    running_app, start_app, word_count,
 };
 use millstream::{
-    cluster::{
-        Isolation,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
+    cluster::Isolation,
     metrics::{DropReason, MetricsReport, TaskReport},
     prelude::*,
 };
@@ -42,8 +40,7 @@ fn lag(report: &MetricsReport, topic: &str) -> u64 {
 /// A task with two partitions waits until both have records. Until then, the records of one count as lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_counts_unprocessed_records() {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["left", "right", "out"], PARTITIONS).unwrap();
+    let cluster = cluster_with(&["left", "right", "out"], PARTITIONS);
     let builder = StreamsBuilder::new();
     builder
         .stream::<String, String>("left")
@@ -125,12 +122,7 @@ async fn restored_record_count_matches_the_changelog() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_stores_are_reported_separately_from_active_ones() {
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 200,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(&["lines", "counts"], PARTITIONS).unwrap();
+    let cluster = cluster_with_heartbeat(200, &["lines", "counts"], PARTITIONS);
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut apps = Vec::new();
     for dir in &dirs {
@@ -167,8 +159,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_records_have_a_reason() {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "out"], 1).unwrap();
+    let cluster = cluster_with(&["in", "out"], 1);
     let builder = StreamsBuilder::new();
     builder
         .stream::<Option<String>, String>("in")

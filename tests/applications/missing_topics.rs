@@ -3,17 +3,9 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Lines, PARTITIONS, TIMEOUT, app, assert_exactly_once, close, cluster, counted, ended, running_app, word_count,
+    Lines, PARTITIONS, app, assert_exactly_once, close, cluster, counted, delete_topic, ended, running_app, word_count,
 };
-use millstream::{
-    ErrorKind,
-    cluster::{Cluster, memory::MemoryCluster},
-};
-
-fn delete_lines(cluster: &MemoryCluster) {
-    let mut admin = cluster.admin("somebody").unwrap();
-    admin.delete_topics(&["lines".into()], TIMEOUT).unwrap();
-}
+use millstream::ErrorKind;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_topic_is_read_again() {
@@ -24,7 +16,7 @@ async fn recreated_topic_is_read_again() {
     lines.send_many(30);
     counted(&cluster, &lines.words).await;
 
-    delete_lines(&cluster);
+    delete_topic(&cluster, "lines");
     tokio::time::sleep(Duration::from_millis(300)).await;
     cluster.create_topic("lines", PARTITIONS, &[]).unwrap();
     // The new topic is shorter than the committed offsets, so the reset policy applies.
@@ -43,7 +35,7 @@ async fn deleted_topic_is_named_in_the_error() {
     let app = running_app(app, &cluster, word_count()).await;
 
     let start = Instant::now();
-    delete_lines(&cluster);
+    delete_topic(&cluster, "lines");
     ended(&app).await;
     assert!(start.elapsed() >= timeout, "{:?}", start.elapsed());
     let error = app.error().unwrap();

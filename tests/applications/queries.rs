@@ -9,23 +9,12 @@ use std::{
     time::Duration,
 };
 
-use millstream::{
-    ErrorKind, GroupProtocol, KafkaStreams, KafkaStreamsBuilder,
-    cluster::memory::{MemoryClusterConfig, SystemClock},
-    prelude::*,
-    queries::Freshness,
-};
+use millstream::{ErrorKind, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, prelude::*, queries::Freshness};
 
-use crate::support::{TIMEOUT, caught_up_app, close, start_app, until};
+use crate::support::{TIMEOUT, caught_up_app, close, cluster_with_heartbeat, start_app, until, write_timed};
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 100,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(topics, partitions).unwrap();
-    cluster
+    cluster_with_heartbeat(100, topics, partitions)
 }
 
 fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
@@ -37,16 +26,7 @@ fn app(name: &str, dir: &std::path::Path) -> KafkaStreamsBuilder {
 
 /// Runs the topology until it has processed all input.
 async fn caught_up(dir: &std::path::Path, cluster: MemoryCluster, builder: &StreamsBuilder) -> KafkaStreams {
-    let topology = builder.build().unwrap();
-    caught_up_app(app("kinds", dir), &cluster, topology).await
-}
-
-fn write(cluster: &MemoryCluster, topic: &str, records: &[(&str, i64, i64)]) {
-    let mut writer = cluster.writer(topic, StringSerde, I64Serde).unwrap();
-    for (key, value, time) in records {
-        writer.send_at(*key, *value, *time).unwrap();
-    }
-    writer.flush().unwrap();
+    caught_up_app(app("kinds", dir), &cluster, builder.build().unwrap()).await
 }
 
 #[tokio::test]
@@ -56,10 +36,10 @@ async fn tables_serve_key_and_range_queries() {
     let sums = input.group_by_key().reduce(|sum, n| sum + n).queryable();
     let rates = builder.global_table::<String, i64>("rates").queryable();
     let cluster = cluster(&["in", "rates"], 2);
-    write(
+    write_timed(
         &cluster,
         "in",
-        &[("ann", 1, 1_000), ("ann", 5, 70_000), ("ben", 7, 70_000)],
+        [("ann", 1, 1_000), ("ann", 5, 70_000), ("ben", 7, 70_000)],
     );
     cluster.write("rates", StringSerde, I64Serde, [("usd", 7)]).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -105,8 +85,8 @@ async fn window_session_and_versioned_stores_serve_time_queries() {
         ("ann", 3, 70_000),
         ("ben", 7, 70_000),
     ];
-    write(&cluster, "in", &visits);
-    write(&cluster, "prices", &[("tea", 3, 1_000), ("tea", 5, 2_000)]);
+    write_timed(&cluster, "in", visits);
+    write_timed(&cluster, "prices", [("tea", 3, 1_000), ("tea", 5, 2_000)]);
     let dir = tempfile::tempdir().unwrap();
     let app = caught_up(dir.path(), cluster, &builder).await;
 

@@ -1,19 +1,16 @@
 //! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
 
-use std::sync::Arc;
-
 use millstream::{
     ErrorKind, GroupProtocol,
-    cluster::{
-        ProducerRecord, Step,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
+    cluster::{ProducerRecord, Step},
     prelude::*,
     queries::Local,
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, caught_up_app, close, plain_producer, run_app, start_app, until};
+use crate::support::{
+    TIMEOUT, caught_up_app, close, cluster_with_heartbeat, plain_producer, run_app, start_app, until,
+};
 
 const PARTITIONS: i32 = 8;
 
@@ -41,12 +38,7 @@ fn write(cluster: &MemoryCluster, records: impl IntoIterator<Item = (String, i32
 
 /// A cluster whose input was not partitioned by murmur2.
 fn cluster(partitions: i32, keys: i32) -> MemoryCluster {
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 100,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(&["in"], partitions).unwrap();
+    let cluster = cluster_with_heartbeat(100, &["in"], partitions);
     write(&cluster, (0..keys).map(|n| (key(n), n % partitions)));
     cluster
 }

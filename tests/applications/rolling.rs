@@ -1,14 +1,8 @@
 //! Rolling features, top N and collections in a running application: backlogs, queries, metrics and standby replicas.
 
-use std::sync::Arc;
+use millstream::{ErrorKind, prelude::*};
 
-use millstream::{
-    ErrorKind,
-    cluster::memory::{MemoryClusterConfig, SystemClock},
-    prelude::*,
-};
-
-use crate::support::{TIMEOUT, caught_up_app, close, start_app, until};
+use crate::support::{TIMEOUT, caught_up_app, close, cluster_with, cluster_with_heartbeat, start_app, until};
 
 const START_MS: i64 = 1_700_000_000_000;
 const CARDS: [&str; 4] = ["a", "ab", "b", "c"];
@@ -40,12 +34,7 @@ fn backlog(payments: i64) -> (MemoryCluster, Topology, Feature<i64>) {
         .rolling(f, move |_, r| r[count]);
     let counts = counts.process_values_with(|| LastTwo, last).to_table();
     let _ = counts.top_n("busiest", 3, |_, _| "all".to_owned(), |count| *count);
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 50,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(&["in"], 4).unwrap();
+    let cluster = cluster_with_heartbeat(50, &["in"], 4);
     cluster
         .write("in", StringSerde, I64Serde, (0..payments).map(|n| (n.to_string(), n)))
         .unwrap();
@@ -128,8 +117,7 @@ async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
         .partitioner(|_: &str, key: &String, _: &i64, _: i32| Some(vec![key.len() as i32]));
     let cards = payments.repartition_with(by_length).group_by_key();
     cards.rolling(f, |_, r| r.columns()).to("out");
-    let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
-    cluster.create_topics(&["in", "out"], 4).unwrap();
+    let (cluster, dir) = (cluster_with(&["in", "out"], 4), tempfile::tempdir().unwrap());
     let app = start_app(app(&dir), &cluster, builder.build().unwrap()).await;
     let (local, mut previews) = (app.local(&query).unwrap(), Vec::new());
     for n in [5i64, 9, 7] {

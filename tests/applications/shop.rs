@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::TIMEOUT;
+use crate::support::{TIMEOUT, cluster_with, write_timed};
 
 pub(crate) const HOUR: i64 = 3_600_000;
 
@@ -26,8 +26,7 @@ pub(crate) struct Shop {
 
 impl Shop {
     pub(crate) fn new(topics: &[&str], partitions: i32) -> Self {
-        let cluster = MemoryCluster::new();
-        cluster.create_topics(topics, partitions).unwrap();
+        let cluster = cluster_with(topics, partitions);
         Self {
             cluster,
             dir: tempdir().unwrap(),
@@ -53,11 +52,7 @@ impl Shop {
 
     /// Key, value and timestamp.
     pub(crate) fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
-        let mut writer = self.cluster.writer(topic, StringSerde, I64Serde).unwrap();
-        for (key, value, time) in records {
-            writer.send_at(key, value, time).unwrap();
-        }
-        writer.flush().unwrap();
+        write_timed(&self.cluster, topic, records);
     }
 
     pub(crate) fn output(&self) -> Vec<(String, i64)> {

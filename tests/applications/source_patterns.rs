@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{self, TIMEOUT, close, drain};
+use crate::support::{self, TIMEOUT, close, cluster_with, drain};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
 /// Tags each value with its source topic.
@@ -36,8 +36,7 @@ async fn gathered(cluster: &MemoryCluster, wanted: &[&str]) {
 #[tokio::test]
 async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
     support::logging();
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["log-web", "gathered"], 1).unwrap();
+    let cluster = cluster_with(&["log-web", "gathered"], 1);
     write(&cluster, "log-web", &["a", "b"]);
     let dir = tempfile::tempdir().unwrap();
     let app = || {

@@ -3,32 +3,20 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use millstream::{
-    ErrorKind, TopologyChanges,
-    cluster::{
-        Cluster,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
-    dsl::topology::TopologyBuilder,
-    prelude::*,
-    testing::Simulator,
+    ErrorKind, TopologyChanges, cluster::Cluster, dsl::topology::TopologyBuilder, prelude::*, testing::Simulator,
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT, close, start_app, until};
+use crate::support::{
+    self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, latest, set_topic_config, start_app, until,
+    write_timed,
+};
 
 const KEYS: i64 = 40;
 
 fn cluster() -> MemoryCluster {
     support::logging();
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 200,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster
-        .create_topics(&["prices", "asks", "out", "updates", "dead"], 4)
-        .unwrap();
-    cluster
+    cluster_with_heartbeat(200, &["prices", "asks", "out", "updates", "dead"], 4)
 }
 
 fn app(dir: &TempDir) -> KafkaStreamsBuilder {
@@ -79,12 +67,7 @@ async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
     app.until_caught_up(TIMEOUT).await.unwrap();
     write(cluster, "asks", 0..KEYS, Some(0));
     app.until_caught_up(TIMEOUT).await.unwrap();
-    let joined_prices = cluster.read("out", StringSerde, I64Serde).unwrap();
-    joined_prices
-        .into_iter()
-        .collect::<BTreeMap<String, i64>>()
-        .into_values()
-        .collect()
+    latest(cluster).into_values().collect()
 }
 
 async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> Vec<i64> {
@@ -274,30 +257,16 @@ async fn an_interrupted_backfill_after_an_earlier_release_starts_over() {
     offsets
         .iter_mut()
         .for_each(|offset| offset.metadata = "AgAAAAAAAAAF".into());
-    cluster
-        .group_admin("operator")
-        .unwrap()
-        .unwrap()
-        .commit("word-count", &offsets, TIMEOUT)
-        .unwrap();
+    commit_offsets(&cluster, "word-count", &offsets);
 
     // The last row does not fit into the changelog.
     cluster
         .create_topic(CHANGELOG, 4, &[("max.message.bytes", "100000")])
         .unwrap();
     failure_of(app(&dirs[1]), &cluster, prices(Optimizations::NONE)).await;
-    let larger = [("max.message.bytes".to_owned(), "1000000".to_owned())];
-    cluster
-        .admin("operator")
-        .unwrap()
-        .set_topic_configs(CHANGELOG, &larger, TIMEOUT)
-        .unwrap();
+    set_topic_config(&cluster, CHANGELOG, "max.message.bytes", "1000000");
     run(app(&dirs[2]), &cluster, prices(Optimizations::NONE)).await;
-    let logged: BTreeMap<String, i64> = cluster
-        .read(CHANGELOG, StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect();
+    let logged = BTreeMap::from_iter(cluster.read(CHANGELOG, StringSerde, I64Serde).unwrap());
     assert_eq!(logged.len(), 6_001);
     expire_prices(&cluster);
     assert_eq!(run(app(&dirs[3]), &cluster, prices(Optimizations::NONE)).await, [3; 40]);
@@ -334,9 +303,8 @@ async fn a_read_only_store_is_restored_through_its_processor() {
 /// Writes the price 3 for each key, then 4 from the future.
 fn with_future_prices(cluster: &MemoryCluster) -> Consumed<String, i64> {
     write(cluster, "prices", 0..KEYS, Some(3));
-    let mut writer = cluster.writer("prices", StringSerde, I64Serde).unwrap();
-    (0..KEYS).for_each(|n| writer.send_at(format!("{n:02}"), 4, i64::MAX / 2).unwrap());
-    writer.flush().unwrap();
+    let future = (0..KEYS).map(|n| (format!("{n:02}"), 4, i64::MAX / 2));
+    write_timed(cluster, "prices", future);
     Consumed::topic("prices").max_ahead(minutes(5))
 }
 

@@ -1,6 +1,6 @@
 //! Rows and dead letters that are too large for their topics, and stored rows that no longer deserialize.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use millstream::{
     ErrorKind,
@@ -10,16 +10,12 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{plain_producer, start_app};
+use crate::support::{cluster_with, latest, plain_producer, set_topic_config, start_app};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 fn cluster(partitions: i32) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster
-        .create_topics(&["in", "other", "out", "dead"], partitions)
-        .unwrap();
-    cluster
+    cluster_with(&["in", "other", "out", "dead"], partitions)
 }
 
 fn lenient(dir: &TempDir) -> KafkaStreamsBuilder {
@@ -52,24 +48,9 @@ fn write(cluster: &MemoryCluster, topic: &str, key: &str, records: &[(usize, i64
 }
 
 fn set_limit(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
-    let mut admin = cluster.admin("operator").unwrap();
-    for topic in admin
-        .topics(TIMEOUT)
-        .unwrap()
-        .iter()
-        .filter(|topic| topic.ends_with(suffix))
-    {
-        let limit = [("max.message.bytes".to_owned(), bytes.to_string())];
-        admin.set_topic_configs(topic, &limit, TIMEOUT).unwrap();
+    for topic in cluster.topics().iter().filter(|topic| topic.ends_with(suffix)) {
+        set_topic_config(cluster, topic, "max.message.bytes", &bytes.to_string());
     }
-}
-
-fn latest(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
-    cluster
-        .read("out", StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect()
 }
 
 /// Returns the value of one header in each dead letter.

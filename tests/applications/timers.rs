@@ -6,7 +6,7 @@ use tempfile::tempdir;
 
 use crate::{
     final_results::{Input, app, cluster, run, topology, values, write},
-    support::{TIMEOUT, caught_up_app, close, start_app, until},
+    support::{TIMEOUT, caught_up_app, close, start_app, until, write_timed},
 };
 
 /// A key's first record sets a timer and its second cancels it. The timer emits its timestamp.
@@ -110,12 +110,8 @@ async fn timers_on_a_new_source_follow_the_time_of_that_source() {
     };
     write(&cluster, "customers", [("ann", 10 * HOUR)]);
     run(app(&dir), &cluster, &version(false)).await;
-    let mut payments = cluster.writer("payments", StringSerde, I64Serde).unwrap();
-    for hour in 0..10 {
-        payments.send_at("ann", 70, hour * HOUR).unwrap();
-        payments.send_at("ann", 0, hour * HOUR + MINUTE).unwrap();
-    }
-    payments.flush().unwrap();
+    let confirmed = |hour: i64| [("ann", 70, hour * HOUR), ("ann", 0, hour * HOUR + MINUTE)];
+    write_timed(&cluster, "payments", (0..10_i64).flat_map(confirmed));
     run(app(&dir), &cluster, &version(true)).await;
     assert_eq!(values(&cluster, "ann"), [0; 0], "payments reported as unconfirmed");
 }

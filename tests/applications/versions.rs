@@ -9,7 +9,9 @@ use std::{
     time::Duration,
 };
 
-use crate::support::{self, Lines, TIMEOUT, app, assert_exactly_once, close, cluster, counted, running_app, start_app};
+use crate::support::{
+    self, Lines, TIMEOUT, app, assert_exactly_once, close, cluster, commit_offsets, counted, running_app, start_app,
+};
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
     cluster::{
@@ -288,8 +290,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     assert!(error.message().contains("word-count-per-word-changelog"), "{error}");
 
     // First remedy: restore the group's offsets.
-    let mut groups = cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("word-count", &offsets, TIMEOUT).unwrap();
+    commit_offsets(&cluster, "word-count", &offsets);
     run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
         .await
         .unwrap();

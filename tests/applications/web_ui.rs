@@ -3,29 +3,19 @@
 
 use std::{collections::BTreeSet, net::TcpListener, sync::Arc, time::Instant};
 
-use millstream::{
-    cluster::memory::{MemoryClusterConfig, SystemClock},
-    http::HttpService,
-    prelude::*,
-};
+use millstream::{http::HttpService, prelude::*};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
     http::{free_port, get},
-    support::{TIMEOUT, until},
+    support::{TIMEOUT, cluster_with_heartbeat, until},
 };
 
 const AUTHORIZED: &str = "Authorization: Bearer right\r\n";
 
 fn cluster() -> MemoryCluster {
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 50,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
-    cluster.create_topics(&["in", "out", "dead"], 6).unwrap();
-    cluster
+    cluster_with_heartbeat(50, &["in", "out", "dead"], 6)
 }
 
 async fn start(cluster: &MemoryCluster, port: u16, token: &str) -> (KafkaStreams, TempDir) {

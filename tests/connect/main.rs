@@ -21,14 +21,11 @@ use std::sync::Arc;
 use fakes::{Broker, Target, message, sorted};
 use millstream::{
     Error, ErrorKind,
-    cluster::{
-        Headers, Isolation,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
+    cluster::{Headers, Isolation},
     connect::*,
     prelude::*,
 };
-use support::{PARTITIONS, TIMEOUT, close, drain, run_app, start_app, until};
+use support::{PARTITIONS, TIMEOUT, close, cluster_with_heartbeat, drain, run_app, start_app, until};
 
 fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
@@ -67,13 +64,8 @@ impl Site {
 
     fn with_input(settings: &[(&str, &str)]) -> Self {
         support::logging();
-        let config = MemoryClusterConfig {
-            heartbeat_interval_ms: 50,
-            ..MemoryClusterConfig::default()
-        };
-        let cluster = MemoryCluster::with(config, Arc::new(SystemClock::new()));
+        let cluster = cluster_with_heartbeat(50, &["out", "dead"], PARTITIONS);
         cluster.create_topic("in", PARTITIONS, settings).unwrap();
-        cluster.create_topics(&["out", "dead"], PARTITIONS).unwrap();
         let dir = tempfile::tempdir().unwrap();
         Self { cluster, dir }
     }

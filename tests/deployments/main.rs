@@ -65,9 +65,4 @@ impl Site {
             (partitions, ends, self.cluster.committed_offsets("shop"), group)
         )
     }
-
-    fn delete(&self, topic: &str) {
-        let mut admin = self.cluster.admin("test").unwrap();
-        admin.delete_topics(&[topic.to_owned()], self.left()).unwrap();
-    }
 }

@@ -1,7 +1,7 @@
 //! Call IDs after the offsets of a source topic have started to repeat.
 use std::sync::{Arc, Mutex};
 
-use millstream::{cluster::Cluster, prelude::*};
+use millstream::prelude::*;
 
 use crate::site::*;
 
@@ -10,8 +10,7 @@ fn write(site: &Site, amounts: std::ops::RangeInclusive<i64>) {
 }
 
 fn recreate(site: &Site) {
-    let mut admin = site.cluster.admin("operator").unwrap();
-    admin.delete_topics(&["in".to_owned()], site.left()).unwrap();
+    site.delete("in");
     site.cluster.create_topics(&["in"], 1).unwrap();
 }
 

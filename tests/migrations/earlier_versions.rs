@@ -3,17 +3,11 @@ use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use millstream::{
-    cluster::{Cluster, GroupIdentity, GroupRequest, Waker},
+    cluster::{Cluster, GroupIdentity, GroupRequest},
     prelude::*,
 };
 
-use crate::site::*;
-
-struct NoWaker;
-
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
+use crate::{site::*, support::NoWaker};
 
 /// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
 fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {

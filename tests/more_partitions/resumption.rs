@@ -1,8 +1,5 @@
 //! Moves that are interrupted, contested or corrupt.
-use millstream::{
-    cluster::{Cluster, memory::RequestKind::EndTransaction},
-    prelude::*,
-};
+use millstream::{cluster::memory::RequestKind::EndTransaction, prelude::*};
 
 use crate::{counts, site, site::*};
 
@@ -62,12 +59,8 @@ async fn instances_that_start_together_move_once_and_restart_without_the_old_sta
         site.close(app.unwrap()).await.unwrap();
     }
     assert_eq!(site.read(CHANGELOG).len(), 3_000);
-    let old = ["shop-counts-changelog", "shop-millstream-manifest"].map(String::from);
-    site.cluster
-        .admin("test")
-        .unwrap()
-        .delete_topics(&old, seconds(5))
-        .unwrap();
+    site.delete("shop-counts-changelog");
+    site.delete("shop-millstream-manifest");
     site.cluster.delete_group("shop").unwrap();
     site.write_keys(3_000);
     site.run_as(site.moved(), counts()).await.unwrap();

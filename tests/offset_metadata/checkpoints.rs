@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use millstream::{
-    cluster::{Cluster, Producer, ProducerRecord, Sent, StartOffset, Step},
+    cluster::{Producer, ProducerRecord, Sent, StartOffset, Step},
     prelude::*,
 };
 
-use crate::support::{TIMEOUT, close, plain_producer as producer, running_app, until};
+use crate::support::{close, cluster_with, commit_offsets, plain_producer as producer, running_app, until};
 
 const START_MS: i64 = 1_700_000_000_000;
 const ORDERED: &str = "shop-ordered-all-repartition";
@@ -77,8 +77,7 @@ fn mirror(old: &MemoryCluster, partitions: i32) -> MemoryCluster {
         reader.unwrap().read_to_end(copy).unwrap();
         offset.offset = translated;
     }
-    let mut groups = new.group_admin("mirror").unwrap().unwrap();
-    groups.commit("shop", &offsets, TIMEOUT).unwrap();
+    commit_offsets(&new, "shop", &offsets);
     new
 }
 
@@ -102,8 +101,7 @@ async fn an_ordered_application_continues_on_a_mirror() {
 
 /// Returns a cluster whose ordered topic has held records, followed by processed ones from several transactions.
 async fn stopped_with_held_records(guarantee: ProcessingGuarantee) -> MemoryCluster {
-    let cluster = MemoryCluster::new();
-    cluster.create_topics(&["in", "out"], 2).unwrap();
+    let cluster = cluster_with(&["in", "out"], 2);
     // The long delay keeps partition 1 behind, as a backlog would.
     let (app, _dir) = start(&cluster, guarantee, hours(1)).await;
     write(&cluster, 0, 0..100);
@@ -140,8 +138,7 @@ async fn confirming_the_offsets_of_an_ordered_application_repeats_nothing() {
         let cluster = stopped_with_held_records(guarantee).await;
         let mut offsets = cluster.committed_offsets("shop");
         offsets.iter_mut().for_each(|offset| offset.metadata.clear());
-        let mut groups = cluster.group_admin("operator").unwrap().unwrap();
-        groups.commit("shop", &offsets, TIMEOUT).unwrap();
+        commit_offsets(&cluster, "shop", &offsets);
         assert_continues_exactly(&cluster, guarantee, Vec::new()).await;
     }
 }

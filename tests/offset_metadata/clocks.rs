@@ -2,12 +2,15 @@
 
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
-    cluster::{Cluster, OffsetToCommit},
+    cluster::OffsetToCommit,
     prelude::*,
 };
 use tempfile::tempdir;
 
-use crate::support::site::{HOUR, MINUTE, SECOND, Site, ago, publish, topology, unconfirmed};
+use crate::support::{
+    commit_offsets,
+    site::{HOUR, MINUTE, SECOND, Site, ago, publish, topology, unconfirmed},
+};
 
 /// An application with final results enables ordering, as the manual describes: it is drained and stopped first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -93,8 +96,7 @@ fn finals(source: &str, suppresses: bool, event_time: EventTime, origin: i64) ->
 fn change_offsets(site: &Site, change: impl FnOnce(&mut Vec<OffsetToCommit>)) {
     let mut offsets = site.cluster.committed_offsets("shop");
     change(&mut offsets);
-    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("shop", &offsets, site.left()).unwrap();
+    commit_offsets(&site.cluster, "shop", &offsets);
 }
 
 /// Writes a record for the window before `minute`, which is closed, then two for `minute` and one that closes it.

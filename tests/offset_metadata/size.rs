@@ -8,7 +8,10 @@ use millstream::{
     prelude::*,
 };
 
-use crate::support::site::{HOUR, Site, ago, echo, publish, topology, unconfirmed};
+use crate::support::{
+    commit_offsets,
+    site::{HOUR, Site, ago, echo, publish, topology, unconfirmed},
+};
 
 /// Returns the committed offsets of a count over several topics, with a record in each.
 async fn offsets_of_a_count(topics: usize, partitions: i32) -> Vec<OffsetToCommit> {
@@ -128,10 +131,7 @@ async fn an_existing_application_gets_compact_offsets_only_after_it_has_adopted_
             .decode(&site.cluster.committed_offsets("shop")[0].metadata)
             .unwrap()[0]
     };
-    let delete_manifest = || {
-        let (mut admin, topic) = (site.cluster.admin("operator").unwrap(), "shop-millstream-manifest");
-        admin.delete_topics(&[topic.to_owned()], site.left()).unwrap();
-    };
+    let delete_manifest = || site.delete("shop-millstream-manifest");
     let (kafka_streams, compact) = (2, b'M');
     assert_eq!(run(&["a"], false).await, kafka_streams);
     delete_manifest();
@@ -153,8 +153,7 @@ async fn unknown_entries_are_committed_again() {
     let mut offsets = site.cluster.committed_offsets("shop");
     let entry = [&[2][..], &[0; 8], &[0, 0, 0, 1], &[0, 0, 0, 7], b"#future", &[7; 8]];
     offsets[0].metadata = STANDARD.encode(entry.concat());
-    let mut groups = site.cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("shop", &offsets, site.left()).unwrap();
+    commit_offsets(&site.cluster, "shop", &offsets);
     site.write("in", [("ann", 2, 0)]);
     site.run(copy()).await.unwrap();
     let committed = &site.cluster.committed_offsets("shop")[0];

@@ -11,6 +11,7 @@ mod instances;
 pub mod log;
 pub mod old_broker;
 pub mod site;
+mod topics;
 
 use std::{
     collections::BTreeMap,
@@ -33,6 +34,7 @@ use millstream::dsl::{
 use millstream::{KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
 
 pub use instances::*;
+pub use topics::*;
 
 /// Counts the words in each line. Processing fails for the word `poison`.
 pub fn word_count() -> Topology {

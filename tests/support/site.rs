@@ -6,14 +6,10 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use millstream::{
-    ErrorKind,
-    cluster::memory::{MemoryClusterConfig, SystemClock},
-    prelude::*,
-};
+use millstream::{ErrorKind, prelude::*};
 use tempfile::{TempDir, tempdir};
 
-use super::start_app;
+use super::{cluster_with_heartbeat, delete_topic, start_app, write_timed};
 
 pub const SECOND: i64 = 1_000;
 pub const MINUTE: i64 = 60 * SECOND;
@@ -38,12 +34,7 @@ pub struct Site {
 
 impl Site {
     pub fn new(topics: &[&str], partitions: i32) -> Self {
-        let config = MemoryClusterConfig {
-            heartbeat_interval_ms: 200,
-            ..MemoryClusterConfig::default()
-        };
-        let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
-        cluster.create_topics(topics, partitions).unwrap();
+        let cluster = cluster_with_heartbeat(200, topics, partitions);
         Self {
             cluster,
             dir: tempdir().unwrap(),
@@ -101,11 +92,11 @@ impl Site {
 
     /// Key, value and timestamp.
     pub fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
-        let mut writer = self.cluster.writer(topic, StringSerde, I64Serde).unwrap();
-        for (key, value, time) in records {
-            writer.send_at(key, value, time).unwrap();
-        }
-        writer.flush().unwrap();
+        write_timed(&self.cluster, topic, records);
+    }
+
+    pub fn delete(&self, topic: &str) {
+        delete_topic(&self.cluster, topic);
     }
 
     pub fn read(&self, topic: &str) -> Vec<(String, i64)> {

@@ -2,7 +2,6 @@
 
 use millstream::{
     TopologyChanges,
-    cluster::Cluster,
     dsl::topology::manifest::{Manifest, compare},
 };
 
@@ -44,9 +43,8 @@ async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
         // A rollback, and the removal again.
         close(new).await;
         close(site.run(app("a"), counting(Some(site.cut_over))).await).await;
-        let topics = [HISTORY.to_owned(), "fraud-millstream-positions".to_owned()];
-        let mut admin = site.cluster.admin("test").unwrap();
-        admin.delete_topics(&topics, TIMEOUT).unwrap();
+        delete_topic(&site.cluster, HISTORY);
+        delete_topic(&site.cluster, "fraud-millstream-positions");
         site.write("payments", site.payments(20..30));
         close(site.run(app("b"), counting(None)).await).await;
         site.assert_counted(-100..30);

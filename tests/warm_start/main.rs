@@ -19,7 +19,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, Row},
 };
-use support::{PARTITIONS, TIMEOUT, caught_up_app, close, start_app};
+use support::{PARTITIONS, TIMEOUT, caught_up_app, close, delete_topic, start_app, write_timed};
 
 const HISTORY: &str = "fraud-millstream-history-payments";
 const CARDS: i64 = 7;
@@ -86,11 +86,7 @@ impl Site {
     }
 
     fn write(&self, topic: &str, payments: Vec<Payment>) {
-        let mut writer = self.cluster.writer(topic, StringSerde, I64Serde).unwrap();
-        for (key, value, time) in payments {
-            writer.send_at(key, value, time).unwrap();
-        }
-        writer.flush().unwrap();
+        write_timed(&self.cluster, topic, payments);
     }
 
     /// Returns the values of a topic by key.

@@ -5,30 +5,22 @@ mod sources;
 mod stores;
 mod without_ids;
 
-use std::{collections::BTreeMap, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use millstream::{
     Error, ErrorKind,
-    cluster::{
-        Cluster, Isolation, OffsetToCommit, TopicPartition,
-        memory::{MemoryClusterConfig, SystemClock},
-    },
+    cluster::{Cluster, Isolation, OffsetToCommit, TopicPartition},
     prelude::*,
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT, drain, running_app};
+use crate::support::{self, TIMEOUT, cluster_with_heartbeat, commit_offsets, delete_topic, drain, latest, running_app};
 
 const CHANGELOG: &str = "shop-sums-changelog";
 
 fn setup(partitions: i32) -> (MemoryCluster, TempDir) {
     support::logging();
-    let config = MemoryClusterConfig {
-        heartbeat_interval_ms: 100,
-        ..MemoryClusterConfig::default()
-    };
-    let cluster = MemoryCluster::with(config, Arc::new(SystemClock::default()));
-    cluster.create_topics(&["in", "prices", "out"], partitions).unwrap();
+    let cluster = cluster_with_heartbeat(100, &["in", "prices", "out"], partitions);
     (cluster, tempdir().unwrap())
 }
 
@@ -87,20 +79,8 @@ fn ones(cluster: &MemoryCluster, topic: &str, count: usize) {
     write(cluster, topic, (0..count).map(|n| (format!("key {n}"), 1)));
 }
 
-fn latest(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
-    cluster
-        .read("out", StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect()
-}
-
 fn total(cluster: &MemoryCluster) -> i64 {
     latest(cluster).values().sum()
-}
-
-fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition::new(topic, partition)
 }
 
 fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
@@ -111,16 +91,8 @@ fn end(cluster: &MemoryCluster, partition: TopicPartition) -> i64 {
         .1
 }
 
-fn delete(cluster: &MemoryCluster, topic: &str) {
-    cluster
-        .admin("operator")
-        .unwrap()
-        .delete_topics(&[topic.to_owned()], TIMEOUT)
-        .unwrap();
-}
-
 fn recreate(cluster: &MemoryCluster, topic: &str, partitions: i32) {
-    delete(cluster, topic);
+    delete_topic(cluster, topic);
     cluster.create_topic(topic, partitions, &[]).unwrap();
 }
 
@@ -131,15 +103,18 @@ fn set_offset(cluster: &MemoryCluster, partition: TopicPartition, offset: i64) {
         offset,
         metadata: String::new(),
     };
-    let mut groups = cluster.group_admin("operator").unwrap().unwrap();
-    groups.commit("shop", &[offset], TIMEOUT).unwrap();
+    commit_offsets(cluster, "shop", &[offset]);
 }
 
 /// Does what `millstream reset shop --from latest` does.
 fn reset(cluster: &MemoryCluster) {
     cluster.delete_group("shop").unwrap();
-    delete(cluster, CHANGELOG);
-    set_offset(cluster, partition("in", 0), end(cluster, partition("in", 0)));
+    delete_topic(cluster, CHANGELOG);
+    set_offset(
+        cluster,
+        TopicPartition::new("in", 0),
+        end(cluster, TopicPartition::new("in", 0)),
+    );
 }
 
 /// Sums the values of each key of a stream into the store `sums` and the topic `out`.

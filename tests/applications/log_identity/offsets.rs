@@ -11,7 +11,7 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     let (cluster, dir) = setup(8);
     ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
-    let quiet = || partition("in", 5);
+    let quiet = || TopicPartition::new("in", 5);
     let offset = end(&cluster, quiet());
     cluster.expire_offsets("shop", &[quiet()]);
     assert_says(
@@ -39,10 +39,10 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
     let (cluster, outdated) = setup(8);
     ones(&cluster, "in", 100);
     run(&outdated, &cluster, sums()).await;
-    let offset = end(&cluster, partition("in", 5));
+    let offset = end(&cluster, TopicPartition::new("in", 5));
     ones(&cluster, "in", 100);
     run(&tempdir().unwrap(), &cluster, sums()).await;
-    cluster.expire_offsets("shop", &[partition("in", 5)]);
+    cluster.expire_offsets("shop", &[TopicPartition::new("in", 5)]);
     let error = failure(&outdated, &cluster, sums()).await;
     assert_says(
         &error,
@@ -58,8 +58,7 @@ async fn an_interrupted_deployment_keeps_the_offsets_that_the_group_lacks() {
     ones(&cluster, "in", 100);
     run(&dir, &cluster, sums()).await;
     let offsets = cluster.committed_offsets("shop");
-    let mut groups = cluster.group_admin("deployment").unwrap().unwrap();
-    groups.commit("shop-topology-change", &offsets, TIMEOUT).unwrap();
+    commit_offsets(&cluster, "shop-topology-change", &offsets);
     let partitions: Vec<_> = offsets.into_iter().map(|offset| offset.partition).collect();
     cluster.expire_offsets("shop", &partitions);
     ones(&cluster, "in", 100);
@@ -75,7 +74,7 @@ async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
     run(&dir, &cluster, sums()).await;
     run(&tempdir().unwrap(), &cluster, sums_of_both()).await;
     assert_eq!(total(&cluster), 40);
-    cluster.expire_offsets("shop", &[partition("prices", 1)]);
+    cluster.expire_offsets("shop", &[TopicPartition::new("prices", 1)]);
     assert_says(
         &failure(&tempdir().unwrap(), &cluster, sums_of_both()).await,
         ErrorKind::OffsetsLost,
@@ -93,7 +92,10 @@ async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones(
     ones(&cluster, "in", 50);
     run(&dir, &cluster, topology()).await;
     for expired in [3..4, 0..4] {
-        cluster.expire_offsets("shop", &expired.map(|n| partition("in", n)).collect::<Vec<_>>());
+        cluster.expire_offsets(
+            "shop",
+            &expired.map(|n| TopicPartition::new("in", n)).collect::<Vec<_>>(),
+        );
         assert_says(
             &failure(&tempdir().unwrap(), &cluster, topology()).await,
             ErrorKind::OffsetsLost,
@@ -147,8 +149,7 @@ async fn offsets_copied_to_another_cluster_are_continued() {
     run(&dir, &old, copying()).await;
     recreate(&new, "in", 1);
     ones(&new, "in", 13);
-    let mut groups = new.group_admin("mirror").unwrap().unwrap();
-    groups.commit("shop", &old.committed_offsets("shop"), TIMEOUT).unwrap();
+    commit_offsets(&new, "shop", &old.committed_offsets("shop"));
     run(&dir, &new, copying()).await;
     assert_eq!(total(&new), 3);
 }

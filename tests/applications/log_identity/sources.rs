@@ -13,7 +13,7 @@ async fn a_recreated_topic_is_read_from_its_beginning() {
         let app = start(app(&dir), &cluster, sums_from(reset)).await;
         ones(&cluster, "in", 100);
         app.until_caught_up(TIMEOUT).await.unwrap();
-        delete(&cluster, "in");
+        delete_topic(&cluster, "in");
         tokio::time::sleep(millis(gap)).await;
         cluster.create_topics(&["in"], 8).unwrap();
         ones(&cluster, "in", 250);
@@ -31,13 +31,13 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
         run(&dir, &cluster, sums()).await;
         recreate(&cluster, "in", 1);
         if offsets_are_deleted {
-            cluster.expire_offsets("shop", &[partition("in", 0)]);
+            cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
         }
         ones(&cluster, "in", records);
         if offsets_are_deleted && !cfg!(feature = "rocksdb") {
             // Without a state directory, this is indistinguishable from an expired offset.
             assert_says(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
-            set_offset(&cluster, partition("in", 0), 0);
+            set_offset(&cluster, TopicPartition::new("in", 0), 0);
         }
         run(&dir, &cluster, sums()).await;
         run(&dir, &cluster, sums()).await;
@@ -63,7 +63,7 @@ async fn a_truncated_log_is_continued_where_it_diverges() {
 async fn truncation_stops_a_source_that_forbids_resets() {
     let (cluster, dir) = setup(1);
     ones(&cluster, "in", 10);
-    set_offset(&cluster, partition("in", 0), 0);
+    set_offset(&cluster, TopicPartition::new("in", 0), 0);
     let app = start(app(&dir), &cluster, sums_from(OffsetReset::None)).await;
     cluster.truncate("in", 0, 7).unwrap();
     assert_says(&error_of(app).await, ErrorKind::Configuration, "truncated at offset 7");
@@ -74,14 +74,14 @@ async fn an_offset_beyond_the_end_stops_until_another_is_set() {
     let (cluster, dir) = setup(1);
     ones(&cluster, "in", 10);
     run(&dir, &cluster, sums()).await;
-    set_offset(&cluster, partition("in", 0), 50);
+    set_offset(&cluster, TopicPartition::new("in", 0), 50);
     ones(&cluster, "in", 2);
     assert_says(
         &failure(&dir, &cluster, sums()).await,
         ErrorKind::OffsetsLost,
         "ends at offset 12",
     );
-    set_offset(&cluster, partition("in", 0), 10);
+    set_offset(&cluster, TopicPartition::new("in", 0), 10);
     run(&dir, &cluster, sums()).await;
     assert_eq!(total(&cluster), 12);
 }
@@ -94,7 +94,9 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
         run(&dir, &cluster, sums()).await;
         ones(&cluster, "in", 10);
         let mut admin = cluster.admin("retention").unwrap();
-        admin.delete_records(&[(partition("in", 0), 14)], TIMEOUT).unwrap();
+        admin
+            .delete_records(&[(TopicPartition::new("in", 0), 14)], TIMEOUT)
+            .unwrap();
         assert_says(
             &failure(&dir, &cluster, sums()).await,
             ErrorKind::OffsetsLost,
@@ -104,7 +106,7 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
             run(&dir, &cluster, sums_from(OffsetReset::Earliest)).await;
         } else {
             // Retention may advance between the command and the start.
-            set_offset(&cluster, partition("in", 0), 12);
+            set_offset(&cluster, TopicPartition::new("in", 0), 12);
             run(&dir, &cluster, sums()).await;
         }
         assert_eq!(total(&cluster), 16);
@@ -122,7 +124,7 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
         .into_iter()
         .find(|t| t.ends_with("-repartition"))
         .unwrap();
-    delete(&cluster, &topic);
+    delete_topic(&cluster, &topic);
     // The group coordinator may be first.
     let _exists = cluster.create_topic(&topic, 1, &[]);
     assert_says(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
@@ -131,7 +133,7 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
         ErrorKind::OffsetsLost,
         "repartition topic",
     );
-    set_offset(&cluster, partition(&topic, 0), 0);
+    set_offset(&cluster, TopicPartition::new(topic, 0), 0);
     ones(&cluster, "in", 25);
     run(&dir, &cluster, topology()).await;
     assert_eq!(total(&cluster), 35);

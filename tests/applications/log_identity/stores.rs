@@ -129,7 +129,7 @@ async fn shorter_changelog_copy_requires_confirmation() {
         ErrorKind::ChangelogLost,
         "recreated",
     );
-    set_offset(&cluster, partition("in", 0), 1);
+    set_offset(&cluster, TopicPartition::new("in", 0), 1);
     write(&cluster, "in", [("ann", 1)]);
     run(&dir, &cluster, sums()).await;
     assert_eq!(total(&cluster), 6);

@@ -135,9 +135,9 @@ async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
     let (cluster, dir) = setup(1);
     ones(&cluster, "in", 10);
     let app = start(app(&dir), &Old::new(&cluster), sums()).await;
-    delete(&cluster, "in");
+    delete_topic(&cluster, "in");
     tokio::time::sleep(millis(1500)).await;
-    cluster.expire_offsets("shop", &[partition("in", 0)]);
+    cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
     cluster.create_topics(&["in"], 1).unwrap();
     ones(&cluster, "in", 25);
     // The new topic is read whole if the task finds it still empty.
