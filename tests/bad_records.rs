@@ -17,13 +17,13 @@ use std::{
 use millstream::{
     Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     client::ClusterExt,
-    cluster::{Isolation, Producer, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::{
         engine::{Handlers, LogAndContinue, Topology},
         prelude::*,
     },
 };
-use support::{close, cluster, cluster_with, log, run_app, start_app, until, visit};
+use support::{RawWriter, close, cluster, cluster_with, log, run_app, start_app, until, visit};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -99,26 +99,16 @@ fn skipping() -> Handlers {
     }
 }
 
-fn send(producer: &mut dyn Producer, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: i64) {
-    let topic = producer.topic("lines").unwrap();
-    let record = ProducerRecord {
-        topic,
-        partition: 2,
-        key,
-        value,
-        timestamp: Some(timestamp),
-        headers: None,
-    };
-    producer.send(&record).unwrap();
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
-}
-
 /// Writes the bad record at offset 1, between two valid ones.
 fn send_around(cluster: &MemoryCluster, bad: &Bad) {
-    let mut producer = support::plain_producer(cluster);
-    send(producer.as_mut(), Some(b"before"), Some(&1i64.to_be_bytes()), 1);
-    send(producer.as_mut(), bad.key, bad.value, bad.timestamp);
-    send(producer.as_mut(), Some(b"after"), Some(&2i64.to_be_bytes()), 9);
+    let mut writer = RawWriter::new(cluster, "lines");
+    let mut send = |key: Option<&[u8]>, value: Option<&[u8]>, timestamp| {
+        writer.send(2, key, value, Some(timestamp));
+        writer.flush();
+    };
+    send(Some(b"before"), Some(&1i64.to_be_bytes()), 1);
+    send(bad.key, bad.value, bad.timestamp);
+    send(Some(b"after"), Some(&2i64.to_be_bytes()), 9);
 }
 
 fn written(cluster: &MemoryCluster) -> Vec<(String, i64)> {
@@ -219,20 +209,11 @@ async fn missing_timestamp_uses_partition_time_if_configured() {
 
 /// Writes numbers as a producer with a different partitioner would.
 fn write_elsewhere(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
-    let mut producer = support::plain_producer(cluster);
-    let topic = producer.topic(topic).unwrap();
+    let mut writer = RawWriter::new(cluster, topic);
     for (partition, key) in (0..4).cycle().zip(keys) {
-        let record = ProducerRecord {
-            topic,
-            partition,
-            key: Some(key.as_bytes()),
-            value: Some(NUMBER),
-            timestamp: Some(1_795_000_000_000),
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        writer.send(partition, Some(key.as_bytes()), Some(NUMBER), Some(1_795_000_000_000));
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    writer.flush();
 }
 
 #[tokio::test(flavor = "multi_thread")]

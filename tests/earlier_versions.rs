@@ -17,8 +17,8 @@ use std::{
 use millstream::{
     KafkaStreams,
     cluster::{
-        Cluster, ConsumerConfig, Fetched, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit,
-        Producer, ProducerRecord, StartOffset, Step, TopicPartition, memory::MemoryCluster,
+        Cluster, GroupIdentity, GroupRequest, GroupResponse, Isolation, OffsetToCommit, TopicPartition,
+        memory::MemoryCluster,
     },
     dsl::{
         engine::{RawRecord, Topology},
@@ -26,7 +26,7 @@ use millstream::{
     },
 };
 use serde_json::{Value, json};
-use support::{NoWaker, TIMEOUT, close, plain_producer, start_app};
+use support::{NoWaker, RawWriter, TIMEOUT, close, start_app, visit_partition};
 
 const APP: &str = "earlier";
 
@@ -43,45 +43,16 @@ fn counting() -> Topology {
 }
 
 fn words(cluster: &MemoryCluster, words: &[&str]) {
-    let mut producer = plain_producer(cluster);
+    let mut writer = RawWriter::new(cluster, "words");
     for word in words {
-        send(producer.as_mut(), "words", None, Some(word.as_bytes()), None);
+        writer.send(0, None, Some(word.as_bytes()), None);
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
-}
-
-fn send(producer: &mut dyn Producer, topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Option<i64>) {
-    let record = ProducerRecord {
-        topic: producer.topic(topic).unwrap(),
-        partition: 0,
-        key,
-        value,
-        timestamp,
-        headers: None,
-    };
-    producer.send(&record).unwrap();
+    writer.flush();
 }
 
 /// The records of a topic with one partition.
-fn read(cluster: &MemoryCluster, topic: &str, mut f: impl FnMut(RawRecord<'_>)) {
-    let config = ConsumerConfig {
-        client_id: "check".into(),
-        isolation: Isolation::ReadUncommitted,
-    };
-    let mut consumer = cluster.consumer(&config, Arc::new(NoWaker)).unwrap();
-    let partition = partition_of(topic);
-    consumer.assign(&partition, StartOffset::Earliest).unwrap();
-    loop {
-        match consumer.fetch(&partition, 1000).unwrap() {
-            Fetched::Records(records) => (0..records.len()).for_each(|n| f(records.get(n))),
-            Fetched::End { .. } => return,
-            Fetched::Nothing => {}
-        }
-    }
-}
-
-fn partition_of(topic: &str) -> TopicPartition {
-    TopicPartition::new(topic, 0)
+fn read(cluster: &MemoryCluster, topic: &str, f: impl FnMut(RawRecord<'_>)) {
+    visit_partition(cluster, &TopicPartition::new(topic, 0), Isolation::ReadUncommitted, f);
 }
 
 fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
@@ -156,7 +127,7 @@ fn record(cluster: &MemoryCluster) -> Value {
         });
         let request = GroupRequest::FetchOffsets {
             identity: None,
-            partitions: vec![partition_of(&topic)],
+            partitions: vec![TopicPartition::new(topic.as_str(), 0)],
             require_stable: false,
         };
         let GroupResponse::FetchOffsets(committed) = ask(cluster, request) else {
@@ -174,25 +145,19 @@ fn record(cluster: &MemoryCluster) -> Value {
 
 fn replay(topics: &Value) -> MemoryCluster {
     let cluster = MemoryCluster::new();
-    let mut producer = plain_producer(&cluster);
     for (topic, recorded) in topics.as_object().unwrap() {
         let configs: Vec<(String, String)> = serde_json::from_value(recorded["configs"].clone()).unwrap();
         let configs: Vec<(&str, &str)> = configs.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         cluster.create_topic(topic, 1, &configs).unwrap();
+        let mut writer = RawWriter::new(&cluster, topic);
         for row in recorded["records"].as_array().unwrap() {
             let (key, value) = (bytes(&row[0]), bytes(&row[1]));
-            send(
-                producer.as_mut(),
-                topic,
-                key.as_deref(),
-                value.as_deref(),
-                row[2].as_i64(),
-            );
+            writer.send(0, key.as_deref(), value.as_deref(), row[2].as_i64());
         }
-        while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+        writer.flush();
         for committed in recorded["committed"].as_array().unwrap() {
             let offset = OffsetToCommit {
-                partition: partition_of(topic),
+                partition: TopicPartition::new(topic.as_str(), 0),
                 offset: committed[0].as_i64().unwrap(),
                 metadata: committed[1].as_str().unwrap().to_owned(),
             };

@@ -3,14 +3,13 @@
 
 mod support;
 
-use std::{collections::BTreeMap, path::Path, sync::Arc};
+use std::{collections::BTreeMap, path::Path};
 
 use millstream::{
-    cluster::{Cluster, ProducerConfig, ProducerRecord},
     prelude::*,
     testing::{Faults, Run, Simulator, Stage},
 };
-use support::{NoWaker, caught_up_app, close};
+use support::{RawWriter, caught_up_app, close};
 
 const LEAD_MS: i64 = 1_000;
 
@@ -171,33 +170,18 @@ fn a_live_record_does_not_wait_and_one_from_the_future_does() {
 #[test]
 fn records_wait_for_a_rule_in_an_open_transaction_in_a_new_partition() {
     script(topology(), |stage| {
-        let config = ProducerConfig {
-            client_id: "editor".into(),
-            transactional_id: Some("editor".into()),
-            transaction_timeout: minutes(1),
-        };
         stage
             .cluster()
             .add_partitions("rules", support::PARTITIONS + 1)
             .unwrap();
-        let mut producer = stage.cluster().producer(&config, Arc::new(NoWaker)).unwrap();
-        let _ = producer.poll_init_transactions().unwrap();
-        producer.begin_transaction().unwrap();
-        let record = ProducerRecord {
-            topic: producer.topic("rules").unwrap(),
-            partition: support::PARTITIONS,
-            key: Some(b"limit"),
-            value: Some(b"[7,0]"),
-            timestamp: None,
-            headers: None,
-        };
-        let _ = (producer.send(&record).unwrap(), producer.poll_flush().unwrap());
+        let mut editor = RawWriter::in_transaction(stage.cluster(), "rules", minutes(1));
+        editor.send(support::PARTITIONS, Some(b"limit"), Some(b"[7,0]"), None);
+        editor.flush();
         stage.advance(seconds(3)).unwrap();
         stage.cluster().write("payments", I64Serde, I64Serde, [(0, 0)]).unwrap();
         stage.advance(seconds(3)).unwrap();
         assert!(limits(stage.cluster()).is_empty());
-        let nobody = millstream::cluster::GroupIdentity::non_member("editor");
-        let _ = producer.poll_commit(&[], &nobody).unwrap();
+        editor.commit();
         stage.advance(seconds(3)).unwrap();
         assert_eq!(limits(stage.cluster()), ["7"]);
     });

@@ -9,13 +9,11 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, NoWaker, app, assert_exactly_once, close, cluster, counted, ended, running_app, start_app, word_count,
+    self, Lines, app, assert_exactly_once, close, cluster, counted, ended, running_app, start_app,
+    transactional_producer, word_count,
 };
 use futures::StreamExt;
-use millstream::{
-    ErrorKind, State, UncaughtAction,
-    cluster::{Cluster, ProducerConfig, Step, memory::MemoryCluster},
-};
+use millstream::{ErrorKind, State, UncaughtAction, cluster::memory::MemoryCluster};
 
 #[tokio::test]
 async fn processing_error_stops_the_instance_and_names_the_record() {
@@ -105,16 +103,11 @@ async fn instance_recovers_after_its_transactional_id_is_taken_over() {
     let dir = tempfile::tempdir().unwrap();
     let mut lines = Lines::new(&cluster);
     let app = running_app(app(dir.path()), &cluster, word_count()).await;
-    let config = ProducerConfig {
-        client_id: "thief".into(),
-        transactional_id: Some(format!("word-count-{}-1", app.process_id())),
-        transaction_timeout: Duration::from_secs(10),
-    };
+    let id = format!("word-count-{}-1", app.process_id());
     for _ in 0..10 {
         lines.send_many(200);
         tokio::time::sleep(Duration::from_millis(7)).await;
-        let mut thief = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
-        while matches!(thief.poll_init_transactions().unwrap(), Step::Pending) {}
+        let _usurper = transactional_producer(&cluster, &id, Duration::from_secs(10));
         lines.send_many(50);
     }
     let values = counted(&cluster, &lines.words).await;

@@ -7,11 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, TIMEOUT, close, running_app, start_app, visit};
+use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, start_app, visit};
 use futures::StreamExt as _;
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State,
-    cluster::{Cluster, Isolation, Producer, ProducerRecord, Sent, Step, TopicPartition, memory::MemoryCluster},
+    cluster::{Cluster, Isolation, TopicPartition, memory::MemoryCluster},
     dsl::{
         engine::{Handlers, LogAndContinue, Topology},
         prelude::*,
@@ -19,6 +19,7 @@ use millstream::{
 };
 
 const BOTH: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
+const TIMESTAMP: i64 = 1_795_000_000_000;
 
 /// Visits, as (visitor, city), joined with the names of cities.
 fn visits(materialized: Materialized<String, String>) -> Topology {
@@ -57,7 +58,8 @@ fn app(guarantee: ProcessingGuarantee, dir: &Path) -> KafkaStreamsBuilder {
 
 struct World {
     cluster: MemoryCluster,
-    producer: Box<dyn Producer>,
+    cities: RawWriter,
+    visits: RawWriter,
 }
 
 impl World {
@@ -70,39 +72,32 @@ impl World {
         cluster
             .create_topic("cities", 2, &[("cleanup.policy", "compact")])
             .unwrap();
-        let producer = support::plain_producer(&cluster);
-        Self { cluster, producer }
-    }
-
-    fn send(&mut self, topic: &str, partition: i32, key: &str, value: Option<&[u8]>) {
-        let record = ProducerRecord {
-            topic: self.producer.topic(topic).unwrap(),
-            partition,
-            key: Some(key.as_bytes()),
-            value,
-            timestamp: Some(1_795_000_000_000),
-            headers: None,
-        };
-        while matches!(self.producer.send(&record).unwrap(), Sent::Full) {
-            self.producer.serve().unwrap();
+        let [cities, visits] = ["cities", "visits"].map(|topic| RawWriter::new(&cluster, topic));
+        Self {
+            cluster,
+            cities,
+            visits,
         }
     }
 
-    fn flush(&mut self) {
-        while matches!(self.producer.poll_flush().unwrap(), Step::Pending) {}
+    /// Sends a city without flushing.
+    fn send_city(&mut self, partition: i32, code: &str, name: Option<&[u8]>) {
+        self.cities
+            .send(partition, Some(code.as_bytes()), name, Some(TIMESTAMP));
     }
 
     /// Writes a city to the partition given by the last character of its code.
     fn city(&mut self, code: &str, name: Option<&str>) {
         let partition = i32::from(code.ends_with(['1', '3', '5', '7', '9']));
-        self.send("cities", partition, code, name.map(str::as_bytes));
-        self.flush();
+        self.send_city(partition, code, name.map(str::as_bytes));
+        self.cities.flush();
     }
 
     fn visit(&mut self, visitor: &str, city: &str) {
         let partition = i32::try_from(visitor.len()).unwrap() % PARTITIONS;
-        self.send("visits", partition, visitor, Some(city.as_bytes()));
-        self.flush();
+        let (key, value) = (Some(visitor.as_bytes()), Some(city.as_bytes()));
+        self.visits.send(partition, key, value, Some(TIMESTAMP));
+        self.visits.flush();
     }
 
     fn out(&self) -> BTreeMap<String, Vec<String>> {
@@ -158,13 +153,9 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
         for materialized in [Materialized::named("names"), Materialized::named("names").in_memory()] {
             let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
             for code in 0..3_000 {
-                world.send(
-                    "cities",
-                    code % 2,
-                    &format!("c{code}"),
-                    Some(format!("city {code}").as_bytes()),
-                );
+                world.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
             }
+            world.cities.flush();
             // These visitors cover every partition, and therefore both threads.
             for (visitor, city) in [("a", "c0"), ("bb", "c2999"), ("ccc", "c1500"), ("dddd", "nowhere")] {
                 world.visit(visitor, city);
@@ -355,8 +346,8 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
     // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
     for before in [true, false] {
         let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
-        world.send("cities", 1, "c1", Some(&7i64.to_be_bytes()));
-        world.flush();
+        world.send_city(1, "c1", Some(&7i64.to_be_bytes()));
+        world.cities.flush();
         if before {
             world.city("c3", Some("canary"));
         }

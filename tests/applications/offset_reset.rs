@@ -5,35 +5,24 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, TIMEOUT, close, running_app, visit};
+use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, site::now_ms, visit};
 use millstream::{
     KafkaStreams,
     cluster::{
         Admin, Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, GroupClient, Isolation, Producer,
-        ProducerConfig, ProducerRecord, Result as ClusterResult, Sent, StartOffset, Step, TopicPartition, Waker,
-        memory::MemoryCluster,
+        ProducerConfig, Result as ClusterResult, StartOffset, TopicPartition, Waker, memory::MemoryCluster,
     },
     dsl::prelude::*,
 };
 
 /// Writes a record of the given age to the only partition.
-fn send(producer: &mut dyn Producer, value: &str, age: Duration) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let record = ProducerRecord {
-        topic: producer.topic("clicks").unwrap(),
-        partition: 0,
-        key: None,
-        value: Some(value.as_bytes()),
-        timestamp: Some(i64::try_from((now - age).as_millis()).unwrap()),
-        headers: None,
-    };
-    while matches!(producer.send(&record).unwrap(), Sent::Full) {
-        producer.serve().unwrap();
-    }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+fn send(clicks: &mut RawWriter, value: &str, age: Duration) {
+    let timestamp = now_ms() - i64::try_from(age.as_millis()).unwrap();
+    clicks.send(0, None, Some(value.as_bytes()), Some(timestamp));
+    clicks.flush();
 }
 
 fn seen(cluster: &MemoryCluster) -> Vec<String> {
@@ -52,13 +41,13 @@ async fn until_seen(cluster: &MemoryCluster, expected: &[&str]) {
     }
 }
 
-fn cluster() -> (MemoryCluster, Box<dyn Producer>) {
+fn cluster() -> (MemoryCluster, RawWriter) {
     support::logging();
     let cluster = MemoryCluster::new();
     cluster.create_topic("clicks", 1, &[]).unwrap();
     cluster.create_topic("out", PARTITIONS, &[]).unwrap();
-    let producer = support::plain_producer(&cluster);
-    (cluster, producer)
+    let clicks = RawWriter::new(&cluster, "clicks");
+    (cluster, clicks)
 }
 
 async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
@@ -73,9 +62,9 @@ async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_by_duration_skips_older_records() {
-    let (cluster, mut producer) = cluster();
+    let (cluster, mut clicks) = cluster();
     for (value, age) in [("old", hours(2)), ("young", minutes(30)), ("late", hours(3))] {
-        send(&mut *producer, value, age);
+        send(&mut clicks, value, age);
     }
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
@@ -84,7 +73,7 @@ async fn reset_by_duration_skips_older_records() {
     close(app).await;
 
     // A committed offset takes precedence over the reset policy.
-    send(&mut *producer, "very late", hours(4));
+    send(&mut clicks, "very late", hours(4));
     let app = start(&cluster, dir.path()).await;
     until_seen(&cluster, &["young", "late", "very late"]).await;
     close(app).await;
@@ -92,11 +81,11 @@ async fn reset_by_duration_skips_older_records() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
-    let (cluster, mut producer) = cluster();
-    send(&mut *producer, "old", hours(2));
+    let (cluster, mut clicks) = cluster();
+    send(&mut clicks, "old", hours(2));
     let dir = tempfile::tempdir().unwrap();
     let app = start(&cluster, dir.path()).await;
-    send(&mut *producer, "new", Duration::ZERO);
+    send(&mut clicks, "new", Duration::ZERO);
     until_seen(&cluster, &["new"]).await;
     close(app).await;
 }
@@ -168,9 +157,9 @@ impl Consumer for MistakenConsumer {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spurious_out_of_range_error_does_not_reset_the_offset() {
-    let (cluster, mut producer) = cluster();
+    let (cluster, mut clicks) = cluster();
     for value in ["one", "two"] {
-        send(&mut *producer, value, Duration::ZERO);
+        send(&mut clicks, value, Duration::ZERO);
     }
     let dir = tempfile::tempdir().unwrap();
     let builder = StreamsBuilder::new();
@@ -182,7 +171,7 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
         .await
         .unwrap();
     until_seen(&cluster, &["one", "two"]).await;
-    send(&mut *producer, "three", Duration::ZERO);
+    send(&mut clicks, "three", Duration::ZERO);
     // A reset to the beginning would deliver these records again.
     until_seen(&cluster, &["one", "two", "three"]).await;
     assert!(refused.load(SeqCst));

@@ -5,25 +5,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{PARTITIONS, TIMEOUT, close, plain_producer, start_app, visit};
+use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, start_app, visit};
 use millstream::{
     KafkaStreams,
-    cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
 
 fn write(cluster: &MemoryCluster, topic: &str, key: &str, value: Option<&str>) {
-    let mut producer = plain_producer(cluster);
-    let record = ProducerRecord {
-        topic: producer.topic(topic).unwrap(),
-        partition: 0,
-        key: Some(key.as_bytes()),
-        value: value.map(str::as_bytes),
-        timestamp: None,
-        headers: None,
-    };
-    producer.send(&record).unwrap();
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    let mut writer = RawWriter::new(cluster, topic);
+    writer.send(0, Some(key.as_bytes()), value.map(str::as_bytes), None);
+    writer.flush();
 }
 
 fn name_of(name: Option<&String>) -> String {

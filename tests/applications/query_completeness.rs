@@ -1,16 +1,9 @@
 //! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
 
-use millstream::{
-    ErrorKind, GroupProtocol,
-    cluster::{ProducerRecord, Step},
-    prelude::*,
-    queries::Local,
-};
+use millstream::{ErrorKind, GroupProtocol, prelude::*, queries::Local};
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{
-    TIMEOUT, caught_up_app, close, cluster_with_heartbeat, plain_producer, run_app, start_app, until,
-};
+use crate::support::{RawWriter, TIMEOUT, caught_up_app, close, cluster_with_heartbeat, run_app, start_app, until};
 
 const PARTITIONS: i32 = 8;
 
@@ -20,20 +13,11 @@ fn key(n: i32) -> String {
 
 /// Writes the value 1 for each key to the given partition.
 fn write(cluster: &MemoryCluster, records: impl IntoIterator<Item = (String, i32)>) {
-    let mut producer = plain_producer(cluster);
-    let topic = producer.topic("in").unwrap();
+    let (mut writer, one) = (RawWriter::new(cluster, "in"), 1_i64.to_be_bytes());
     for (key, partition) in records {
-        let record = ProducerRecord {
-            topic,
-            partition,
-            key: Some(key.as_bytes()),
-            value: Some(&1_i64.to_be_bytes()),
-            timestamp: Some(1_000),
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        writer.send(partition, Some(key.as_bytes()), Some(&one), Some(1_000));
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    writer.flush();
 }
 
 /// A cluster whose input was not partitioned by murmur2.

@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::support::{PARTITIONS, plain_producer, records_in, start_app};
+use crate::support::{PARTITIONS, RawWriter, records_in, start_app};
 use millstream::{
     CloseOptions, Error, KafkaStreams, ProcessingGuarantee,
-    cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::prelude::*,
 };
 
@@ -45,20 +45,11 @@ async fn print_documents(by: RefusedBy, guarantee: ProcessingGuarantee, handlers
         .state_dir(dir.path());
     let app = start_app(starting, &cluster, builder.build().unwrap()).await;
     // Write only after start-up, because `start` returns no instance if it fails.
-    let mut producer = plain_producer(&cluster);
-    let topic = producer.topic("orders").unwrap();
+    let mut orders = RawWriter::new(&cluster, "orders");
     for pages in [b"1", b"2", b"9", b"1", b"2"] {
-        let record = ProducerRecord {
-            topic,
-            partition: 0,
-            key: None,
-            value: Some(pages),
-            timestamp: None,
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        orders.send(0, None, Some(pages), None);
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    orders.flush();
     let start = Instant::now();
     let written = || records_in(&cluster, "documents", Isolation::ReadCommitted);
     while written() < 4 && !app.state().is_final() && start.elapsed() < Duration::from_secs(10) {

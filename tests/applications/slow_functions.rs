@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PARTITIONS, plain_producer, records_in, start_app};
+use crate::support::{PARTITIONS, RawWriter, records_in, start_app};
 use millstream::{
     CloseOptions, KafkaStreams, ProcessingGuarantee,
-    cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::prelude::*,
 };
 
@@ -15,20 +15,11 @@ fn cluster(partitions: i32, records: usize) -> MemoryCluster {
     let cluster = MemoryCluster::new();
     cluster.create_topic("in", partitions, &[]).unwrap();
     cluster.create_topic("out", PARTITIONS, &[]).unwrap();
-    let mut producer = plain_producer(&cluster);
-    let topic = producer.topic("in").unwrap();
+    let mut writer = RawWriter::new(&cluster, "in");
     for n in 0..partitions * i32::try_from(records).unwrap() {
-        let record = ProducerRecord {
-            topic,
-            partition: n % partitions,
-            key: None,
-            value: Some(b"Main Street 1"),
-            timestamp: None,
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        writer.send(n % partitions, None, Some(b"Main Street 1"), None);
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    writer.flush();
     cluster
 }
 

@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
-use crate::support::{PARTITIONS, TIMEOUT, close, plain_producer, start_app, until, visit};
+use crate::support::{PARTITIONS, RawWriter, TIMEOUT, close, start_app, until, visit};
 use millstream::{
     Error, KafkaStreams, KafkaStreamsBuilder,
-    cluster::{Isolation, ProducerRecord, Step, memory::MemoryCluster},
+    cluster::{Isolation, memory::MemoryCluster},
     dsl::{engine::Topology, prelude::*},
 };
 
@@ -90,21 +90,12 @@ fn pages() -> MemoryCluster {
 }
 
 fn visit_each_page(cluster: &MemoryCluster) {
-    let mut producer = plain_producer(cluster);
-    let topic = producer.topic("visits").unwrap();
+    let mut writer = RawWriter::new(cluster, "visits");
     for number in 0..PAGES {
         let page = format!("page {number}");
-        let record = ProducerRecord {
-            topic,
-            partition: number % TASKS,
-            key: Some(page.as_bytes()),
-            value: Some(b"seen"),
-            timestamp: None,
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        writer.send(number % TASKS, Some(page.as_bytes()), Some(b"seen"), None);
     }
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    writer.flush();
 }
 
 fn on_disk(dir: &Path) -> usize {

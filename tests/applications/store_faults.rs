@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use millstream::{
     ErrorKind,
-    cluster::{Cluster, ErrorClass, ProducerRecord},
+    cluster::{ErrorClass, Isolation, ProducerRecord, TopicPartition},
     dsl::serde::SerdeError,
     prelude::*,
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{cluster_with, latest, plain_producer, set_topic_config, start_app};
+use crate::support::{cluster_with, latest, plain_producer, set_topic_config, start_app, visit_partition};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -55,26 +55,13 @@ fn set_limit(cluster: &MemoryCluster, suffix: &str, bytes: usize) {
 
 /// Returns the value of one header in each dead letter.
 fn dead_letter_headers(cluster: &MemoryCluster, name: &str) -> Vec<Option<String>> {
-    use millstream::cluster::{ConsumerConfig, Fetched, Isolation, StartOffset, TopicPartition, Waker};
-    struct Polling;
-    impl Waker for Polling {
-        fn wake(&self) {}
-    }
-    let config = ConsumerConfig {
-        client_id: "test".into(),
-        isolation: Isolation::ReadCommitted,
-    };
-    let mut consumer = cluster.consumer(&config, Arc::new(Polling)).unwrap();
-    let partition = TopicPartition::new("dead", 0);
-    consumer.assign(&partition, StartOffset::Earliest).unwrap();
     let (mut found, headers) = (Vec::new(), Headers::new());
-    while let Fetched::Records(records) = consumer.fetch(&partition, 1_000).unwrap() {
-        for index in 0..records.len() {
-            records.get(index).headers.read_into(&headers);
-            let value = headers.last(name).and_then(|header| header.value);
-            found.push(value.map(|value| String::from_utf8_lossy(&value).into_owned()));
-        }
-    }
+    let partition = TopicPartition::new("dead", 0);
+    visit_partition(cluster, &partition, Isolation::ReadCommitted, |record| {
+        record.headers.read_into(&headers);
+        let value = headers.last(name).and_then(|header| header.value);
+        found.push(value.map(|value| String::from_utf8_lossy(&value).into_owned()));
+    });
     found
 }
 

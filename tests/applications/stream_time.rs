@@ -1,22 +1,15 @@
 //! Time that moves without records: idle input, the end of a bounded run, and a rewind.
 
-use std::{
-    sync::Arc,
-    time::{Instant, SystemTime, UNIX_EPOCH},
-};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use millstream::{
-    ErrorKind,
-    cluster::{Cluster, GroupIdentity, ProducerConfig, ProducerRecord, Step},
-    prelude::*,
-};
+use millstream::{ErrorKind, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
     final_results::{
         FINALS, Finals, Input, app, cluster, forget_clocks, named, run, suppressed, topology, values, write,
     },
-    support::{NoWaker, TIMEOUT, caught_up_app, close, start_app},
+    support::{RawWriter, TIMEOUT, caught_up_app, close, start_app},
 };
 
 const MINUTE: i64 = 60_000;
@@ -68,33 +61,13 @@ async fn idle_input_closes_the_windows_that_are_older_than_the_delay() {
 async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [("ann", 1_000)]);
-    let config = ProducerConfig {
-        client_id: "slow".into(),
-        transactional_id: Some("slow".into()),
-        transaction_timeout: minutes(5),
-    };
-    let mut producer = cluster.producer(&config, Arc::new(NoWaker)).unwrap();
-    while matches!(producer.poll_init_transactions().unwrap(), Step::Pending) {}
-    producer.begin_transaction().unwrap();
-    let topic = producer.topic("in").unwrap();
-    let value = 1i64.to_be_bytes();
-    let record = ProducerRecord {
-        topic,
-        partition: 0,
-        key: Some(b"ann"),
-        value: Some(&value),
-        timestamp: Some(2_000),
-        headers: None,
-    };
-    producer.send(&record).unwrap();
-    while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
+    let mut slow = RawWriter::in_transaction(&cluster, "in", minutes(5));
+    slow.send(0, Some(b"ann"), Some(&1i64.to_be_bytes()), Some(2_000));
+    slow.flush();
 
     let running = caught_up_app(app(&dir), &cluster, idle(suppressed)).await;
     tokio::time::sleep(millis(500)).await;
-    while matches!(
-        producer.poll_commit(&[], &GroupIdentity::non_member("slow")).unwrap(),
-        Step::Pending
-    ) {}
+    slow.commit();
     until_sum(&cluster, 2).await;
     close(running).await;
 

@@ -1,42 +1,20 @@
 //! Aborted transactions, and the restoration of stores under at-least-once.
-use std::sync::Arc;
 
 use millstream::{
-    cluster::{Cluster, Isolation, ProducerConfig, ProducerRecord, Step, TopicPartition, Waker},
+    cluster::{Cluster, Isolation, TopicPartition},
     prelude::*,
 };
 use tempfile::tempdir;
 
-use crate::site::*;
-
-struct NoWaker;
-
-impl Waker for NoWaker {
-    fn wake(&self) {}
-}
+use crate::{site::*, support::RawWriter};
 
 #[tokio::test]
 async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_processed() {
     let (site, empty) = (Site::new(&["rates", "in", "out"], 1), tempdir().unwrap());
-    let config = ProducerConfig {
-        client_id: "test".into(),
-        transactional_id: Some("test".into()),
-        transaction_timeout: minutes(1),
-    };
-    let mut producer = site.cluster.producer(&config, Arc::new(NoWaker)).unwrap();
-    while let Step::Pending = producer.poll_init_transactions().unwrap() {}
-    producer.begin_transaction().unwrap();
-    let record = ProducerRecord {
-        topic: producer.topic("rates").unwrap(),
-        partition: 0,
-        key: Some(b"ann"),
-        value: Some(&7_i64.to_be_bytes()),
-        timestamp: Some(ago(HOUR)),
-        headers: None,
-    };
-    producer.send(&record).unwrap();
-    while let Step::Pending = producer.poll_flush().unwrap() {}
-    while let Step::Pending = producer.poll_abort().unwrap() {}
+    let mut aborted = RawWriter::in_transaction(&site.cluster, "rates", minutes(1));
+    aborted.send(0, Some(b"ann"), Some(&7_i64.to_be_bytes()), Some(ago(HOUR)));
+    aborted.flush();
+    aborted.abort();
     for dir in [site.dir.path(), empty.path()] {
         let builder = StreamsBuilder::with_config(TopologyConfig {
             optimizations: Optimizations::ALL,

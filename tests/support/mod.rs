@@ -10,6 +10,7 @@
 mod instances;
 pub mod log;
 pub mod old_broker;
+mod raw_writer;
 pub mod site;
 mod topics;
 
@@ -24,8 +25,8 @@ use std::{
 };
 
 use millstream::cluster::{
-    Cluster, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, StartOffset, Step,
-    TopicPartition, Waker, memory::MemoryCluster,
+    Cluster, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, StartOffset, TopicPartition, Waker,
+    memory::MemoryCluster,
 };
 use millstream::dsl::{
     engine::{RawRecord, Topology},
@@ -34,6 +35,7 @@ use millstream::dsl::{
 use millstream::{KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
 
 pub use instances::*;
+pub use raw_writer::*;
 pub use topics::*;
 
 /// Counts the words in each line. Processing fails for the word `poison`.
@@ -165,7 +167,7 @@ pub fn plain_producer(cluster: &dyn Cluster) -> Box<dyn Producer> {
 
 /// Writes lines, round robin over the partitions.
 pub struct Lines {
-    producer: Box<dyn Producer>,
+    writer: RawWriter,
     sent: i32,
     pub words: BTreeMap<String, i64>,
 }
@@ -173,25 +175,16 @@ pub struct Lines {
 impl Lines {
     pub fn new(cluster: &dyn Cluster) -> Self {
         Self {
-            producer: plain_producer(cluster),
+            writer: RawWriter::new(cluster, "lines"),
             sent: 0,
             words: BTreeMap::new(),
         }
     }
 
     pub fn send(&mut self, line: &str) {
-        let topic = self.producer.topic("lines").unwrap();
-        let record = ProducerRecord {
-            topic,
-            partition: self.sent % PARTITIONS,
-            key: None,
-            value: Some(line.as_bytes()),
-            timestamp: Some(1_795_000_000_000 + i64::from(self.sent)),
-            headers: None,
-        };
-        while matches!(self.producer.send(&record).unwrap(), Sent::Full) {
-            self.producer.serve().unwrap();
-        }
+        let (partition, timestamp) = (self.sent % PARTITIONS, 1_795_000_000_000 + i64::from(self.sent));
+        self.writer
+            .send(partition, None, Some(line.as_bytes()), Some(timestamp));
         self.sent += 1;
         for word in line.split(' ') {
             *self.words.entry(word.to_owned()).or_default() += 1;
@@ -210,7 +203,7 @@ impl Lines {
 
     /// Waits until all sent lines are in the topic.
     pub fn flush(&mut self) {
-        while matches!(self.producer.poll_flush().unwrap(), Step::Pending) {}
+        self.writer.flush();
     }
 }
 
@@ -223,24 +216,29 @@ pub fn visit(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: im
 
 /// Calls `f` with every visible record.
 pub fn visit_records(cluster: &dyn Cluster, topic: &str, isolation: Isolation, mut f: impl FnMut(RawRecord<'_>)) {
+    for partition in 0..PARTITIONS {
+        visit_partition(cluster, &TopicPartition::new(topic, partition), isolation, &mut f);
+    }
+}
+
+/// Calls `f` with every visible record of one partition.
+pub fn visit_partition(
+    cluster: &dyn Cluster,
+    partition: &TopicPartition,
+    isolation: Isolation,
+    mut f: impl FnMut(RawRecord<'_>),
+) {
     let config = ConsumerConfig {
         client_id: "check".into(),
         isolation,
     };
     let mut consumer = cluster.consumer(&config, Arc::new(NoWaker)).unwrap();
-    for partition in 0..PARTITIONS {
-        let partition = TopicPartition::new(topic, partition);
-        consumer.assign(&partition, StartOffset::Earliest).unwrap();
-        loop {
-            match consumer.fetch(&partition, 1000).unwrap() {
-                Fetched::Records(records) => {
-                    for i in 0..records.len() {
-                        f(records.get(i));
-                    }
-                }
-                Fetched::End { .. } => break,
-                Fetched::Nothing => {}
-            }
+    consumer.assign(partition, StartOffset::Earliest).unwrap();
+    loop {
+        match consumer.fetch(partition, 1000).unwrap() {
+            Fetched::Records(records) => (0..records.len()).for_each(|n| f(records.get(n))),
+            Fetched::End { .. } => return,
+            Fetched::Nothing => {}
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The load: several instances, interruptions, and inputs that do not fit their topic.
 
 use millstream::{
-    cluster::{Cluster, Isolation, ProducerRecord, TopicPartition},
+    cluster::{Cluster, Isolation, TopicPartition},
     partition_of,
     replay::{MemoryInput, RowOrder},
 };
 
 use super::{
-    support::{plain_producer, records_in, until},
+    support::{records_in, until},
     *,
 };
 
@@ -197,20 +197,12 @@ async fn deletion_while_history_is_processed_is_checked_too() {
 async fn another_partitioner_is_an_error_unless_the_rows_follow_it() {
     let site = Site::new();
     let shifted = |key: &str| (partition_of(key.as_bytes(), PARTITIONS) + 1) % PARTITIONS;
-    let mut producer = plain_producer(&site.cluster);
-    let topic = producer.topic("payments").unwrap();
+    let mut writer = RawWriter::new(&site.cluster, "payments");
     for (key, value, time) in site.payments(0..30) {
-        let record = ProducerRecord {
-            topic,
-            partition: shifted(&key),
-            key: Some(key.as_bytes()),
-            value: Some(&value.to_be_bytes()),
-            timestamp: Some(time),
-            headers: None,
-        };
-        producer.send(&record).unwrap();
+        let value = value.to_be_bytes();
+        writer.send(shifted(&key), Some(key.as_bytes()), Some(&value), Some(time));
     }
-    producer.poll_flush().unwrap();
+    writer.flush();
     let app = site.app("a").history("payments", rows(site.payments(-30..0)));
     let topology = counting(Some(site.cut_over));
     site.fails(

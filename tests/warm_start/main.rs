@@ -19,7 +19,7 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, Row},
 };
-use support::{PARTITIONS, TIMEOUT, caught_up_app, close, delete_topic, start_app, write_timed};
+use support::{PARTITIONS, RawWriter, TIMEOUT, caught_up_app, close, delete_topic, start_app, write_timed};
 
 const HISTORY: &str = "fraud-millstream-history-payments";
 const CARDS: i64 = 7;
