@@ -9,19 +9,10 @@ use std::{
 };
 
 use crate::support::{
-    self, Lines, TIMEOUT, assert_exactly_once, close, cluster, counted, running_app, start_app, word_count,
+    self, Lines, TIMEOUT, app, assert_error, assert_exactly_once, close, cluster, counted, running_app, start_app,
+    word_count,
 };
-use millstream::{
-    Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, cluster::memory::MemoryCluster,
-};
-
-fn app(dir: &Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("word-count")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .record_cache_bytes(0)
-        .state_dir(dir)
-}
+use millstream::{Error, ErrorKind, cluster::memory::MemoryCluster};
 
 async fn refused(dir: &Path) -> Error {
     let start = Instant::now();
@@ -31,10 +22,8 @@ async fn refused(dir: &Path) -> Error {
 }
 
 fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
-    assert_eq!(error.kind(), kind, "{error}");
-    let text = error.to_string();
     for part in parts {
-        assert!(text.contains(part), "no {part:?} in: {text}");
+        assert_error(error, kind, part);
     }
 }
 

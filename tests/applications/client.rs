@@ -10,27 +10,12 @@ use millstream::{
     cluster::{
         Cluster, GroupIdentity, Producer, ProducerConfig, ProducerRecord, StartOffset, Step, memory::MemoryCluster,
     },
-    dsl::engine::Topology,
     partition_of,
     prelude::*,
     testing::Simulator,
 };
 
-use crate::support::{NoWaker, caught_up_app, close, cluster_with, start_app};
-
-const TIMEOUT: Duration = Duration::from_secs(30);
-
-fn word_count() -> Topology {
-    let builder = StreamsBuilder::new();
-    builder
-        .stream::<Option<String>, String>("lines")
-        .flat_map_values(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>())
-        .group_by(|_, word| word.clone())
-        .count()
-        .to_stream()
-        .to("counts");
-    builder.build().unwrap()
-}
+use crate::support::{NoWaker, TIMEOUT, cached_word_count, caught_up_app, close, cluster_with, start_app};
 
 fn lines() -> impl Iterator<Item = (&'static str, &'static str)> {
     ["a b", "b", "b a"].into_iter().map(|line| ("poem", line))
@@ -123,16 +108,12 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     let folder = tempfile::tempdir().unwrap();
     // Under at-least-once, commits are 30 s apart unless a caller waits for one.
     let app = KafkaStreams::builder("word-count").state_dir(folder.path());
-    let app = start_app(app, &cluster, word_count()).await;
+    let app = start_app(app, &cluster, cached_word_count()).await;
     let start = Instant::now();
     app.until_caught_up(TIMEOUT).await.unwrap();
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
     assert_eq!(app.lag().await.unwrap(), 0);
-    let counts: BTreeMap<String, i64> = cluster
-        .read("counts", StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect();
+    let counts = BTreeMap::from_iter(cluster.read("counts", StringSerde, I64Serde).unwrap());
     assert_eq!(counts, BTreeMap::from([("a".to_owned(), 2), ("b".to_owned(), 3)]));
 
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
@@ -226,7 +207,7 @@ async fn catching_up_ignores_records_before_a_latest_reset() {
 fn simulator_accepts_old_timestamps() {
     let lines = (0..60).map(|n| ("poem".to_owned(), "a b".to_owned(), n * 1_000));
     let config = StreamsConfig::new("word-count").processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let simulator = Simulator::new(config, word_count())
+    let simulator = Simulator::new(config, cached_word_count())
         .topic("lines", 2)
         .topic("counts", 2)
         .timed_records("lines", StringSerde, StringSerde, lines);
@@ -248,7 +229,7 @@ fn simulator_accepts_old_timestamps() {
 fn failed_simulation_has_a_readable_message() {
     let lines = (0..200).map(|n| ("poem".to_owned(), format!("word {n}")));
     let config = StreamsConfig::new("word-count");
-    let failure = Simulator::new(config, word_count())
+    let failure = Simulator::new(config, cached_word_count())
         .topic("lines", 2)
         .topic("counts", 2)
         .records("lines", StringSerde, StringSerde, lines)

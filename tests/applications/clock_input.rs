@@ -1,5 +1,5 @@
 //! The clock of an ordered topology under bad input, and the warnings about what it cannot order.
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use millstream::{
     dsl::engine::mutants,
@@ -10,12 +10,14 @@ use millstream::{
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{FINALS, Input, app, cluster, named, run, topology, values, write},
-    support::start_app,
+    final_results::{FINALS, Input, cluster, named, run, topology, values, write},
+    shop::app,
+    support::{
+        site::{MINUTE, now_ms},
+        start_app,
+    },
     time_warnings::warnings,
 };
-
-const MINUTE: i64 = 60_000;
 
 fn ordered() -> EventTime {
     EventTime::ordered().max_delay(millis(100))
@@ -79,7 +81,7 @@ fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
 
 #[tokio::test]
 async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition() {
-    let past = (i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() / MINUTE - 30) * MINUTE;
+    let past = (now_ms() / MINUTE - 30) * MINUTE;
     for rekeys in [false, true] {
         let (cluster, dir) = (cluster(3), tempdir().unwrap());
         let topology = topology(|builder, input| {
@@ -105,7 +107,7 @@ async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition()
 #[tokio::test]
 async fn a_first_record_from_next_year_does_not_advance_the_clock() {
     let (cluster, dir) = (cluster(3), tempdir().unwrap());
-    let now = i64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() / MINUTE * MINUTE;
+    let now = now_ms() / MINUTE * MINUTE;
     let topology = topology(|builder, input| {
         builder.event_time(ordered());
         final_counts(&input).to("out");

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use millstream::prelude::*;
 
-use crate::shop::{HOUR, Shop, ago, topology};
-
-const SECOND: i64 = 1_000;
+use crate::{
+    shop::{HOUR, Shop, ago, topology},
+    support::site::SECOND,
+};
 
 /// Cards expire after an hour, and are joined with their owners. Each expiry must delete the joined row.
 #[tokio::test]

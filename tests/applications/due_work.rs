@@ -12,9 +12,12 @@ use std::{
 
 use millstream::{partition_of, prelude::*};
 
-use crate::support::{close, cluster_with, start_app, write_timed};
+use crate::support::{
+    close, cluster_with,
+    site::{MINUTE, now_ms},
+    start_app, write_timed,
+};
 
-const MINUTE: i64 = 60_000;
 /// Midnight of a day in 2023.
 const START: i64 = 19_675 * 1440 * MINUTE;
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -184,7 +187,7 @@ async fn control_a_row_does_not_expire_early_on_live_input() {
     let (cluster, state) = (cluster(1), tempfile::tempdir().unwrap());
     let topology = online(EventTime::ordered().close_when_idle(minutes(1)), Duration::ZERO);
     let app = start_app(settings(&state), &cluster, topology).await;
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - START;
+    let now = now_ms() - START;
     write(&cluster, vec![("in", key(0, 0), 1, now)]);
     for n in 1..=3 {
         tokio::time::sleep(seconds(1)).await;

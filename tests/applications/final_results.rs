@@ -10,20 +10,17 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use millstream::{UncaughtAction, prelude::*};
-use tempfile::{TempDir, tempdir};
+use tempfile::tempdir;
 
-use crate::support::{TIMEOUT, cluster_with_heartbeat, commit_offsets, run_app, start_app, write_timed};
+use crate::{
+    shop::app,
+    support::{TIMEOUT, cluster_with_heartbeat, commit_offsets, run_app, start_app, write_timed},
+};
 
 pub(crate) type Input = KStream<String, i64>;
 
 pub(crate) fn cluster(partitions: i32) -> MemoryCluster {
     cluster_with_heartbeat(100, &["in", "other", "out", "late"], partitions)
-}
-
-pub(crate) fn app(dir: &TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("shop")
-        .state_dir(dir.path())
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
 }
 
 pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology {

@@ -10,7 +10,9 @@ use std::{
 use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, start_app, visit};
 use futures::StreamExt as _;
 use millstream::{
-    CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State,
+    CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
+    ProcessingGuarantee::{self, AtLeastOnce, ExactlyOnce},
+    State,
     cluster::{Cluster, Isolation, TopicPartition, memory::MemoryCluster},
     dsl::{
         engine::{Handlers, LogAndContinue, Topology},
@@ -18,7 +20,7 @@ use millstream::{
     },
 };
 
-const BOTH: [ProcessingGuarantee; 2] = [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce];
+const BOTH: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
 const TIMESTAMP: i64 = 1_795_000_000_000;
 
 /// Visits, as (visitor, city), joined with the names of cities.
@@ -34,6 +36,10 @@ fn visits(materialized: Materialized<String, String>) -> Topology {
         )
         .to("out");
     builder.build().unwrap()
+}
+
+fn names() -> Materialized<String, String> {
+    Materialized::named("names")
 }
 
 /// A topology that fails on every visit.
@@ -139,18 +145,14 @@ impl World {
 
 /// Waits for the application to fail and returns its error.
 async fn ended(app: &KafkaStreams) -> Error {
-    let start = Instant::now();
-    while !app.state().is_final() {
-        assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    support::ended(app).await;
     app.error().unwrap()
 }
 
 #[tokio::test]
 async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates() {
     for guarantee in BOTH {
-        for materialized in [Materialized::named("names"), Materialized::named("names").in_memory()] {
+        for materialized in [names(), names().in_memory()] {
             let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
             for code in 0..3_000 {
                 world.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
@@ -187,28 +189,20 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
-    for (materialized, again) in [
-        (Materialized::<String, String>::named("names"), 1),
-        (Materialized::named("names").in_memory(), 101),
-    ] {
-        let make = || match again {
-            1 => Materialized::named("names"),
-            _ => Materialized::named("names").in_memory(),
-        };
-        drop(materialized);
+    for (materialized, again) in [(names as fn() -> _, 1), (|| names().in_memory(), 101)] {
         let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
         for code in 0..100 {
             world.city(&format!("c{code}"), Some("old"));
         }
-        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
-        let first = start_app(starting, &world.cluster, visits(make())).await;
+        let starting = app(ExactlyOnce, dir.path());
+        let first = start_app(starting, &world.cluster, visits(materialized())).await;
         world.sees("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
         world.city("c7", Some("new"));
-        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
-        let second = start_app(starting, &world.cluster, visits(make())).await;
+        let starting = app(ExactlyOnce, dir.path());
+        let second = start_app(starting, &world.cluster, visits(materialized())).await;
         let before = world.out()["a"].len();
         world.visit("a", "c7");
         world.visit("a", "c8");
@@ -224,10 +218,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
     for code in ["c1", "c2", "c4"] {
         world.city(code, Some("old"));
     }
-    let start = || {
-        app(ProcessingGuarantee::AtLeastOnce, dir.path())
-            .start_on(world.cluster.clone(), visits(Materialized::named("names")))
-    };
+    let start = || app(AtLeastOnce, dir.path()).start_on(world.cluster.clone(), visits(names()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     // Delete records beyond the checkpointed offset.
     world.city("c6", Some("gone"));
@@ -235,8 +226,8 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
     let partition = TopicPartition::new("cities", 0);
     let mut admin = world.cluster.admin("test").unwrap();
     admin.delete_records(&[(partition, 3)], TIMEOUT).unwrap();
-    let starting = app(ProcessingGuarantee::AtLeastOnce, dir.path());
-    let again = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
+    let starting = app(AtLeastOnce, dir.path());
+    let again = start_app(starting, &world.cluster, visits(names())).await;
     for (visitor, city, name) in [
         ("a", "c8", "new"),
         ("b", "c1", "old"),
@@ -254,12 +245,12 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
 async fn corrupt_directory_is_rebuilt() {
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
-    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
-    let started = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
+    let starting = app(ExactlyOnce, dir.path());
+    let started = start_app(starting, &world.cluster, visits(names())).await;
     close(started).await;
     std::fs::write(dir.path().join("visits/global/CURRENT"), "garbage").unwrap();
-    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
-    let app = start_app(starting, &world.cluster, visits(Materialized::named("names"))).await;
+    let starting = app(ExactlyOnce, dir.path());
+    let app = start_app(starting, &world.cluster, visits(names())).await;
     world.visit("a", "c1");
     assert_eq!(world.seen("a", 1).await, ["Rome"]);
     assert_eq!(app.metrics().records_restored, 1);
@@ -289,10 +280,7 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
     let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let cluster = world.cluster.clone();
-    let start = || {
-        app(ProcessingGuarantee::ExactlyOnce, dir.path())
-            .start_on(cluster.clone(), visits(Materialized::named("names")))
-    };
+    let start = || app(ExactlyOnce, dir.path()).start_on(cluster.clone(), visits(names()));
     start().await.unwrap().close(CloseOptions::default()).await.unwrap();
     let broken = start().await.unwrap();
     assert!(corrupt_tables(&dir.path().join("visits/global")) > 0);
@@ -322,7 +310,7 @@ async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
     for _ in 0..20 {
-        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+        let starting = app(ExactlyOnce, dir.path());
         let app = start_app(starting, &world.cluster, failing()).await;
         let last = app.state_changes().collect::<Vec<_>>().await;
         assert_eq!(last.last(), Some(&State::Error));
@@ -351,7 +339,7 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
         if before {
             world.city("c3", Some("canary"));
         }
-        let started = app(ProcessingGuarantee::ExactlyOnce, dir.path())
+        let started = app(ExactlyOnce, dir.path())
             .start_on(world.cluster.clone(), counted())
             .await;
         let error = match started {
@@ -381,7 +369,7 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
             deserialization: Arc::new(LogAndContinue),
             ..Handlers::default()
         };
-        let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path()).handlers(skipping);
+        let starting = app(ExactlyOnce, dir.path()).handlers(skipping);
         let app = start_app(starting, &world.cluster, counted()).await;
         world.visit("a", "c1");
         assert_eq!(world.seen("a", 1).await, ["7"]);
@@ -395,9 +383,9 @@ async fn missing_global_topic_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let cluster = MemoryCluster::new();
     cluster.create_topic("visits", 1, &[]).unwrap();
-    let error = app(ProcessingGuarantee::AtLeastOnce, dir.path())
+    let error = app(AtLeastOnce, dir.path())
         .missing_topic_timeout(Duration::from_millis(200))
-        .start_on(cluster, visits(Materialized::named("names")))
+        .start_on(cluster, visits(names()))
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::MissingSourceTopic);
@@ -471,7 +459,7 @@ async fn global_store_is_writable_only_by_its_own_processor() {
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
         world.city(code, Some(name));
     }
-    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let starting = app(ExactlyOnce, dir.path());
     let app = start_app(starting, &world.cluster, atlas()).await;
     world.visit("a", "all");
     assert_eq!(world.seen("a", 1).await, ["Roma aeterna Paris"]);
@@ -488,7 +476,7 @@ async fn a_topology_of_global_tables_alone_runs_and_stops() {
     world.city("c1", Some("Rome"));
     let builder = StreamsBuilder::new();
     builder.global_table::<String, String>("cities");
-    let starting = app(ProcessingGuarantee::ExactlyOnce, dir.path());
+    let starting = app(ExactlyOnce, dir.path());
     let app = running_app(starting, &world.cluster, builder.build().unwrap()).await;
     assert_eq!(app.metrics().records_restored, 1);
     close(app).await;

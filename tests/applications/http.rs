@@ -17,7 +17,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::support::{close, start_app};
+use crate::support::{close, start_app, until};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -36,6 +36,13 @@ pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
     let response = request(port, path, headers).await;
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+/// Serves the HTTP interface of an instance, and waits until the port is open.
+pub(crate) async fn serve(app: &KafkaStreams, port: u16) {
+    tokio::spawn(HttpService::new(app.handle()).serve(port));
+    let is_open = || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
+    until("the port is open", is_open).await;
 }
 
 pub(crate) fn free_port() -> u16 {

@@ -1,10 +1,6 @@
 //! Two versions of an application in one group: compatible versions share the tasks, others never process a record twice.
 
-use std::{
-    collections::BTreeMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use millstream::{
     ErrorKind,
@@ -16,7 +12,7 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT, close, start_app};
+use crate::support::{self, TIMEOUT, close, start_app, until};
 
 const KEYS: usize = 16;
 
@@ -95,7 +91,7 @@ impl Shop {
 
     async fn start_earlier_release(&self, dir: usize, version: Version) -> KafkaStreams {
         let cluster = EarlierRelease(self.cluster.clone());
-        start_app(self.app(dir), &cluster, topology(version)).await
+        self.app(dir).start_on(cluster, topology(version)).await.unwrap()
     }
 
     /// Writes one more record for each key, and checks that every record so far was counted exactly once.
@@ -118,11 +114,8 @@ impl Shop {
 }
 
 async fn until_it_has_a_task_or_fails(app: &KafkaStreams) {
-    let start = Instant::now();
-    while app.metrics().tasks_restored == 0 && app.error().is_none() {
-        assert!(start.elapsed() < TIMEOUT, "no task and no error");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let is_settled = || app.metrics().tasks_restored > 0 || app.error().is_some();
+    until("it has a task or an error", is_settled).await;
 }
 
 async fn assert_rejected(started: millstream::Result<KafkaStreams>, version: Version) {

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    time::{Instant, SystemTime, UNIX_EPOCH},
+    time::Instant,
 };
 
 use millstream::{
@@ -13,7 +13,9 @@ use millstream::{
     testing::{Faults, Run, Simulator},
 };
 
-use crate::support::{self, TIMEOUT, caught_up_app, close, plain_producer, run_app, start_app, visit_records};
+use crate::support::{
+    self, TIMEOUT, caught_up_app, close, plain_producer, run_app, site::now_ms, start_app, visit_records,
+};
 
 /// Before the simulator's clock begins, and a whole minute.
 const START_MS: i64 = 1_699_990_020_000;
@@ -244,10 +246,6 @@ fn app(directory: &Path) -> KafkaStreamsBuilder {
     support::app(directory).stream_threads(2)
 }
 
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
-}
-
 async fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -286,7 +284,7 @@ async fn held_records_are_lag_name_their_writer_and_survive_a_restart() {
     assert!(received(&cluster).is_empty());
     close(first).await;
 
-    let second = caught_up_app(app(directory.path()), &cluster, build(strict(), funnel)).await;
+    let _second = caught_up_app(app(directory.path()), &cluster, build(strict(), funnel)).await;
     assert_eq!(received(&cluster), Vec::from_iter(START_MS..START_MS + 3_000));
 }
 

@@ -1,9 +1,14 @@
 //! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
 
 use millstream::{ErrorKind, GroupProtocol, prelude::*, queries::Local};
-use tempfile::{TempDir, tempdir};
+use tempfile::tempdir;
 
-use crate::support::{RawWriter, TIMEOUT, caught_up_app, close, cluster_with_heartbeat, run_app, start_app, until};
+use crate::{
+    shop::app,
+    support::{
+        RawWriter, TIMEOUT, caught_up_app, close, cluster_with_heartbeat, optimized_builder, run_app, start_app, until,
+    },
+};
 
 const PARTITIONS: i32 = 8;
 
@@ -25,12 +30,6 @@ fn cluster(partitions: i32, keys: i32) -> MemoryCluster {
     let cluster = cluster_with_heartbeat(100, &["in"], partitions);
     write(&cluster, (0..keys).map(|n| (key(n), n % partitions)));
     cluster
-}
-
-fn app(dir: &TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("shop")
-        .state_dir(dir.path())
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
 }
 
 fn counting() -> Topology {
@@ -214,10 +213,7 @@ async fn several_instances_find_a_key_whichever_partitioner_wrote_it() {
 
 #[tokio::test]
 async fn a_standby_replica_of_an_optimized_source_table_serves_queries() {
-    let builder = StreamsBuilder::with_config(TopologyConfig {
-        optimizations: Optimizations::ALL,
-        ..TopologyConfig::default()
-    });
+    let builder = optimized_builder();
     let _ = builder.table_with::<String, i64>("in", Materialized::named("rows"));
     let topology = builder.build().unwrap();
     let (cluster, first, second) = (cluster(1, 40), tempdir().unwrap(), tempdir().unwrap());

@@ -22,7 +22,7 @@ use millstream::{
 };
 
 use crate::{
-    http::{free_port, get, request},
+    http::{free_port, get, request, serve},
     support::{self, TIMEOUT, close, start_app, until},
 };
 
@@ -95,11 +95,7 @@ impl Node {
     }
 
     async fn serve(&self) {
-        tokio::spawn(HttpService::new(self.app.handle()).serve(self.port));
-        until("it listens", || {
-            std::net::TcpStream::connect(("127.0.0.1", self.port)).is_ok()
-        })
-        .await;
+        serve(&self.app, self.port).await;
     }
 
     fn read(&self, bound: Duration) -> Result<(Option<i64>, Freshness), ErrorKind> {

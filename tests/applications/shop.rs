@@ -1,22 +1,25 @@
 //! A cluster and a state directory for successive runs of one application. Keys are strings and values are numbers.
 
-use std::time::UNIX_EPOCH;
-
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{TIMEOUT, cluster_with, write_timed};
+use crate::support::{
+    TIMEOUT, cluster_with,
+    site::{HOUR, now_ms},
+    write_timed,
+};
 
-pub(crate) const HOUR: i64 = 3_600_000;
+pub(crate) use crate::support::site::{HOUR, topology};
 
 pub(crate) fn ago(ms: i64) -> i64 {
-    UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - ms
+    now_ms() - ms
 }
 
-pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
-    define(&builder);
-    builder.build().unwrap()
+/// Returns a builder for the exactly-once application `shop`.
+pub(crate) fn app(dir: &TempDir) -> KafkaStreamsBuilder {
+    KafkaStreams::builder("shop")
+        .state_dir(dir.path())
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
 }
 
 pub(crate) struct Shop {

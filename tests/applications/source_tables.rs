@@ -8,8 +8,8 @@ use millstream::{
 use tempfile::{TempDir, tempdir};
 
 use crate::support::{
-    self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, latest, set_topic_config, start_app, until,
-    write_timed,
+    self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, latest, optimized_builder, set_topic_config,
+    start_app, until, write_timed,
 };
 
 const KEYS: i64 = 40;
@@ -311,10 +311,7 @@ fn with_future_prices(cluster: &MemoryCluster) -> Consumed<String, i64> {
 #[tokio::test]
 async fn a_table_does_not_restore_records_from_the_future() {
     let cluster = cluster();
-    let builder = StreamsBuilder::with_config(TopologyConfig {
-        optimizations: Optimizations::ALL,
-        ..TopologyConfig::default()
-    });
+    let builder = optimized_builder();
     let prices = builder.table_with::<String, i64>(with_future_prices(&cluster), "prices");
     builder
         .stream::<String, i64>("asks")
@@ -380,10 +377,7 @@ mod extended {
     /// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
     #[test]
     fn a_source_table_with_standbys_survives_simulated_faults() {
-        let builder = StreamsBuilder::with_config(TopologyConfig {
-            optimizations: Optimizations::ALL,
-            ..TopologyConfig::default()
-        });
+        let builder = optimized_builder();
         let times =
             TimestampExtractor::<String, i64>::custom(|record| if *record.value < 0 { -1 } else { record.timestamp });
         let table = builder.table_with::<String, i64>(Consumed::topic("prices").timestamps(times), "prices");

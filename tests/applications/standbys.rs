@@ -11,7 +11,7 @@ use crate::support::{
     word_count,
 };
 use millstream::{
-    CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
+    CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
         Isolation,
         memory::{MemoryCluster, MemoryClusterConfig, SystemClock},
@@ -36,12 +36,7 @@ fn cluster(protocol: GroupProtocol) -> MemoryCluster {
 }
 
 fn app(dir: &Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("word-count")
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .record_cache_bytes(0)
-        .state_dir(dir)
-        .standby_replicas(1)
+    support::app(dir).standby_replicas(1)
 }
 
 fn send(lines: &mut Lines, words: i32) {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{cluster, old_broker, word_count};
+use crate::support::{assert_error, cluster, old_broker, word_count};
 use millstream::{
     Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, cluster::memory::MemoryCluster,
     dsl::prelude::*,
@@ -16,10 +16,8 @@ fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
 }
 
 fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
-    assert_eq!(error.kind(), kind, "{error}");
-    let text = error.to_string();
     for part in parts.iter().chain(&["what to do: "]) {
-        assert!(text.contains(part), "no {part:?} in: {text}");
+        assert_error(error, kind, part);
     }
 }
 

@@ -1,27 +1,19 @@
 //! Time that moves without records: idle input, the end of a bounded run, and a rewind.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use millstream::{ErrorKind, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{
-        FINALS, Finals, Input, app, cluster, forget_clocks, named, run, suppressed, topology, values, write,
+    final_results::{FINALS, Finals, Input, cluster, forget_clocks, named, run, suppressed, topology, values, write},
+    shop::app,
+    support::{
+        RawWriter, TIMEOUT, caught_up_app, close,
+        site::{MINUTE, now_ms},
+        start_app,
     },
-    support::{RawWriter, TIMEOUT, caught_up_app, close, start_app},
 };
-
-const MINUTE: i64 = 60_000;
-
-fn now_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap()
-        .as_millis()
-        .try_into()
-        .unwrap()
-}
 
 async fn until_sum(cluster: &MemoryCluster, sum: i64) {
     let start = Instant::now();

@@ -5,8 +5,13 @@ use millstream::{dsl::serde::SerdeError, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{Input, app, cluster, run, topology, values, write},
-    support::{TIMEOUT, caught_up_app, close, start_app, until, write_timed},
+    final_results::{Input, cluster, run, topology, values, write},
+    shop::app,
+    support::{
+        TIMEOUT, caught_up_app, close, optimized_builder,
+        site::{HOUR, MINUTE, unconfirmed},
+        start_app, until, write_timed,
+    },
 };
 
 /// A key's first record sets a timer and its second cancels it. The timer emits its timestamp.
@@ -73,24 +78,6 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
         assert!(metrics.forced_commits > 1 || !cfg!(debug_assertions), "{metrics:?}");
     }
 }
-
-/// An amount opens a payment and zero confirms it. Emits the amounts that are unconfirmed after 15 minutes.
-fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
-    payments.process_keyed("unconfirmed", |open: &mut i64, event, out| match event {
-        KeyedEvent::Record(0) => {
-            *open = 0;
-            out.cancel_timer("timeout");
-        }
-        KeyedEvent::Record(amount) => {
-            *open += amount;
-            out.timer_in("timeout", minutes(15));
-        }
-        KeyedEvent::Timer(_) => out.emit(std::mem::take(open)),
-    })
-}
-
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
 
 /// The next version adds timers on a new topic with history, and joins their output with a table that it has already.
 /// Every payment was confirmed within a minute.
@@ -293,10 +280,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
 async fn a_table_that_was_restored_from_its_source_gets_a_changelog_with_its_ttl() {
     let (cluster, dirs) = (cluster(1), [(); 3].map(|()| tempdir().unwrap()));
     let version = |rows: Materialized<String, i64>| {
-        let builder = StreamsBuilder::with_config(TopologyConfig {
-            optimizations: Optimizations::ALL,
-            ..TopologyConfig::default()
-        });
+        let builder = optimized_builder();
         builder
             .table_with("in", rows)
             .to_stream()

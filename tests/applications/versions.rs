@@ -11,6 +11,7 @@ use std::{
 
 use crate::support::{
     self, Lines, TIMEOUT, app, assert_exactly_once, close, cluster, commit_offsets, counted, running_app, start_app,
+    until,
 };
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, TopologyChanges,
@@ -80,19 +81,18 @@ fn named(more: More) -> Topology {
 }
 
 /// Runs a version until all lines are counted, then stops it.
-async fn run(
-    cluster: impl Cluster + Clone + 'static,
-    dir: &Path,
-    topology: Topology,
-    lines: &mut Lines,
-) -> Result<(), Error> {
+async fn try_run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mut Lines) -> Result<(), Error> {
     let app = app(dir).start_on(cluster.clone(), topology).await?;
     for word in ["oak", "elm", "oak", "fir", "oak"] {
         lines.send(word);
     }
     lines.flush();
-    counted(&cluster, &lines.words).await;
+    counted(cluster, &lines.words).await;
     app.close(CloseOptions::default()).await
+}
+
+async fn run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mut Lines) {
+    try_run(cluster, dir, topology, lines).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -100,7 +100,7 @@ async fn named_operators_keep_their_state_when_others_are_added() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
     for more in [More::Nothing, More::Filter, More::Store, More::Nothing, More::Count] {
-        run(cluster.clone(), dir.path(), named(more), &mut lines).await.unwrap();
+        run(&cluster, dir.path(), named(more), &mut lines).await;
     }
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     assert!(cluster.committed_offsets("word-count-topology-change").is_empty());
@@ -110,10 +110,8 @@ async fn named_operators_keep_their_state_when_others_are_added() {
 async fn version_that_would_lose_state_is_rejected_and_names_it() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(cluster.clone(), dir.path(), unnamed(false), &mut lines)
-        .await
-        .unwrap();
-    let error = run(cluster.clone(), dir.path(), unnamed(true), &mut lines)
+    run(&cluster, dir.path(), unnamed(false), &mut lines).await;
+    let error = try_run(&cluster, dir.path(), unnamed(true), &mut lines)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
@@ -124,9 +122,7 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
         "{text}"
     );
     // The previous version is unaffected, and the new one starts if the loss is accepted.
-    run(cluster.clone(), dir.path(), unnamed(false), &mut lines)
-        .await
-        .unwrap();
+    run(&cluster, dir.path(), unnamed(false), &mut lines).await;
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     let accepting = app(dir.path()).topology_changes(TopologyChanges::Always);
     let accepting = running_app(accepting, &cluster, unnamed(true)).await;
@@ -248,9 +244,7 @@ impl Cluster for Leaving {
 async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
-        .await
-        .unwrap();
+    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
     let mut interrupted = 0;
     for requests in 0.. {
         let more = [More::Store, More::Nothing][requests as usize % 2];
@@ -263,7 +257,7 @@ async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
             Ok(app) => app.close(CloseOptions::default()).await.is_ok(),
             Err(_) => false,
         };
-        run(cluster.clone(), dir.path(), named(more), &mut lines).await.unwrap();
+        run(&cluster, dir.path(), named(more), &mut lines).await;
         if got_through {
             break;
         }
@@ -278,12 +272,10 @@ async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
 async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
-        .await
-        .unwrap();
+    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
     let offsets = cluster.committed_offsets("word-count");
     cluster.delete_group("word-count").unwrap();
-    let error = run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
+    let error = try_run(&cluster, dir.path(), named(More::Nothing), &mut lines)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OffsetsLost);
@@ -291,9 +283,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
 
     // First remedy: restore the group's offsets.
     commit_offsets(&cluster, "word-count", &offsets);
-    run(cluster.clone(), dir.path(), named(More::Nothing), &mut lines)
-        .await
-        .unwrap();
+    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
 
     // Second remedy: delete the application's internal topics and state, and count everything again.
@@ -306,16 +296,9 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     admin.delete_topics(&internal.collect::<Vec<_>>(), TIMEOUT).unwrap();
     app(dir.path()).clean_up().unwrap();
     let app = start_app(app(dir.path()), &cluster, named(More::Nothing)).await;
-    let start = std::time::Instant::now();
-    while support::committed(&cluster, "counts")["oak"]
-        .iter()
-        .filter(|n| **n == 1)
-        .count()
-        < 2
-    {
-        assert!(start.elapsed() < TIMEOUT);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let counts = || support::committed(&cluster, "counts");
+    let has_restarted = || counts()["oak"].iter().filter(|n| **n == 1).count() >= 2;
+    until("counting starts again", has_restarted).await;
     close(app).await;
 }
 
@@ -332,11 +315,8 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     let running = start_app(app(), &cluster, topology.clone()).await;
     let mut lines = Lines::new(&cluster);
     lines.send_many(30);
-    let start = std::time::Instant::now();
-    while support::records_in(&cluster, "word-count-counts-changelog", Isolation::ReadUncommitted) == 0 {
-        assert!(start.elapsed() < TIMEOUT);
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let logged = || support::records_in(&cluster, "word-count-counts-changelog", Isolation::ReadUncommitted);
+    until("a count is logged", || logged() > 0).await;
     lines.send("flaky");
     lines.flush();
     support::ended(&running).await;

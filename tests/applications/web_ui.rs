@@ -3,13 +3,13 @@
 
 use std::{collections::BTreeSet, net::TcpListener, sync::Arc, time::Instant};
 
-use millstream::{http::HttpService, prelude::*};
+use millstream::prelude::*;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    http::{free_port, get},
-    support::{TIMEOUT, cluster_with_heartbeat, until},
+    http::{free_port, get, serve},
+    support::{TIMEOUT, cluster_with_heartbeat},
 };
 
 const AUTHORIZED: &str = "Authorization: Bearer right\r\n";
@@ -34,14 +34,6 @@ async fn start(cluster: &MemoryCluster, port: u16, token: &str) -> (KafkaStreams
         });
     let topology = builder.build().unwrap();
     (app.start_on(cluster.clone(), topology).await.unwrap(), dir)
-}
-
-async fn serve(app: &KafkaStreams, port: u16) {
-    tokio::spawn(HttpService::new(app.handle()).serve(port));
-    until("the port is open", || {
-        std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
-    })
-    .await;
 }
 
 async fn overview_when(port: u16, done: impl Fn(&Value) -> bool) -> Value {

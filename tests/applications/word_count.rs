@@ -7,16 +7,15 @@ use std::{
 };
 
 use crate::support::{
-    Lines, TIMEOUT, assert_exactly_once, cached_word_count, close, cluster, counted, running_app, start_app, word_count,
+    self, Lines, TIMEOUT, assert_exactly_once, cached_word_count, close, cluster, counted, running_app, start_app,
+    word_count,
 };
 use millstream::{CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, State};
 
-fn app(guarantee: ProcessingGuarantee, dir: &std::path::Path) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("word-count")
+fn app(guarantee: ProcessingGuarantee, dir: &Path) -> KafkaStreamsBuilder {
+    support::app(dir)
         .processing_guarantee(guarantee)
         .commit_interval(Duration::from_millis(50))
-        .record_cache_bytes(0)
-        .state_dir(dir)
 }
 
 async fn two_instances(guarantee: ProcessingGuarantee, protocol: GroupProtocol) {

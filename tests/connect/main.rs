@@ -25,7 +25,7 @@ use millstream::{
     connect::*,
     prelude::*,
 };
-use support::{PARTITIONS, TIMEOUT, close, cluster_with_heartbeat, drain, run_app, start_app, until};
+use support::{PARTITIONS, TIMEOUT, assert_error, close, cluster_with_heartbeat, drain, run_app, start_app, until};
 
 fn up_to(end: usize) -> Vec<usize> {
     (0..end).collect()
@@ -125,11 +125,6 @@ impl Site {
         let number = |seen: Seen| String::from_utf8(seen.value.unwrap()).unwrap().parse().unwrap();
         sorted(self.records(topic).into_iter().map(number))
     }
-}
-
-#[track_caller]
-fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
-    assert!(error.kind() == kind && error.to_string().contains(text), "{error:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

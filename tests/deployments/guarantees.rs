@@ -6,7 +6,10 @@ use millstream::{
 };
 use tempfile::tempdir;
 
-use crate::{site::*, support::RawWriter};
+use crate::{
+    site::*,
+    support::{RawWriter, optimized_builder},
+};
 
 #[tokio::test]
 async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_processed() {
@@ -16,10 +19,7 @@ async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_process
     aborted.flush();
     aborted.abort();
     for dir in [site.dir.path(), empty.path()] {
-        let builder = StreamsBuilder::with_config(TopologyConfig {
-            optimizations: Optimizations::ALL,
-            ..TopologyConfig::default()
-        });
+        let builder = optimized_builder();
         let rates = builder.table_with::<String, i64>("rates", "rates");
         let input = builder.stream::<String, i64>("in");
         input.left_join(&rates, |_, rate| rate.copied().unwrap_or(0)).to("out");

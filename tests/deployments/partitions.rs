@@ -10,8 +10,8 @@ fn by_value(_: &str, _: &String, value: &i64, count: i32) -> Option<Vec<i32>> {
 }
 
 /// Writes one record for each of 40 keys to `in`, with the default partitioner or another.
-async fn produce(site: &Site, is_default: bool) {
-    let records = (0..40).map(|n| (format!("user {n}"), n, ago(HOUR)));
+async fn produce(site: &Site, is_default: bool, time: i64) {
+    let records = (0..40).map(|n| (format!("user {n}"), n, time));
     if is_default {
         return site.write("in", records);
     }
@@ -57,11 +57,11 @@ async fn state_follows_added_partitions_with_the_previous_count_and_partitioner(
             let site = Site::new(&["raw", "in", "out"], 2);
             let pinned = |count| Repartitioned::named("pinned").partitions(count);
             let behind = |topic| topology(|builder| counter(&builder.stream("in").repartition_with(topic)));
-            produce(&site, is_default).await;
+            produce(&site, is_default, ago(HOUR)).await;
             site.run_in(protocol, topology(|builder| counter(&builder.stream("in"))))
                 .await;
             site.cluster.add_partitions("in", 4).unwrap();
-            produce(&site, is_default).await;
+            produce(&site, is_default, ago(HOUR)).await;
             let parts = ["would lose their state", "Repartitioned::partitioner"];
             if is_default {
                 site.rejects(protocol, behind(pinned(4)), &parts).await;
@@ -103,18 +103,7 @@ async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
     let (site, t) = (Site::new(&["raw", "in", "out"], 2), ago(HOUR));
-    let produce = async |time| {
-        site.write("raw", (0..40).map(|n| (format!("user {n}"), n, time)));
-        let by_value = |_: &str, _: &String, value: &i64, count: i32| Some(vec![(*value % i64::from(count)) as i32]);
-        let copy = topology(|builder| {
-            builder
-                .stream::<String, i64>("raw")
-                .to(Produced::topic("in").partitioner(by_value))
-        });
-        site.run_as(KafkaStreams::builder("producer").state_dir(site.dir.path()), copy)
-            .await
-            .unwrap();
-    };
+
     let version = |is_pinned: bool| {
         topology(|builder| {
             let mut clicks = builder.stream::<String, i64>("in");
@@ -124,10 +113,10 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
             clicks.group_by_key().count_with("clicks").to_stream().to("out");
         })
     };
-    produce(t).await;
+    produce(&site, false, t).await;
     site.run(version(false)).await.unwrap();
     site.cluster.add_partitions("in", 4).unwrap();
-    produce(t + 1).await;
+    produce(&site, false, t + 1).await;
     if is_rejected(site.run(version(true)).await) {
         return;
     }

@@ -224,16 +224,11 @@ async fn another_ttl_and_another_time_limit_keep_the_state() {
 #[tokio::test]
 async fn another_window_size_is_rejected_or_right() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
-    let version = |size| {
-        topology(|builder| {
-            let clicks = builder.stream::<String, i64>("in").group_by_key();
-            publish(&clicks.windowed_by(TimeWindows::of(size)).count_with("clicks"), t);
-        })
-    };
+
     site.write("in", (0..8).map(|n| ("ann", 1, t + n * MINUTE)));
-    site.run(version(minutes(1))).await.unwrap();
+    site.run(windowed("clicks", 1, t)).await.unwrap();
     site.write("in", [("ann", 1, t + 9 * MINUTE)]);
-    if is_rejected(site.run(version(minutes(10))).await) {
+    if is_rejected(site.run(windowed("clicks", 10, t)).await) {
         return;
     }
     assert_eq!(site.values("out", "ann@0").last(), Some(&9));

@@ -7,7 +7,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::{site::*, support::NoWaker};
+use crate::{clicks_per_minute, site::*, support::NoWaker};
 
 /// Replaces the metadata of all offsets with a partition time and processor values, in the format of Kafka Streams.
 fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
@@ -69,13 +69,7 @@ async fn their_operators_are_not_filled_again_and_a_new_ranking_is_recognized() 
 async fn the_emit_position_alone_migrates_the_grace_period() {
     for grace in [Duration::ZERO, hours(2)] {
         let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
-        let version = |grace| {
-            topology(|builder| {
-                let clicks = builder.stream::<String, i64>("in").group_by_key();
-                let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
-                publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
-            })
-        };
+        let version = |grace| clicks_per_minute(grace, t);
         site.write("in", (0..=30).map(|n| ("ann", 1, t + n * MINUTE)));
         site.run(version(minutes(20))).await.unwrap();
         commit_only(&site, t + 30 * MINUTE, &[("clicks", t + 10 * MINUTE)]);

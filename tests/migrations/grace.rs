@@ -8,7 +8,7 @@ use std::{
 use millstream::prelude::*;
 use tempfile::tempdir;
 
-use crate::{Mode, site::*};
+use crate::{Mode, clicks_per_minute, site::*};
 
 const KINDS: [&str; 4] = ["tumbling", "hopping", "sliding", "session"];
 
@@ -110,13 +110,7 @@ async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn versions_with_different_grace_periods_overlap() {
     let (site, t, second) = (Site::new(&["in", "out"], 4), ago(6 * HOUR), tempdir().unwrap());
-    let version = |grace| {
-        topology(|builder| {
-            let clicks = builder.stream::<String, i64>("in").group_by_key();
-            let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
-            publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), t);
-        })
-    };
+    let version = |grace| clicks_per_minute(grace, t);
     let users = |name: &'static str, time| (0..20).map(move |n| (format!("{name} {n}"), 1, time));
     let app = || site.app().group_protocol(GroupProtocol::Classic);
     site.write("in", (0..10).flat_map(|n| users("ann", t + n * MINUTE)));

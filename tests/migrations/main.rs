@@ -10,6 +10,8 @@ mod rolling;
 #[path = "../support/mod.rs"]
 mod support;
 
+use std::time::Duration;
+
 use millstream::prelude::*;
 use support::site::{self, Site};
 
@@ -46,4 +48,13 @@ impl Mode {
         let result = self.try_run(site, define).await;
         result.unwrap_or_else(|error| panic!("{self:?}: {error}"));
     }
+}
+
+/// Publishes the final count of each key and minute.
+fn clicks_per_minute(grace: Duration, origin: i64) -> Topology {
+    site::topology(|builder| {
+        let clicks = builder.stream::<String, i64>("in").group_by_key();
+        let windows = clicks.windowed_by(TimeWindows::of(minutes(1)).grace(grace));
+        site::publish(&windows.emit(EmitStrategy::OnWindowClose).count_with("clicks"), origin);
+    })
 }

@@ -6,7 +6,7 @@ use millstream::{
     prelude::*,
 };
 
-use crate::{counts, site, site::*};
+use crate::{counts, site, site::*, support::optimized_builder};
 
 async fn rejected(site: &Site, app: KafkaStreamsBuilder, topology: Topology, cause: &str) {
     let error = site
@@ -127,11 +127,7 @@ async fn a_store_without_a_changelog_cannot_move() {
     site.run_as(site.moved().topology_changes(TopologyChanges::Always), unlogged)
         .await
         .unwrap();
-    let optimizations = Optimizations::ALL;
-    let builder = StreamsBuilder::with_config(TopologyConfig {
-        optimizations,
-        ..TopologyConfig::default()
-    });
+    let builder = optimized_builder();
     builder.table_with::<String, i64>("in", "rows").to_stream().to("out");
     rejected_after(2, builder.build().unwrap(), |_| {}, "restored from its source topic").await;
 }

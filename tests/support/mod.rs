@@ -32,7 +32,7 @@ use millstream::dsl::{
     engine::{RawRecord, Topology},
     prelude::*,
 };
-use millstream::{KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
+use millstream::{Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee};
 
 pub use instances::*;
 pub use raw_writer::*;
@@ -101,6 +101,14 @@ impl Processor<String, i64, String, i64> for Count {
     }
 }
 
+/// Returns a builder with all topology optimizations.
+pub fn optimized_builder() -> StreamsBuilder {
+    StreamsBuilder::with_config(TopologyConfig {
+        optimizations: Optimizations::ALL,
+        ..TopologyConfig::default()
+    })
+}
+
 pub const PARTITIONS: i32 = 3;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -129,6 +137,15 @@ pub async fn ended(app: &KafkaStreams) {
         assert!(start.elapsed() < TIMEOUT, "still {}", app.state());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+}
+
+/// Asserts the kind of an error and a part of its text.
+#[track_caller]
+pub fn assert_error(error: &Error, kind: ErrorKind, text: &str) {
+    assert!(
+        error.kind() == kind && error.to_string().contains(text),
+        "expected {kind:?} with {text:?}: {error:?}"
+    );
 }
 
 pub struct NoWaker;

@@ -19,7 +19,10 @@ use millstream::{
     prelude::*,
     replay::{Input, InputError, Row},
 };
-use support::{PARTITIONS, RawWriter, TIMEOUT, caught_up_app, close, delete_topic, start_app, write_timed};
+use support::{
+    PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, optimized_builder, start_app,
+    write_timed,
+};
 
 const HISTORY: &str = "fraud-millstream-history-payments";
 const CARDS: i64 = 7;
@@ -124,7 +127,7 @@ impl Site {
 
     async fn fails(&self, app: KafkaStreamsBuilder, topology: Topology, kind: ErrorKind, text: &str) {
         let error = app.start_on(self.cluster.clone(), topology).await.unwrap_err();
-        assert!(error.kind() == kind && error.to_string().contains(text), "{error}");
+        assert_error(&error, kind, text);
     }
 }
 

@@ -7,7 +7,6 @@ use std::sync::{
 
 use millstream::{
     cluster::{Cluster, Isolation},
-    dsl::topology::{Optimizations, TopologyConfig},
     testing::TopologyTestDriver,
 };
 
@@ -121,12 +120,9 @@ async fn windows_that_close_from_the_cut_over_on_are_written() {
 async fn stream_sees_a_table_as_it_was_and_the_table_survives_a_lost_disk() {
     let site = Site::new();
     site.cluster.create_topics(&["limits"], PARTITIONS).unwrap();
-    let config = TopologyConfig {
-        optimizations: Optimizations::ALL,
-        ..TopologyConfig::default()
-    };
+
     let topology = |cut_over| {
-        let builder = StreamsBuilder::with_config(config.clone());
+        let builder = optimized_builder();
         builder.event_time(EventTime::ordered().max_delay(millis(50)));
         let limits = builder.table_with(source("limits", cut_over), "limits");
         // The value is the event time, and all Kafka timestamps are after the cut-over.

@@ -5,7 +5,7 @@ mod sources;
 mod stores;
 mod without_ids;
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 use millstream::{
     Error, ErrorKind,
@@ -14,7 +14,13 @@ use millstream::{
 };
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{self, TIMEOUT, cluster_with_heartbeat, commit_offsets, delete_topic, drain, latest, running_app};
+use crate::{
+    shop::app,
+    support::{
+        self, TIMEOUT, assert_error, cluster_with_heartbeat, commit_offsets, delete_topic, drain, latest,
+        optimized_builder, running_app, until,
+    },
+};
 
 const CHANGELOG: &str = "shop-sums-changelog";
 
@@ -22,12 +28,6 @@ fn setup(partitions: i32) -> (MemoryCluster, TempDir) {
     support::logging();
     let cluster = cluster_with_heartbeat(100, &["in", "prices", "out"], partitions);
     (cluster, tempdir().unwrap())
-}
-
-fn app(dir: &TempDir) -> KafkaStreamsBuilder {
-    KafkaStreams::builder("shop")
-        .state_dir(dir.path())
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
 }
 
 async fn start(
@@ -55,18 +55,6 @@ async fn failure(dir: &TempDir, cluster: &MemoryCluster, topology: Topology) -> 
     match app(dir).start_on(cluster.clone(), topology).await {
         Ok(app) => error_of(app).await,
         Err(error) => error,
-    }
-}
-
-fn assert_says(error: &Error, kind: ErrorKind, text: &str) {
-    assert!(error.kind() == kind && error.to_string().contains(text), "{error}");
-}
-
-async fn until(mut done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !done() {
-        assert!(start.elapsed() < TIMEOUT, "the condition was not met in time");
-        tokio::time::sleep(millis(20)).await;
     }
 }
 

@@ -14,7 +14,7 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
     let quiet = || TopicPartition::new("in", 5);
     let offset = end(&cluster, quiet());
     cluster.expire_offsets("shop", &[quiet()]);
-    assert_says(
+    assert_error(
         &failure(&dir, &cluster, sums()).await,
         ErrorKind::OffsetsLost,
         &match cfg!(feature = "rocksdb") {
@@ -22,7 +22,7 @@ async fn an_expired_offset_stops_until_it_is_set_again() {
             false => "in-5".to_owned(),
         },
     );
-    assert_says(
+    assert_error(
         &failure(&tempdir().unwrap(), &cluster, sums()).await,
         ErrorKind::OffsetsLost,
         "in-5",
@@ -44,7 +44,7 @@ async fn an_outdated_directory_reports_only_a_lower_bound_for_an_expired_offset(
     run(&tempdir().unwrap(), &cluster, sums()).await;
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 5)]);
     let error = failure(&outdated, &cluster, sums()).await;
-    assert_says(
+    assert_error(
         &error,
         ErrorKind::OffsetsLost,
         &format!("in-5 (the offset was {offset} or higher"),
@@ -75,7 +75,7 @@ async fn new_source_is_distinguished_from_an_expired_one_without_local_state() {
     run(&tempdir().unwrap(), &cluster, sums_of_both()).await;
     assert_eq!(total(&cluster), 40);
     cluster.expire_offsets("shop", &[TopicPartition::new("prices", 1)]);
-    assert_says(
+    assert_error(
         &failure(&tempdir().unwrap(), &cluster, sums_of_both()).await,
         ErrorKind::OffsetsLost,
         "prices-1",
@@ -96,7 +96,7 @@ async fn upstream_of_a_store_new_partitions_are_distinguished_from_expired_ones(
             "shop",
             &expired.map(|n| TopicPartition::new("in", n)).collect::<Vec<_>>(),
         );
-        assert_says(
+        assert_error(
             &failure(&tempdir().unwrap(), &cluster, topology()).await,
             ErrorKind::OffsetsLost,
             "for in-",
@@ -128,7 +128,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
         let first = first.commit_interval(hours(1)).record_cache_bytes(0);
         let first = running_app(first, &cluster, crashing).await;
         ones(&cluster, "in", 20);
-        until(|| total(&cluster) == 20).await;
+        until("the input is summed", || total(&cluster) == 20).await;
         write(&cluster, "in", [("crash", 1)]);
         assert_eq!(error_of(first).await.kind(), ErrorKind::Processing);
         write(&cluster, "in", [("meanwhile", 1)]);

@@ -36,7 +36,7 @@ async fn a_topic_recreated_between_two_runs_is_read_from_its_beginning() {
         ones(&cluster, "in", records);
         if offsets_are_deleted && !cfg!(feature = "rocksdb") {
             // Without a state directory, this is indistinguishable from an expired offset.
-            assert_says(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
+            assert_error(&failure(&dir, &cluster, sums()).await, ErrorKind::OffsetsLost, "in-0");
             set_offset(&cluster, TopicPartition::new("in", 0), 0);
         }
         run(&dir, &cluster, sums()).await;
@@ -53,7 +53,10 @@ async fn a_truncated_log_is_continued_where_it_diverges() {
         let app = start(app(&dir), &cluster, sums()).await;
         cluster.truncate("in", 0, 90).unwrap();
         write(&cluster, "in", vec![("new", 1); records]);
-        until(|| cluster.committed_offsets("shop")[0].offset == 90 + records as i64).await;
+        until("the new records are committed", || {
+            cluster.committed_offsets("shop")[0].offset == 90 + records as i64
+        })
+        .await;
         drain(app).await;
         assert_eq!(total(&cluster), 100 + records as i64);
     }
@@ -66,7 +69,7 @@ async fn truncation_stops_a_source_that_forbids_resets() {
     set_offset(&cluster, TopicPartition::new("in", 0), 0);
     let app = start(app(&dir), &cluster, sums_from(OffsetReset::None)).await;
     cluster.truncate("in", 0, 7).unwrap();
-    assert_says(&error_of(app).await, ErrorKind::Configuration, "truncated at offset 7");
+    assert_error(&error_of(app).await, ErrorKind::Configuration, "truncated at offset 7");
 }
 
 #[tokio::test]
@@ -76,7 +79,7 @@ async fn an_offset_beyond_the_end_stops_until_another_is_set() {
     run(&dir, &cluster, sums()).await;
     set_offset(&cluster, TopicPartition::new("in", 0), 50);
     ones(&cluster, "in", 2);
-    assert_says(
+    assert_error(
         &failure(&dir, &cluster, sums()).await,
         ErrorKind::OffsetsLost,
         "ends at offset 12",
@@ -97,7 +100,7 @@ async fn records_deleted_before_they_were_read_are_skipped_only_on_request() {
         admin
             .delete_records(&[(TopicPartition::new("in", 0), 14)], TIMEOUT)
             .unwrap();
-        assert_says(
+        assert_error(
             &failure(&dir, &cluster, sums()).await,
             ErrorKind::OffsetsLost,
             "offsets 10 to 13",
@@ -127,8 +130,8 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
     delete_topic(&cluster, &topic);
     // The group coordinator may be first.
     let _exists = cluster.create_topic(&topic, 1, &[]);
-    assert_says(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
-    assert_says(
+    assert_error(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
+    assert_error(
         &failure(&dir, &cluster, topology()).await,
         ErrorKind::OffsetsLost,
         "repartition topic",

@@ -13,10 +13,7 @@ fn global_prices() -> Topology {
 }
 
 fn optimized_prices() -> Topology {
-    let builder = StreamsBuilder::with_config(TopologyConfig {
-        optimizations: Optimizations::ALL,
-        ..TopologyConfig::default()
-    });
+    let builder = optimized_builder();
     let prices = builder.table_with::<String, i64>("prices", "prices");
     builder
         .stream::<String, i64>("in")
@@ -106,7 +103,7 @@ async fn a_standby_from_before_a_reset_is_not_continued() {
     let ((cluster, stale), other) = (setup(1), tempdir().unwrap());
     let active = reset_without(&stale, app(&other).standby_replicas(1), &cluster, &cluster).await;
     let standby = start(app(&stale).standby_replicas(1), &cluster, sums()).await;
-    until(|| standby.metrics().standby_records == 4).await;
+    until("the standby has caught up", || standby.metrics().standby_records == 4).await;
     drain(active).await;
     assert_state_after_reset(&cluster, standby).await;
 }
@@ -124,7 +121,7 @@ async fn shorter_changelog_copy_requires_confirmation() {
 
     recreate(&cluster, CHANGELOG, 1);
     write(&cluster, CHANGELOG, [("ann", 5)]);
-    assert_says(
+    assert_error(
         &failure(&tempdir().unwrap(), &cluster, sums()).await,
         ErrorKind::ChangelogLost,
         "recreated",
@@ -143,7 +140,7 @@ async fn a_truncated_changelog_is_noticed_without_local_state() {
         run(&dir, &cluster, sums()).await;
     }
     cluster.truncate(CHANGELOG, 0, 4).unwrap();
-    assert_says(
+    assert_error(
         &failure(&tempdir().unwrap(), &cluster, sums()).await,
         ErrorKind::ChangelogLost,
         "ends at offset 4",

@@ -141,6 +141,9 @@ async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
     cluster.create_topics(&["in"], 1).unwrap();
     ones(&cluster, "in", 25);
     // The new topic is read whole if the task finds it still empty.
-    until(|| app.state().is_final() || total(&cluster) == 35).await;
+    until("it stops or has read the new topic", || {
+        app.state().is_final() || total(&cluster) == 35
+    })
+    .await;
     assert!(app.error().is_none_or(|error| error.kind() == ErrorKind::OffsetsLost));
 }
