@@ -138,6 +138,13 @@ impl Observer {
         self.create_topic_with(name, partitions, &[])
     }
 
+    /// Creates topics with the same number of partitions, and waits until every partition has a leader.
+    pub fn create_topics(&self, names: &[impl AsRef<str>], partitions: i32) -> Result<()> {
+        names
+            .iter()
+            .try_for_each(|name| self.create_topic(name.as_ref(), partitions))
+    }
+
     /// Creates a topic with settings such as `cleanup.policy`, and waits until every partition has a leader.
     pub fn create_topic_with(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) -> Result<()> {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(-1));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use millstream::prelude::*;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord};
 
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -37,9 +37,7 @@ fn a_long_call_causes_no_abort_and_held_records_survive_a_restart() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     let [id, input, output] = ["async", "async-in", "async-out"].map(unique);
-    for topic in [&input, &output] {
-        observer.create_topic(topic, 4).unwrap();
-    }
+    observer.create_topics(&[&input, &output], 4).unwrap();
     let records: Vec<_> = (0..400)
         .map(|n| NewRecord::new(format!("k{}", n % 20), n.to_string()))
         .collect();
@@ -47,14 +45,9 @@ fn a_long_call_causes_no_abort_and_held_records_survive_a_restart() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let start = |dir: usize, hangs_from| {
-        let app = server
-            .access()
-            .application(&id)
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-        let app = app.transaction_timeout(TRANSACTION_TIMEOUT).state_dir(dirs[dir].path());
-        runtime
-            .block_on(app.start(topology(&input, &output, hangs_from)))
-            .unwrap()
+        let app = exactly_once(server.access(), &id, dirs[dir].path()).transaction_timeout(TRANSACTION_TIMEOUT);
+        let starting = app.start(topology(&input, &output, hangs_from));
+        runtime.block_on(starting).unwrap()
     };
 
     let first = start(0, 200);

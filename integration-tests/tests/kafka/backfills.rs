@@ -2,15 +2,13 @@
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
-use clap::Parser;
 use millstream::{prelude::*, testing::TopologyTestDriver};
-use millstream_cli::{Arguments, Terminal, run_arguments};
 use millstream_examples::decisions::{self, CHARGEBACKS, CUSTOMERS, DECISIONS, Event, Generator, PAYMENTS};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 use serde_json::json as value;
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, unique, until, wait_for};
+use crate::support::{TIMEOUT, command, exactly_once, unique, until, wait_for};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -89,11 +87,7 @@ fn a_timestamp_that_the_broker_rejects_is_traced_to_its_input() {
     let (cluster, runtime) = (server.access().connect().unwrap(), Runtime::new().unwrap());
     let input = format!("{id}-in");
     cluster.create_topics(&[&input, &format!("{id}-out")], 1).unwrap();
-    let app = server
-        .access()
-        .application(&id)
-        .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-    let app = app.startup_timeout(TIMEOUT).state_dir(dir.path());
+    let app = exactly_once(server.access(), &id, dir.path()).startup_timeout(TIMEOUT);
     let app = runtime
         .block_on(app.start(counting(&id, EventTime::default())))
         .unwrap();
@@ -168,32 +162,15 @@ fn assert_the_same_decisions(instances: usize) {
     let expected = decided_by_the_driver(&history);
     assert!(expected.iter().any(|(_, decision)| decision.contains("decline")));
     let mut output = cluster
-        .reader(
-            DECISIONS,
-            StringSerde,
-            StringSerde,
-            millstream::cluster::StartOffset::Earliest,
-        )
+        .reader(DECISIONS, StringSerde, StringSerde, StartOffset::Earliest)
         .unwrap();
     for (case, id) in [("live", "first"), ("backlog", "second"), ("reset", "first")] {
         if case == "reset" {
-            let words = ["millstream", "reset", id, "--yes"].map(str::to_owned);
-            let words = [&words[..1], &server.access().arguments()[..], &words[1..]].concat();
-            run_arguments(
-                &Arguments::parse_from(words),
-                &mut Terminal::unattended(&mut Vec::new(), false),
-            )
-            .unwrap();
+            command(server.access(), &["reset", id, "--yes"]).0.unwrap();
         }
         let dir = tempfile::tempdir().unwrap();
         let start = |number: usize| {
-            let app = server
-                .access()
-                .application(id)
-                .processing_guarantee(ProcessingGuarantee::ExactlyOnce);
-            let app = app
-                .startup_timeout(TIMEOUT)
-                .state_dir(dir.path().join(number.to_string()));
+            let app = exactly_once(server.access(), id, &dir.path().join(number.to_string())).startup_timeout(TIMEOUT);
             let handle = app.handle();
             let app = runtime.block_on(app.start(decisions::topology().unwrap())).unwrap();
             handle.pause().unwrap();

@@ -10,7 +10,7 @@ use millstream::{Error, ErrorKind};
 use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer};
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, exactly_once, until};
 
 /// Bad input must be reported within this time.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -23,9 +23,7 @@ fn copying(from: &str, to: &str) -> Topology {
 }
 
 fn app(server: &KafkaServer, id: &str, dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
-    let app = server.access().application(id);
-    app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .state_dir(dir.path())
+    exactly_once(server.access(), id, dir.path())
 }
 
 /// Waits for a running application to fail and returns its error.
@@ -60,9 +58,7 @@ fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
 
 fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
-    for topic in ["leaving", "left"] {
-        observer.create_topic(topic, 2).unwrap();
-    }
+    observer.create_topics(&["leaving", "left"], 2).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let app = runtime
         .block_on(app(server, "leaving-app", &dir).start(copying("leaving", "left")))
@@ -77,9 +73,7 @@ fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
 /// The application continues, whether or not it notices the deletion before the topic is recreated.
 fn recreated_topic(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
-    for topic in ["returning", "returned"] {
-        observer.create_topic(topic, 1).unwrap();
-    }
+    observer.create_topics(&["returning", "returned"], 1).unwrap();
     let number = |key: &str, n: i64| NewRecord::new(key, n.to_be_bytes());
     let first = ["a", "b", "c"].map(|key| number(key, 1));
     observer.produce("returning", &first).unwrap();
@@ -105,9 +99,7 @@ fn until_written(observer: &Observer, topic: &str, expected: &[&str]) {
 
 fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
-    for topic in ["unread", "read"] {
-        observer.create_topic(topic, 1).unwrap();
-    }
+    observer.create_topics(&["unread", "read"], 1).unwrap();
     let number = |key: &str, n: i64| NewRecord::new(key, n.to_be_bytes());
     let records = [
         number("before", 1),
@@ -192,10 +184,7 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
             Client::Rdkafka => Access::plain(server.bootstrap()),
             _ => server.access().clone(),
         };
-        let app = access
-            .application(id)
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .state_dir(dir.path())
+        let app = exactly_once(&access, id, dir.path())
             .client(client)
             .property("compression.type", codec)
             .handlers(handlers);

@@ -5,13 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use clap::Parser;
 use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
-use millstream_cli::{Arguments, Exit, Failure, Terminal, run_arguments};
-use millstream_integration_tests::kafka::{Access, KafkaServer};
+use millstream_cli::Exit;
+use millstream_integration_tests::kafka::KafkaServer;
 
-use crate::support::TIMEOUT;
+use crate::support::{TIMEOUT, command};
 
 const APP: &str = "sums";
 
@@ -43,27 +42,8 @@ async fn start(cluster: &KafkaCluster, topology: Topology, folder: &Path) -> Kaf
     app
 }
 
-/// Runs a command and returns its result and output.
-fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
-    let connection = access.arguments();
-    let connection = connection.iter().map(String::as_str);
-    let all = ["millstream"]
-        .into_iter()
-        .chain(connection)
-        .chain(arguments.iter().copied());
-    let arguments = Arguments::try_parse_from(all).unwrap();
-    let mut out = Vec::new();
-    let mut terminal = Terminal::unattended(&mut out, arguments.json);
-    let outcome = run_arguments(&arguments, &mut terminal);
-    (outcome, String::from_utf8(out).unwrap())
-}
-
 fn sums(cluster: &KafkaCluster) -> BTreeMap<String, i64> {
-    cluster
-        .read("totals", StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect()
+    BTreeMap::from_iter(cluster.read("totals", StringSerde, I64Serde).unwrap())
 }
 
 #[test]

@@ -7,7 +7,7 @@ use millstream::{metrics::DropReason, prelude::*};
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord};
 
 use self::fakes::{Broker, Target, message, now_ms};
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 /// Writes the size of each one-minute window of both inputs as text.
 fn topology(queued: &str, live: &str, output: &str) -> Topology {
@@ -26,9 +26,7 @@ fn a_backlog_reaches_the_sink_once_and_in_time_across_a_restart() {
     let server = KafkaServer::shared().unwrap();
     let observer = server.observer().unwrap();
     let [id, queued, live, output] = ["connect", "connect-queued", "connect-live", "connect-out"].map(unique);
-    for topic in [&queued, &live, &output] {
-        observer.create_topic(topic, 4).unwrap();
-    }
+    observer.create_topics(&[&queued, &live, &output], 4).unwrap();
     observer.produce(&live, &[NewRecord::new("card", "now")]).unwrap();
     let (queue, target, start_ms) = (Broker::queue(), Target::with_offsets(), now_ms() - 3_600_000);
     queue.publish((0..300).map(|n| {
@@ -38,8 +36,7 @@ fn a_backlog_reaches_the_sink_once_and_in_time_across_a_restart() {
     }));
     let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let start = || {
-        let app = server.access().application(&id).state_dir(dir.path());
-        let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+        let app = exactly_once(server.access(), &id, dir.path());
         let app = app.source(&queued, queue.clone()).sink(&output, target.clone());
         runtime.block_on(app.start(topology(&queued, &live, &output))).unwrap()
     };

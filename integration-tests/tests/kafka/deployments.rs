@@ -131,9 +131,9 @@ fn the_manifest_rejects_another_window_size_and_the_loss_of_pending_results() {
 fn a_version_with_reordered_subtopologies_counts_nothing_twice_in_a_classic_group() {
     let server = KafkaServer::shared().unwrap();
     let (observer, runtime) = (server.observer().unwrap(), Runtime::new().unwrap());
-    for topic in ["orders", "orders-counts", "visits", "visits-counts"] {
-        observer.create_topic(topic, PARTITIONS).unwrap();
-    }
+    observer
+        .create_topics(&["orders", "orders-counts", "visits", "visits-counts"], PARTITIONS)
+        .unwrap();
     let record = |n: u64| NewRecord::new(format!("key-{}", n % KEYS), "x");
     let feeder = Feeder::start(server.observer().unwrap(), &["orders", "visits"], record);
     let dirs = [(); 2].map(|()| tempdir().unwrap());
@@ -191,9 +191,9 @@ mod extended {
     fn every_payment_is_decided_once_through_a_rolling_broker_restart_and_a_rolling_deployment() {
         let mut server = KafkaServer::start(3).unwrap();
         let (observer, runtime) = (server.observer().unwrap(), Runtime::new().unwrap());
-        for topic in [PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS] {
-            observer.create_topic(topic, PARTITIONS).unwrap();
-        }
+        observer
+            .create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], PARTITIONS)
+            .unwrap();
         let feeder = Feeder::start(server.observer().unwrap(), &[PAYMENTS], payment);
         let bootstrap = server.bootstrap().to_owned();
         let start = |dir: &TempDir| {

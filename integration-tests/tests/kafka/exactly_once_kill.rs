@@ -11,7 +11,7 @@ use millstream_integration_tests::app::{AppOptions, AppProcess};
 use millstream_integration_tests::fold::{self, PerKey};
 use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer, ServerConfig};
 
-use crate::support::{TIMEOUT, counting_app};
+use crate::support::{TIMEOUT, committed_counts, counting_app};
 
 const PARTITIONS: i32 = 6;
 const INSTANCES: usize = 3;
@@ -32,18 +32,6 @@ fn feed(observer: &Observer, stop: &AtomicBool) -> u64 {
         thread::sleep(Duration::from_millis(30));
     }
     sent
-}
-
-fn committed_counts(observer: &Observer) -> PerKey {
-    let mut counts = PerKey::new();
-    for record in observer.read_committed("out").unwrap() {
-        let value: [u8; 8] = record.value.as_deref().unwrap().try_into().unwrap();
-        counts
-            .entry(record.key_text().to_owned())
-            .or_default()
-            .push(i64::from_be_bytes(value));
-    }
-    counts
 }
 
 fn expected_counts(observer: &Observer) -> PerKey {
@@ -155,7 +143,7 @@ fn kill_twenty_times(config: &ServerConfig, arguments: &[&str]) {
     observer
         .read_until("out", TIMEOUT, |all| all.len() as u64 >= sent)
         .unwrap();
-    let output = committed_counts(&observer);
+    let output = committed_counts(&observer, "out");
     match fold::compare(&expected, &output) {
         Ok(compared) => println!("{KILLS} kills, {compared} results compared, 0 violations, restored {restored:?}"),
         Err(violations) => {
@@ -175,7 +163,7 @@ fn kill_twenty_times(config: &ServerConfig, arguments: &[&str]) {
         .produce("out", &[NewRecord::new(key, value.to_be_bytes())])
         .unwrap();
     assert!(
-        fold::compare(&expected, &committed_counts(&observer)).is_err(),
+        fold::compare(&expected, &committed_counts(&observer, "out")).is_err(),
         "an injected duplicate was not detected"
     );
 

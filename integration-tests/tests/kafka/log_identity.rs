@@ -1,6 +1,5 @@
 //! Real Kafka: a source topic that returns filled, a state directory from before a reset, and an offset that is gone.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millstream::ErrorKind;
@@ -10,7 +9,7 @@ use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer};
 use tempfile::{TempDir, tempdir};
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, committed_counts, count_by_key, exactly_once, until};
 
 const PARTITIONS: i32 = 8;
 
@@ -22,19 +21,9 @@ struct Shop {
 
 impl Shop {
     fn start(&self, dir: &TempDir) -> KafkaStreams {
-        let builder = StreamsBuilder::new();
-        builder
-            .stream::<String, String>("in")
-            .group_by_key()
-            .count_with("counts")
-            .to_stream()
-            .to("out");
-        let app = self.server.access().application("shop").state_dir(dir.path());
-        let app = app
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .group_protocol(GroupProtocol::Classic);
+        let app = exactly_once(self.server.access(), "shop", dir.path()).group_protocol(GroupProtocol::Classic);
         let app = app.missing_topic_timeout(TIMEOUT).record_cache_bytes(0);
-        self.runtime.block_on(app.start(builder.build().unwrap())).unwrap()
+        self.runtime.block_on(app.start(count_by_key("in", "out"))).unwrap()
     }
 
     /// Writes `records` records to each partition, and asserts the count that each partition's key has afterwards.
@@ -44,13 +33,9 @@ impl Shop {
             .produce("in", &(0..records * PARTITIONS).map(record).collect::<Vec<_>>())
             .unwrap();
         self.runtime.block_on(app.until_caught_up(TIMEOUT)).unwrap();
-        let mut counts = BTreeMap::new();
-        for record in &self.observer.read_committed("out").unwrap() {
-            let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
-            counts.insert(record.key_text().to_owned(), count);
-        }
+        let counts = committed_counts(&self.observer, "out");
         assert!(
-            (0..PARTITIONS).all(|n| counts[&format!("{key}{n}")] == expected),
+            (0..PARTITIONS).all(|n| counts[&format!("{key}{n}")].last() == Some(&expected)),
             "{expected}: {counts:?}"
         );
     }
@@ -78,9 +63,7 @@ fn input_is_neither_counted_twice_nor_skipped() {
         server,
     };
     let (first, second) = (tempdir().unwrap(), tempdir().unwrap());
-    for topic in ["in", "out"] {
-        shop.observer.create_topic(topic, PARTITIONS).unwrap();
-    }
+    shop.observer.create_topics(&["in", "out"], PARTITIONS).unwrap();
 
     let app = shop.start(&first);
     shop.count(&app, "ann", 10, 10);

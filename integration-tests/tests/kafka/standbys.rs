@@ -4,23 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use millstream::prelude::*;
-use millstream_integration_tests::fold;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, ServerConfig};
 
-use crate::support::until;
+use crate::support::{committed_counts, count_by_key, exactly_once, until};
 
 const KEYS: u64 = 4_000;
-
-fn counting() -> Topology {
-    let builder = StreamsBuilder::new();
-    builder
-        .stream::<String, String>("in")
-        .group_by_key()
-        .count_with(Materialized::named("counts"))
-        .to_stream()
-        .to("out");
-    builder.build().unwrap()
-}
 
 #[test]
 fn standby_replica_is_promoted() {
@@ -30,19 +18,12 @@ fn standby_replica_is_promoted() {
         .streams_session_timeout(Duration::from_secs(3));
     let server = KafkaServer::start_with(&config).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, 4).unwrap();
-    }
+    observer.create_topics(&["in", "out"], 4).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let start = |dir: &Path| {
-        let app = server
-            .access()
-            .application("standbys")
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .record_cache_bytes(0)
-            .state_dir(dir);
-        runtime.block_on(app.start(counting())).unwrap()
+        let app = exactly_once(server.access(), "standbys", dir).record_cache_bytes(0);
+        runtime.block_on(app.start(count_by_key("in", "out"))).unwrap()
     };
     let [first, second] = dirs.each_ref().map(|dir| start(dir.path()));
     let feed = |rounds: u64| {
@@ -72,12 +53,7 @@ fn standby_replica_is_promoted() {
     assert!(after.tasks_restored > before.tasks_restored, "{after:?}");
     let restored = after.records_restored - before.records_restored;
     assert!(restored < before.standby_records / 20, "{restored} of {before:?}");
-    let out = observer.read_committed("out").unwrap();
-    let mut counts = fold::PerKey::new();
-    for record in &out {
-        let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
-        counts.entry(record.key_text().to_owned()).or_default().push(count);
-    }
+    let counts = committed_counts(&observer, "out");
     assert_eq!(counts.len() as u64, KEYS);
     assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]));
     runtime.block_on(second.close(CloseOptions::default())).unwrap();

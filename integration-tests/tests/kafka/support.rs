@@ -1,6 +1,7 @@
-//! Waiting, unique names and the test application.
+//! Waiting, unique names, applications, and their results.
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
+    process::Child,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -8,7 +9,16 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use millstream::cluster::Waker;
+use clap::Parser;
+use millstream::{
+    cluster::{Producer, ProducerRecord, Sent, Step, TopicHandle, Waker},
+    prelude::*,
+};
+use millstream_cli::{Arguments, Exit, Failure, Terminal, run_arguments};
+use millstream_integration_tests::{
+    fold::PerKey,
+    kafka::{Access, Observer},
+};
 
 /// Ends a test that hangs. It must stay well below the five minutes after which clients refresh their metadata anyway.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
@@ -41,6 +51,74 @@ pub(crate) fn unique(name: &str) -> String {
 /// `cargo xtask test --all` names an optimised build for the extended tests.
 pub(crate) fn counting_app() -> PathBuf {
     std::env::var_os("MILLSTREAM_TEST_APP").map_or(env!("CARGO_BIN_EXE_counting-app").into(), PathBuf::from)
+}
+
+/// Returns a builder for an exactly-once application.
+pub(crate) fn exactly_once(access: &Access, id: &str, state_dir: &Path) -> KafkaStreamsBuilder {
+    access
+        .application(id)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .state_dir(state_dir)
+}
+
+/// Counts the records of each key in the store `counts`.
+pub(crate) fn count_by_key(input: &str, output: &str) -> Topology {
+    let builder = StreamsBuilder::new();
+    let records = builder.stream::<String, String>(input).group_by_key();
+    records.count_with("counts").to_stream().to(output);
+    builder.build().unwrap()
+}
+
+/// Returns the committed counts of each key, in order.
+pub(crate) fn committed_counts(observer: &Observer, topic: &str) -> PerKey {
+    let mut counts = PerKey::new();
+    for record in observer.read_committed(topic).unwrap() {
+        let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
+        counts.entry(record.key_text().to_owned()).or_default().push(count);
+    }
+    counts
+}
+
+/// Runs the command-line tool, and returns its result and output.
+pub(crate) fn command(access: &Access, arguments: &[&str]) -> (Result<Exit, Failure>, String) {
+    let mut words = vec!["millstream".to_owned()];
+    words.extend(access.arguments());
+    words.extend(arguments.iter().map(|argument| (*argument).to_owned()));
+    let (arguments, mut out) = (Arguments::try_parse_from(words).unwrap(), Vec::new());
+    let outcome = run_arguments(&arguments, &mut Terminal::unattended(&mut out, arguments.json));
+    (outcome, String::from_utf8(out).unwrap())
+}
+
+/// A child process that gets SIGKILL when it is dropped.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.0.kill().ok();
+        self.0.wait().ok();
+    }
+}
+
+/// Polls a step of a producer until it is done.
+#[track_caller]
+pub(crate) fn done<T>(mut step: impl FnMut() -> Step<T>) -> T {
+    wait_for("the step is done", || match step() {
+        Step::Done(value) => Some(value),
+        Step::Pending => None,
+    })
+}
+
+/// Queues a record with a fixed key and timestamp.
+pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i32, value: &str) {
+    let record = ProducerRecord {
+        topic,
+        partition,
+        key: Some(b"k"),
+        value: Some(value.as_bytes()),
+        timestamp: Some(1_000),
+        headers: None,
+    };
+    assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
 }
 
 #[derive(Default)]

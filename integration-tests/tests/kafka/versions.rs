@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use millstream::ErrorKind;
 use millstream::prelude::*;
-use millstream_integration_tests::fold;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer, ServerConfig};
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, committed_counts, exactly_once, until};
 
 const KEYS: usize = 50;
 
@@ -32,11 +31,9 @@ fn counting(kept: Option<Duration>) -> Topology {
 }
 
 fn app(server: &KafkaServer, dir: &Path) -> KafkaStreamsBuilder {
-    let app = server.access().application("shop");
-    app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+    exactly_once(server.access(), "shop", dir)
         .repartition_purge_interval(Duration::from_secs(1))
         .record_cache_bytes(0)
-        .state_dir(dir)
 }
 
 fn written(observer: &Observer) -> usize {
@@ -48,9 +45,7 @@ fn counts_continue_across_releases() {
     let config = ServerConfig::new(1).property("group.streams.initial.rebalance.delay.ms", 0);
     let mut server = KafkaServer::start_with(&config).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, 3).unwrap();
-    }
+    observer.create_topics(&["in", "out"], 3).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let releases = [None, Some(hours(1)), Some(hours(2)), None];
@@ -69,11 +64,7 @@ fn counts_continue_across_releases() {
         server.stop_broker(0).unwrap();
         server.start_broker(0).unwrap();
     }
-    let mut counts = fold::PerKey::new();
-    for record in &observer.read_committed("out").unwrap() {
-        let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
-        counts.entry(record.key_text().to_owned()).or_default().push(count);
-    }
+    let counts = committed_counts(&observer, "out");
     assert_eq!(counts.len(), KEYS);
     assert!(counts.values().all(|counts| *counts == [1, 2, 3, 4]), "{counts:?}");
 }
@@ -82,9 +73,7 @@ fn counts_continue_across_releases() {
 fn state_without_a_group_is_not_reused() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, 1).unwrap();
-    }
+    observer.create_topics(&["in", "out"], 1).unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let running = runtime

@@ -3,11 +3,11 @@ use std::time::Duration;
 
 use millstream::cluster::{
     Cluster, Consumer, ConsumerConfig, Fetched, GroupIdentity, Isolation, OffsetToCommit, Producer, ProducerConfig,
-    ProducerRecord, Sent, StartOffset, Step, TopicPartition, kafka::KafkaCluster,
+    StartOffset, Step, TopicPartition, kafka::KafkaCluster,
 };
 
 use super::{support::Member, topics};
-use crate::support::{TIMEOUT, unique, wait_for, waker};
+use crate::support::{TIMEOUT, done, send, unique, wait_for, waker};
 
 fn producer(kafka: &KafkaCluster, transactional_id: Option<String>) -> Box<dyn Producer> {
     let config = ProducerConfig {
@@ -16,25 +16,6 @@ fn producer(kafka: &KafkaCluster, transactional_id: Option<String>) -> Box<dyn P
         transaction_timeout: Duration::from_secs(10),
     };
     kafka.producer(&config, waker()).unwrap()
-}
-
-fn done<T>(what: &str, mut step: impl FnMut() -> Step<T>) -> T {
-    wait_for(what, || match step() {
-        Step::Done(value) => Some(value),
-        Step::Pending => None,
-    })
-}
-
-fn send(producer: &mut dyn Producer, topic: &str, value: &str) {
-    let record = ProducerRecord {
-        topic: producer.topic(topic).unwrap(),
-        partition: 0,
-        key: Some(b"k"),
-        value: Some(value.as_bytes()),
-        timestamp: Some(1_000),
-        headers: None,
-    };
-    assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
 }
 
 /// Values up to the end that the consumer may see.
@@ -66,8 +47,9 @@ pub(crate) fn records_are_produced_and_consumed(kafka: &KafkaCluster) {
     let topic = topics::create(kafka, 1);
     let mut producer = producer(kafka, None);
     for value in ["one", "two"] {
-        send(&mut *producer, &topic, value);
-        done("a flush", || producer.poll_flush().unwrap());
+        let handle = producer.topic(&topic).unwrap();
+        send(&mut *producer, handle, 0, value);
+        done(|| producer.poll_flush().unwrap());
     }
     assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted), ["one", "two"]);
 }
@@ -89,18 +71,19 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     let transactional_id = unique("producer");
     let begin = |value| {
         let mut producer = producer(kafka, Some(transactional_id.clone()));
-        done("a producer", || producer.poll_init_transactions().unwrap());
+        done(|| producer.poll_init_transactions().unwrap());
         producer.begin_transaction().unwrap();
-        send(&mut *producer, &topic, value);
+        let handle = producer.topic(&topic).unwrap();
+        send(&mut *producer, handle, 0, value);
         producer
     };
 
     let mut aborting = begin("aborted");
-    done("a flush", || aborting.poll_flush().unwrap());
-    done("an abort", || aborting.poll_abort().unwrap());
+    done(|| aborting.poll_flush().unwrap());
+    done(|| aborting.poll_abort().unwrap());
     let mut late = begin("of an old generation");
     // Otherwise the rejection may overtake the record, which is then never written.
-    done("a flush", || late.poll_flush().unwrap());
+    done(|| late.poll_flush().unwrap());
     let refused = wait_for("a rejection", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,
         Ok(Step::Done(())) => panic!("an old generation has committed"),
@@ -109,7 +92,7 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     assert_eq!(refused.code, 22, "{refused}");
     // The next producer aborts the open transaction.
     let mut committing = begin("committed");
-    done("a commit", || committing.poll_commit(offsets, &identity(1)).unwrap());
+    done(|| committing.poll_commit(offsets, &identity(1)).unwrap());
 
     assert_eq!(read(kafka, &topic, Isolation::ReadCommitted), ["committed"]);
     assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted).len(), 3);

@@ -13,7 +13,7 @@ use millstream::{
 };
 use millstream_integration_tests::kafka::KafkaServer;
 
-use super::support::{Kafka, partition};
+use super::support::Kafka;
 use crate::support::{TIMEOUT, unique, until, waker};
 
 /// A member that accepts every assignment, as a minimal stand-in for a stream thread.
@@ -220,19 +220,22 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
     let (topic, group) = (kafka.topic("offsets", 2), unique("group"));
     let mut a = Member::new(&kafka, &group, "a", &topic);
     a.until_settled(&[0, 1]);
-    assert_eq!(a.committed(&partition(&topic, 0)), vec![]);
+    assert_eq!(a.committed(&TopicPartition::new(&*topic, 0)), vec![]);
     let offset = |partition, offset| OffsetToCommit {
         partition,
         offset,
         metadata: "AQAAAAAAAAAB".into(),
     };
-    let offsets = vec![offset(partition(&topic, 1), 7), offset(partition(&topic, 0), 3)];
+    let offsets = vec![
+        offset(TopicPartition::new(&*topic, 1), 7),
+        offset(TopicPartition::new(&*topic, 0), 3),
+    ];
     let request = GroupRequest::CommitOffsets {
         identity: a.identity(),
         offsets: offsets.clone(),
     };
     assert!(matches!(a.ask(request), Ok(GroupResponse::CommitOffsets)));
-    assert_eq!(a.committed(&partition(&topic, 1)), vec![offsets[0].clone()]);
+    assert_eq!(a.committed(&TopicPartition::new(&*topic, 1)), vec![offsets[0].clone()]);
 
     for (member, epoch) in [("a", 77), ("stranger", 1)] {
         let identity = GroupIdentity {

@@ -6,13 +6,15 @@ use std::{
 
 use millstream::{
     Client,
-    cluster::{Cluster, ConsumerConfig, ErrorClass, Fetched, Isolation, ProducerRecord, Sent, StartOffset},
+    cluster::{
+        Cluster, ConsumerConfig, ErrorClass, Fetched, Isolation, ProducerRecord, Sent, StartOffset, TopicPartition,
+    },
     dsl::engine::RawHeaders,
 };
 use millstream_state::Headers;
 
-use super::support::{Kafka, done, partition, send, values};
-use crate::support::{TIMEOUT, waker};
+use super::support::{Kafka, values};
+use crate::support::{TIMEOUT, done, send, waker};
 
 #[test]
 fn record_round_trips_unchanged() {
@@ -54,7 +56,7 @@ fn record_round_trips_unchanged() {
         isolation: Isolation::ReadCommitted,
     };
     let mut consumer = kafka.cluster.consumer(&config, wakes.clone()).unwrap();
-    let from = partition(&topic, 1);
+    let from = TopicPartition::new(&*topic, 1);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
     let start = Instant::now();
     let batch = loop {
@@ -95,7 +97,7 @@ fn partitions_are_read_paused_sought_and_unassigned_independently() {
         send(&mut *producer, handle, 1, &format!("b{i}"));
     }
     done(|| producer.poll_flush().unwrap());
-    let (a, b) = (partition(&topic, 0), partition(&topic, 1));
+    let (a, b) = (TopicPartition::new(&*topic, 0), TopicPartition::new(&*topic, 1));
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&a, StartOffset::At(7)).unwrap();
     consumer.assign(&b, StartOffset::Earliest).unwrap();
@@ -134,10 +136,10 @@ fn partition_with_a_backlog_is_not_delayed_by_idle_ones() {
     let access = kafka.server.access();
     kafka.cluster = access.connect_with(Client::Native, &properties).unwrap();
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
-    let (large, start) = (partition(&topic, 0), Instant::now());
+    let (large, start) = (TopicPartition::new(&*topic, 0), Instant::now());
     consumer.assign(&large, StartOffset::Earliest).unwrap();
     for index in 1..5 {
-        let small = partition(&topic, index);
+        let small = TopicPartition::new(&*topic, index);
         consumer.assign(&small, StartOffset::Earliest).unwrap();
         assert_eq!(values(&mut *consumer, &small), (vec!["short".into()], 1));
     }
@@ -149,7 +151,7 @@ fn partition_with_a_backlog_is_not_delayed_by_idle_ones() {
 fn out_of_range_offset_is_reported_without_a_reset() {
     let mut kafka = Kafka::start();
     let topic = kafka.topic("range", 1);
-    let from = partition(&topic, 0);
+    let from = TopicPartition::new(&*topic, 0);
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&from, StartOffset::At(1_000)).unwrap();
     let start = Instant::now();
@@ -197,6 +199,6 @@ fn a_record_that_is_too_large_is_reported_with_its_partition() {
     let error = producer.send(&record).err().expect("refused");
     assert_eq!(
         (error.class, error.partition),
-        (ErrorClass::Refused, Some(partition(&topic, 0)))
+        (ErrorClass::Refused, Some(TopicPartition::new(&*topic, 0)))
     );
 }

@@ -5,12 +5,12 @@ use std::{
 };
 
 use millstream::cluster::{
-    Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, ProducerRecord, Sent, Step,
-    TopicHandle, TopicInfo, TopicPartition, rdkafka::KafkaCluster,
+    Admin, Cluster, Consumer, ConsumerConfig, Fetched, Isolation, Producer, ProducerConfig, TopicInfo, TopicPartition,
+    rdkafka::KafkaCluster,
 };
 use millstream_integration_tests::kafka::KafkaServer;
 
-use crate::support::{TIMEOUT, unique, wait_for, waker};
+use crate::support::{TIMEOUT, done, unique, waker};
 
 /// A cluster and a connection to it. The server lives as long as the test.
 pub(crate) struct Kafka {
@@ -62,30 +62,6 @@ impl Kafka {
         }
         producer
     }
-}
-
-pub(crate) fn partition(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition::new(topic, partition)
-}
-
-/// Polls a step until it is done.
-pub(crate) fn done<T>(mut step: impl FnMut() -> Step<T>) -> T {
-    wait_for("the step is done", || match step() {
-        Step::Done(value) => Some(value),
-        Step::Pending => None,
-    })
-}
-
-pub(crate) fn send(producer: &mut dyn Producer, topic: TopicHandle, partition: i32, value: &str) {
-    let record = ProducerRecord {
-        topic,
-        partition,
-        key: Some(b"k"),
-        value: Some(value.as_bytes()),
-        timestamp: Some(1_000),
-        headers: None,
-    };
-    assert!(matches!(producer.send(&record).unwrap(), Sent::Queued));
 }
 
 /// Reads all visible values. Returns them with the end position.

@@ -1,10 +1,10 @@
 //! Topics over the wire client.
 use std::time::{Duration, Instant};
 
-use millstream::cluster::{Cluster, ErrorClass, Isolation, TopicInfo, rdkafka::KafkaCluster};
+use millstream::cluster::{Cluster, ErrorClass, Isolation, TopicInfo, TopicPartition, rdkafka::KafkaCluster};
 
-use super::support::{Kafka, done, partition, send};
-use crate::support::{TIMEOUT, unique};
+use super::support::Kafka;
+use crate::support::{TIMEOUT, done, send, unique};
 
 #[test]
 fn topics_are_created_counted_purged_and_deleted() {
@@ -36,7 +36,7 @@ fn topics_are_created_counted_purged_and_deleted() {
     assert_eq!(producer.partition_count(handle).unwrap(), 3);
     (0..5).for_each(|i| send(&mut *producer, handle, 1, &i.to_string()));
     done(|| producer.poll_flush().unwrap());
-    let partitions = [partition(&name, 0), partition(&name, 1)];
+    let partitions = [TopicPartition::new(&*name, 0), TopicPartition::new(&*name, 1)];
     let offsets = kafka
         .admin
         .offsets(&partitions, Isolation::ReadUncommitted, TIMEOUT)
@@ -67,7 +67,7 @@ fn topics_are_created_counted_purged_and_deleted() {
     }
     let error = kafka
         .admin
-        .offsets(&[partition(&missing, 0)], Isolation::ReadCommitted, TIMEOUT)
+        .offsets(&[TopicPartition::new(&*missing, 0)], Isolation::ReadCommitted, TIMEOUT)
         .unwrap_err();
     assert_eq!((error.class, error.code), (ErrorClass::Fatal, 3));
     assert!(error.message.contains(&missing), "{error}");
@@ -77,13 +77,10 @@ fn topics_are_created_counted_purged_and_deleted() {
 fn illegal_topic_error_names_the_topic_and_the_reason() {
     let mut kafka = Kafka::start();
     let topic = TopicInfo {
-        configs: vec![("no.such.setting".into(), "1".into())],
-        ..TopicInfo::default()
-    };
-    let topic = TopicInfo {
         name: unique("bad"),
         partitions: 1,
-        ..topic
+        configs: vec![("no.such.setting".into(), "1".into())],
+        ..TopicInfo::default()
     };
     let error = kafka
         .admin

@@ -1,18 +1,16 @@
 //! Transactions through librdkafka.
-use millstream::cluster::{ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer, StartOffset, Step};
+use millstream::cluster::{
+    ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer, StartOffset, Step, TopicPartition,
+};
 
 use super::{
     groups::Member,
-    support::{Kafka, done, partition, send, values},
+    support::{Kafka, values},
 };
-use crate::support::{TIMEOUT, unique};
-
-fn non_member() -> GroupIdentity {
-    GroupIdentity::non_member("unused")
-}
+use crate::support::{TIMEOUT, done, send, unique};
 
 fn commit(producer: &mut dyn Producer) {
-    done(|| producer.poll_commit(&[], &non_member()).unwrap());
+    done(|| producer.poll_commit(&[], &GroupIdentity::non_member("unused")).unwrap());
 }
 
 #[test]
@@ -35,7 +33,7 @@ fn committed_records_are_read_and_aborted_ones_are_not() {
     send(&mut *producer, handle, 0, "open");
     done(|| producer.poll_flush().unwrap());
 
-    let from = partition(&topic, 0);
+    let from = TopicPartition::new(&*topic, 0);
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
     // Three records and three markers. The open transaction is beyond the last stable offset.
@@ -59,7 +57,7 @@ fn newer_producer_fences_the_older_and_aborts_its_transaction() {
     done(|| old.poll_flush().unwrap());
     let mut new = kafka.producer(Some(&id));
     let error = loop {
-        match old.poll_commit(&[], &non_member()) {
+        match old.poll_commit(&[], &GroupIdentity::non_member("unused")) {
             Ok(Step::Pending) => {}
             Ok(Step::Done(())) => panic!("the zombie has committed"),
             Err(error) => break error,
@@ -70,7 +68,7 @@ fn newer_producer_fences_the_older_and_aborts_its_transaction() {
     new.begin_transaction().unwrap();
     send(&mut *new, handle, 0, "good");
     commit(&mut *new);
-    let from = partition(&topic, 0);
+    let from = TopicPartition::new(&*topic, 0);
     let mut consumer = kafka.consumer(Isolation::ReadCommitted);
     consumer.assign(&from, StartOffset::Earliest).unwrap();
     assert_eq!(values(&mut *consumer, &from).0, ["good"]);
@@ -85,7 +83,7 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
     let identity = member.identity();
     let offset = |offset| {
         [OffsetToCommit {
-            partition: partition(&input, 0),
+            partition: TopicPartition::new(&*input, 0),
             offset,
             metadata: format!("time {offset}"),
         }]
@@ -95,7 +93,7 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
     producer.begin_transaction().unwrap();
     send(&mut *producer, handle, 0, "x");
     done(|| producer.poll_commit(&offset(5), &identity).unwrap());
-    let stored = member.committed(&partition(&input, 0));
+    let stored = member.committed(&TopicPartition::new(&*input, 0));
     assert_eq!((stored[0].offset, stored[0].metadata.as_str()), (5, "time 5"));
 
     let stale = GroupIdentity {
@@ -121,6 +119,6 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
         assert_eq!(error.class, ErrorClass::Migrated, "{error}");
         done(|| producer.poll_abort().unwrap());
     }
-    assert_eq!(member.committed(&partition(&input, 0))[0].offset, 5);
+    assert_eq!(member.committed(&TopicPartition::new(&*input, 0))[0].offset, 5);
     member.leave();
 }

@@ -10,13 +10,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use millstream::prelude::*;
-use millstream::{CloseOptions, KafkaStreams, ProcessingGuarantee};
+use millstream::{CloseOptions, KafkaStreams};
 use millstream_integration_tests::app::{AppOptions, AppProcess};
-use millstream_integration_tests::fold::{self, PerKey};
+use millstream_integration_tests::fold;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, Observer, ServerConfig, Signal, send_signal};
 use millstream_test_broker::kafka_streams_libs;
 
-use crate::support::{TIMEOUT, counting_app, until};
+use crate::support::{TIMEOUT, committed_counts, counting_app, exactly_once, until};
 
 const PARTITIONS: i32 = 4;
 
@@ -79,23 +79,11 @@ fn feed_until(what: &str, observer: &Observer, sent: &mut usize, reached: impl F
     }
 }
 
-fn counts(observer: &Observer) -> PerKey {
-    let mut counts = PerKey::new();
-    for record in observer.read_committed("out").unwrap() {
-        let value: [u8; 8] = record.value.as_deref().unwrap().try_into().unwrap();
-        let key = record.key_text().to_owned();
-        counts.entry(key).or_default().push(i64::from_be_bytes(value));
-    }
-    counts
-}
-
 #[test]
 fn migration_and_rollback_keep_exact_counts() {
     let server = KafkaServer::start_with(&ServerConfig::new(1).version("3.9.1".parse().unwrap())).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, PARTITIONS).unwrap();
-    }
+    observer.create_topics(&["in", "out"], PARTITIONS).unwrap();
     let root = tempfile::tempdir().unwrap();
     let [java_state, rust_state] = ["java", "rust"].map(|name| root.path().join(name));
     let mut sent = 0;
@@ -143,7 +131,7 @@ fn migration_and_rollback_keep_exact_counts() {
     let input = observer.read_committed("in").unwrap();
     let expected = fold::running_counts(input.iter().map(|record| record.key_text()));
     observer.read_until("out", TIMEOUT, |all| all.len() >= sent).unwrap();
-    let compared = fold::compare(&expected, &counts(&observer));
+    let compared = fold::compare(&expected, &committed_counts(&observer, "out"));
     assert!(
         compared.is_ok(),
         "{:?}",
@@ -175,13 +163,8 @@ fn joins() -> Topology {
 }
 
 async fn start_rust(server: &KafkaServer, application_id: &str, dir: &Path, topology: Topology) -> KafkaStreams {
-    let app = server.access().application(application_id);
-    app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .record_cache_bytes(0)
-        .state_dir(dir)
-        .start(topology)
-        .await
-        .unwrap()
+    let app = exactly_once(server.access(), application_id, dir).record_cache_bytes(0);
+    app.start(topology).await.unwrap()
 }
 
 /// Joins a record with one that was written before, and waits for the result.
@@ -197,9 +180,12 @@ fn joined(observer: &Observer, topic: &str, key: &str, value: &str, expected: &s
 fn streams_group_with_several_joins_accepts_either_library_second() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["prices", "names", "orders", "addresses", "clicks", "views", "joined"] {
-        observer.create_topic(topic, 2).unwrap();
-    }
+    observer
+        .create_topics(
+            &["prices", "names", "orders", "addresses", "clicks", "views", "joined"],
+            2,
+        )
+        .unwrap();
     let (root, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
     let start_rust = |id: &str| runtime.block_on(start_rust(&server, id, &root.path().join("rust"), joins()));
     let stop_rust = |app: KafkaStreams| runtime.block_on(app.close(CloseOptions::default())).unwrap();

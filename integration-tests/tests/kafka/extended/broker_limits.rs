@@ -8,20 +8,16 @@ use std::{
 use millstream::prelude::*;
 use millstream_integration_tests::kafka::{KafkaServer, NewRecord, kafka_libs};
 
+use crate::support::exactly_once;
+
 const LIMIT: Duration = Duration::from_secs(400);
 
 /// Runs an exactly-once application until it has caught up, and returns its metrics.
 fn run(server: &KafkaServer, topology: Topology) -> MetricsSnapshot {
     let (dir, runtime) = (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
-    let app = server
-        .access()
-        .application("limits")
-        .client_id("limits")
-        .state_dir(dir.path());
+    let app = exactly_once(server.access(), "limits", dir.path());
+    let app = app.client_id("limits").stream_threads(1);
     runtime.block_on(async {
-        let app = app
-            .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .stream_threads(1);
         let app = app.start(topology).await.unwrap();
         let (caught_up, metrics) = (app.until_caught_up(LIMIT).await, app.metrics());
         println!("{} commits, {} aborts", metrics.commits, metrics.aborts);
@@ -74,9 +70,7 @@ fn under_a_producer_quota_of_a_fifth_of_the_output_rate_few_transactions_abort()
     const RECORDS: usize = 20_000;
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, 2).unwrap();
-    }
+    observer.create_topics(&["in", "out"], 2).unwrap();
     let records: Vec<_> = (0..RECORDS)
         .map(|n| NewRecord::new(n.to_string(), "v".repeat(1000)))
         .collect();

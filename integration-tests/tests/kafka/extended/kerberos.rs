@@ -64,9 +64,7 @@ fn application_reauthenticates_and_reports_missing_credentials() {
         .property("connections.max.reauth.ms", 1_500);
     let server = KafkaServer::start_with(&config).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "out"] {
-        observer.create_topic(topic, 2).unwrap();
-    }
+    observer.create_topics(&["in", "out"], 2).unwrap();
     let directory = tempfile::tempdir().unwrap();
 
     let without = start(&realm, port, directory.path(), None);

@@ -79,9 +79,7 @@ fn check_memory(app: &AppProcess, id: &str, budgets: u64) {
 fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
     let server = KafkaServer::start(1).unwrap();
     let observer = server.observer().unwrap();
-    for topic in ["in", "eos-out", "alos-out"] {
-        observer.create_topic(topic, 2).unwrap();
-    }
+    observer.create_topics(&["in", "eos-out", "alos-out"], 2).unwrap();
     load(&observer);
     let root = tempfile::tempdir().unwrap();
     let root = root.path();

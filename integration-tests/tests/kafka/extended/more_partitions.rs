@@ -10,7 +10,7 @@ use millstream::{
 };
 use millstream_integration_tests::kafka::{Access, KafkaServer};
 
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 /// Writes the final count of each key and minute, and a running count behind a repartition topic.
 fn topology(input: &str, output: &str) -> Topology {
@@ -37,9 +37,7 @@ fn counts_and_open_windows_continue_with_more_partitions() {
     cluster.create_topics(&[&input, &output], 4).unwrap();
     let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let application = |id: &String, instance: &str| {
-        let app = server.access().application(id).state_dir(dir.path().join(instance));
-        app.processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-            .record_cache_bytes(0)
+        exactly_once(server.access(), id, &dir.path().join(instance)).record_cache_bytes(0)
     };
     let origin = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 3_600_000;
     // A new client has the current partition count.

@@ -3,6 +3,7 @@
 use std::{path::Path, process::Command};
 
 use millstream::{http::HttpService, prelude::*};
+use millstream_integration_tests::kafka::free_ports;
 
 use crate::support::TIMEOUT;
 
@@ -85,11 +86,7 @@ async fn page_shows_operators_tasks_and_lookup_results() {
     let rows = (0..200).map(|n| (format!("customer {n}"), "a long order".to_owned()));
     let rows = rows.chain([(HTML.to_owned(), "a long order".to_owned())]);
     cluster.write("orders", StringSerde, StringSerde, rows).unwrap();
-    let port = std::net::TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
+    let port = free_ports(1).unwrap()[0];
     let folder = tempfile::tempdir().unwrap();
     let builder = KafkaStreams::builder("shop")
         .application_server("127.0.0.1", port)

@@ -3,14 +3,14 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     path::Path,
-    process::{Child, Command},
+    process::Command,
 };
 
 use millstream::{Client, client::RequestError, prelude::*};
 use millstream_integration_tests::kafka::KafkaServer;
 use millstream_test_broker::spring_kafka_libs;
 
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{Process, TIMEOUT, exactly_once, unique, until};
 
 /// Replies with the sum of the numbers of a key.
 async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStreams {
@@ -22,8 +22,7 @@ async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStre
     let numbers = builder.requests(source, Replies::to(shared).or_to(own));
     let totals = numbers.repartition().group_by_key().reduce(|a, b| a + b);
     totals.to_stream().reply_with(json());
-    let starting = server.access().application(name).state_dir(dir);
-    let starting = starting.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+    let starting = exactly_once(server.access(), name, dir);
     let app = starting.start(builder.build().unwrap()).await.unwrap();
     app.until_running(TIMEOUT).await.unwrap();
     app
@@ -79,16 +78,6 @@ fn a_request_that_was_not_sent_during_an_outage_is_never_processed() {
     runtime.block_on(app.close(CloseOptions::default())).unwrap();
 }
 
-/// Dropping it is `kill -9`.
-struct Process(Child);
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
-
 const REQUESTS: i64 = 1_500;
 
 /// Starts a process that appends its output to the file `role`.
@@ -131,9 +120,7 @@ fn survives_kills(groups: i64, options: &[&str]) {
         unique("kill"),
     );
     let (observer, [input, output]) = (server.observer().unwrap(), ["in", "out"].map(|t| format!("{name}-{t}")));
-    for topic in [&input, &output] {
-        observer.create_topic(topic, 4).unwrap();
-    }
+    observer.create_topics(&[&input, &output], 4).unwrap();
     // A new caller starts again with the first request.
     let (roles, count) = (
         ["instance-a", "caller-a", "instance-b", "caller-b"],

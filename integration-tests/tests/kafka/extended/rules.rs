@@ -2,7 +2,7 @@
 use millstream::{client::RequestError, prelude::*};
 use millstream_integration_tests::kafka::KafkaServer;
 
-use crate::support::{TIMEOUT, unique, until};
+use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 const LEAD_MS: i64 = 2_000;
 
@@ -30,8 +30,7 @@ fn a_corrupt_rule_is_one_dead_letter_and_leaves_the_previous_version_in_force() 
     observer.create_topic_with(rules, 1, &settings).unwrap();
     let (runtime, dir) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
     let start = || {
-        let starting = server.access().application(&name).state_dir(dir.path());
-        let starting = starting.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
+        let starting = exactly_once(server.access(), &name, dir.path());
         // Only the idle commit can deliver a reply within its timeout.
         let starting = starting.transaction_timeout(minutes(10)).commit_interval(minutes(2));
         let app = runtime.block_on(starting.commit_when_idle(true).start(topology(&topics)));

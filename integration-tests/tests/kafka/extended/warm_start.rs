@@ -5,16 +5,14 @@ use std::{
     collections::BTreeMap,
     fs::File,
     path::Path,
-    process::{Child, Command},
+    process::Command,
     time::{Duration, UNIX_EPOCH},
 };
 
-use clap::Parser;
 use millstream::prelude::*;
-use millstream_cli::{Arguments, Terminal, run_arguments};
-use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
+use millstream_integration_tests::kafka::{Access, KafkaServer, ServerConfig};
 
-use crate::support::until;
+use crate::support::{Process, command, until};
 
 const HISTORY: &str = "warm-millstream-history-payments";
 /// Four weeks, which is longer than the retention of the brokers.
@@ -22,17 +20,7 @@ const ROWS: i64 = 40_000;
 const LIVE: i64 = 50;
 const CARDS: i64 = 50;
 
-/// Dropping it sends SIGKILL.
-struct Instance(Child);
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        self.0.kill().ok();
-        self.0.wait().ok();
-    }
-}
-
-fn start(server: &KafkaServer, root: &Path, cut_over: i64, rows: Option<i64>) -> [Instance; 2] {
+fn start(server: &KafkaServer, root: &Path, cut_over: i64, rows: Option<i64>) -> [Process; 2] {
     ["a", "b"].map(|name| {
         let log = File::options()
             .create(true)
@@ -43,7 +31,7 @@ fn start(server: &KafkaServer, root: &Path, cut_over: i64, rows: Option<i64>) ->
         command.args(["--bootstrap", server.bootstrap(), "--cut-over", &cut_over.to_string()]);
         command.args(rows.map(|rows| format!("--rows={rows}")));
         command.arg("--state-dir").arg(root.join(name));
-        Instance(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
+        Process(command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap())
     })
 }
 
@@ -78,16 +66,8 @@ fn assert_complete(cluster: &KafkaCluster, rows: i64, live: i64) {
 }
 
 fn reset(server: &KafkaServer) -> bool {
-    let words = [
-        "millstream",
-        "--bootstrap",
-        server.bootstrap(),
-        "reset",
-        "warm",
-        "--yes",
-    ];
-    let (arguments, mut out) = (Arguments::try_parse_from(words).unwrap(), Vec::new());
-    run_arguments(&arguments, &mut Terminal::unattended(&mut out, false)).is_ok()
+    let access = Access::plain(server.bootstrap());
+    command(&access, &["reset", "warm", "--yes"]).0.is_ok()
 }
 
 #[test]

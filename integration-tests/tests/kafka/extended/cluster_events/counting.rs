@@ -1,12 +1,11 @@
 //! Two applications, one for each client, that count the same input, and the comparison of their results with it.
-use std::collections::BTreeMap;
 
 use millstream::{Client, prelude::*};
 use millstream_integration_tests::kafka::{NewRecord, Observer};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::support::{TIMEOUT, until};
+use crate::support::{TIMEOUT, committed_counts, until};
 
 pub(crate) const PARTITIONS: i32 = 8;
 pub(crate) const CLIENTS: [Client; 2] = [Client::Native, Client::Rdkafka];
@@ -104,11 +103,7 @@ impl Counting {
         for (output, app) in self.apps {
             self.runtime.block_on(app.handle().caught_up(TIMEOUT)).unwrap();
             self.runtime.block_on(app.close(CloseOptions::default())).unwrap();
-            let mut counts = BTreeMap::<String, Vec<i64>>::new();
-            for record in self.observer.read_committed(&output).unwrap() {
-                let count = i64::from_be_bytes(record.value.as_deref().unwrap().try_into().unwrap());
-                counts.entry(record.key_text().to_owned()).or_default().push(count);
-            }
+            let counts = committed_counts(&self.observer, &output);
             assert_eq!(counts.len(), PARTITIONS as usize, "{output}");
             for (key, counts) in counts {
                 assert_eq!(counts, expected, "{output}, key {key}");

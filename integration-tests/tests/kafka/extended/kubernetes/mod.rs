@@ -41,9 +41,7 @@ impl StatefulSet {
             ServerConfig::new(1).property("transaction.abort.timed.out.transaction.cleanup.interval.ms", 60_000);
         let server = KafkaServer::start_with(&config.second_listener(broker, listen)).unwrap();
         let observer = server.observer().unwrap();
-        for topic in ["in", "out"] {
-            observer.create_topic(topic, 6).unwrap();
-        }
+        observer.create_topics(&["in", "out"], 6).unwrap();
         let replicas = manifest::value(manifest::MANIFEST, "replicas").parse().unwrap();
         Self {
             pods: (0..replicas)

@@ -3,7 +3,7 @@ use std::{
     io::{BufRead, BufReader, Write},
     os::unix::fs::MetadataExt,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::mpsc::{Receiver, channel},
     time::{Duration, Instant},
 };
@@ -11,7 +11,7 @@ use std::{
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
-use crate::support::TIMEOUT;
+use crate::support::{Process, TIMEOUT};
 
 /// Chromium reads commands from descriptor 3 and responds on 4.
 const LAUNCH: &str = r#"exec "$(command -v chromium || command -v chromium-browser || command -v google-chrome)" \
@@ -19,7 +19,7 @@ const LAUNCH: &str = r#"exec "$(command -v chromium || command -v chromium-brows
     --no-first-run --hide-scrollbars --remote-debugging-pipe "$@" 3<&0 4>&1 >/dev/null 2>&1"#;
 
 pub(super) struct Browser {
-    process: Child,
+    process: Process,
     messages: Receiver<Value>,
     session: Option<Value>,
     last_id: u64,
@@ -46,7 +46,7 @@ impl Browser {
             }
         });
         let mut browser = Self {
-            process,
+            process: Process(process),
             messages,
             session: None,
             last_id: 0,
@@ -67,7 +67,7 @@ impl Browser {
         if let Some(session) = &self.session {
             request["sessionId"] = session.clone();
         }
-        let input = self.process.stdin.as_mut().unwrap();
+        let input = self.process.0.stdin.as_mut().unwrap();
         input.write_all(format!("{request}\0").as_bytes()).unwrap();
         loop {
             let mut message = self.messages.recv_timeout(TIMEOUT).expect("a response from Chromium");
@@ -119,12 +119,5 @@ impl Browser {
             let bytes = BASE64_STANDARD.decode(picture["data"].as_str().unwrap()).unwrap();
             std::fs::write(Path::new(&directory).join(format!("{name}.png")), bytes).unwrap();
         }
-    }
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

@@ -2,14 +2,14 @@
 use std::net::{TcpListener, TcpStream};
 
 use millstream::{
-    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord, Step},
+    cluster::{Cluster, Producer, ProducerConfig, ProducerRecord},
     http::HttpService,
     prelude::*,
 };
 use tokio::runtime::Runtime;
 
 use super::{Browser, check_layout};
-use crate::support::{TIMEOUT, until, waker};
+use crate::support::{TIMEOUT, done, until, waker};
 
 fn topology() -> Topology {
     let builder = StreamsBuilder::new();
@@ -38,9 +38,7 @@ fn block_changelog(cluster: &MemoryCluster) -> Box<dyn Producer> {
         transaction_timeout: minutes(10),
     };
     let mut producer = cluster.producer(&config, waker()).unwrap();
-    until("a producer ID", || {
-        matches!(producer.poll_init_transactions().unwrap(), Step::Done(_))
-    });
+    done(|| producer.poll_init_transactions().unwrap());
     producer.begin_transaction().unwrap();
     let record = ProducerRecord {
         topic: producer.topic("shop-counts-changelog").unwrap(),
@@ -53,7 +51,7 @@ fn block_changelog(cluster: &MemoryCluster) -> Box<dyn Producer> {
     for _ in 0..25 {
         let _ = producer.send(&record).unwrap();
     }
-    until("the flush", || matches!(producer.poll_flush().unwrap(), Step::Done(())));
+    done(|| producer.poll_flush().unwrap());
     producer
 }
 
@@ -92,7 +90,7 @@ fn a_restoration_shows_its_progress_and_the_input_that_waits() {
     assert_eq!(browser.evaluate(progress), 0.75);
     check_layout(&mut browser, "restoring");
 
-    until("the abort", || matches!(blocker.poll_abort().unwrap(), Step::Done(())));
+    done(|| blocker.poll_abort().unwrap());
     browser.wait_for("#verdict", "Healthy");
     runtime.block_on(app.close(CloseOptions::default())).unwrap();
 }
