@@ -7,4 +7,5 @@ pub mod fold;
 pub mod history;
 pub mod kafka;
 pub mod proxy;
+pub mod random;
 pub mod simulation;

@@ -9,6 +9,7 @@ use millstream::{ErrorKind, StreamsConfig};
 
 use crate::applications::{self, Application, OUTPUT};
 use crate::history::About;
+use crate::random::Lcg;
 
 use super::input;
 use super::watch;
@@ -26,21 +27,17 @@ pub struct Scenario {
 }
 
 /// A small random number generator for settings. The simulator has its own.
-pub(super) struct Draw(u64);
+pub(super) struct Draw(Lcg);
 
 impl Draw {
     pub(super) fn new(seed: u64) -> Self {
-        let mut draw = Self(seed.wrapping_mul(2).wrapping_add(1));
+        let mut draw = Self(Lcg::new(seed.wrapping_mul(2).wrapping_add(1), Lcg::MMIX_INCREMENT));
         draw.below(2);
         draw
     }
 
     pub(super) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self
-            .0
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
+        self.0.below(end)
     }
 }
 

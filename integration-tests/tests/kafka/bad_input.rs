@@ -8,6 +8,7 @@ use millstream::dsl::engine::{Handlers, LogAndContinue};
 use millstream::prelude::*;
 use millstream::{Error, ErrorKind};
 use millstream_integration_tests::kafka::{Access, KafkaServer, NewRecord, Observer};
+use millstream_integration_tests::random::Lcg;
 use tokio::runtime::Runtime;
 
 use crate::support::{TIMEOUT, exactly_once, until};
@@ -147,10 +148,8 @@ fn rows_and_dead_letters_that_are_too_large(server: &KafkaServer, runtime: &Runt
     observer
         .create_topic_with("sizes", 1, &[("max.message.bytes", "2000000")])
         .unwrap();
-    let random = std::iter::successors(Some(1_u64), |n| {
-        Some(n.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1))
-    });
-    let random: Vec<u8> = random.map(|n| (n >> 56) as u8).take(20_000).collect();
+    let (mut random, mut generator) = (vec![0], Lcg::new(1, 1));
+    random.resize_with(20_000, || (generator.step() >> 56) as u8);
     // With a key of four bytes, a value of 9,924 bytes makes an uncompressed batch of exactly 10,000.
     let records = [
         NewRecord::new("fits", vec![0; 9_924]),

@@ -5,6 +5,7 @@ use std::{
 };
 
 use millstream::prelude::*;
+use millstream_integration_tests::random::Lcg;
 
 fn sqlite(script: &str) -> String {
     let mut command = Command::new("sqlite3");
@@ -50,13 +51,9 @@ fn ordered_records_equal_the_range_windows_of_sqlite() {
             each.as_flattened().join("|")
         });
     results.to("out");
-    let (driver, mut seed, mut time) = (TopologyTestDriver::new(&builder.build().unwrap()).unwrap(), 7_u64, 0);
-    let mut below = |n: i64| {
-        seed = seed
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) as i64 % n
-    };
+    let (driver, mut time) = (TopologyTestDriver::new(&builder.build().unwrap()).unwrap(), 0);
+    let mut random = Lcg::new(7, Lcg::MMIX_INCREMENT);
+    let mut below = |n| random.below(n) as i64;
     let (mut script, mut found) = (
         "CREATE TABLE e(k, t, v); CREATE INDEX i ON e(k, t, v);\n".to_owned(),
         Vec::new(),

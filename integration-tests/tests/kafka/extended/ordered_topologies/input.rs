@@ -2,6 +2,7 @@
 use std::{ops::Range, time::UNIX_EPOCH};
 
 use millstream::partition_of;
+use millstream_integration_tests::random::Lcg;
 
 pub(super) const PARTITIONS: i32 = 6;
 /// In the order in which the application declares them.
@@ -72,7 +73,7 @@ impl Input {
             own.take(CARDS_PER_PARTITION).collect()
         });
         let mut generator = Generator {
-            seed: 47,
+            random: Lcg::new(47, 1),
             cards: cards.collect(),
             records: Vec::new(),
         };
@@ -96,7 +97,7 @@ impl Input {
 }
 
 struct Generator {
-    seed: u64,
+    random: Lcg,
     /// By partition.
     cards: Vec<Vec<String>>,
     records: Vec<Record>,
@@ -171,7 +172,6 @@ impl Generator {
     }
 
     fn below(&mut self, limit: usize) -> usize {
-        self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.seed >> 33) as usize % limit
+        self.random.below(limit as u64) as usize
     }
 }
