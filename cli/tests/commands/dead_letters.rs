@@ -1,12 +1,11 @@
 //! Tests of `millstream dead-letters`: escaped listing and exactly-once replay.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use crate::support::{TIMEOUT, command, succeed};
+use crate::support::{TIMEOUT, command, run_with_dead_letters, succeed};
 use millstream::{
     client::ReceivedRecord,
     cluster::{Cluster, StartOffset},
-    dsl::engine::{Handlers, LogAndContinue},
     prelude::*,
 };
 use millstream_cli::Exit;
@@ -34,22 +33,10 @@ async fn letters() -> MemoryCluster {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("text");
     stream.try_map_values(|text| text.parse::<i64>()).to("numbers");
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("failed".into()),
-        ..Handlers::default()
-    };
-    let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("parse")
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .commit_interval(Duration::from_millis(30))
-        .state_dir(dir.path())
-        .handlers(handlers)
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+        .commit_interval(Duration::from_millis(30));
+    run_with_dead_letters(app, &cluster, builder.build().unwrap()).await;
     cluster
 }
 

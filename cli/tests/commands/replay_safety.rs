@@ -1,13 +1,8 @@
 //! `millstream dead-letters replay` neither repeats work nor invents records.
 
-use std::sync::Arc;
+use millstream::prelude::*;
 
-use millstream::{
-    dsl::engine::{Handlers, LogAndContinue},
-    prelude::*,
-};
-
-use crate::support::{TIMEOUT, succeed};
+use crate::support::{run_with_dead_letters, succeed};
 
 fn cluster(values: &[&str]) -> MemoryCluster {
     let cluster = MemoryCluster::new();
@@ -22,19 +17,7 @@ fn cluster(values: &[&str]) -> MemoryCluster {
 async fn process(cluster: &MemoryCluster, define: fn(&KStream<String, String>)) {
     let builder = StreamsBuilder::new();
     define(&builder.stream("in"));
-    let handlers = Handlers {
-        processing: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("failed".into()),
-        ..Handlers::default()
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let starting = KafkaStreams::builder("shop").state_dir(dir.path()).handlers(handlers);
-    let app = starting
-        .start_on(cluster.clone(), builder.build().unwrap())
-        .await
-        .unwrap();
-    app.until_caught_up(TIMEOUT).await.unwrap();
-    app.close(CloseOptions::default()).await.unwrap();
+    run_with_dead_letters(KafkaStreams::builder("shop"), cluster, builder.build().unwrap()).await;
 }
 
 /// Returns the values that a replay writes, and its report.

@@ -256,17 +256,17 @@ async fn a_table_keeps_its_rows_with_a_start_position_of_its_own() {
     );
 }
 
+fn delete_group(cluster: &MemoryCluster) {
+    let mut groups = cluster.group_admin("test").unwrap().unwrap();
+    groups.delete(APP, support::TIMEOUT).unwrap();
+}
+
 #[tokio::test]
 async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
     let cluster = cluster();
     write(&cluster, &["a a"]);
     process(&cluster, &support::topology(), GroupProtocol::Streams).await;
-    cluster
-        .group_admin("test")
-        .unwrap()
-        .unwrap()
-        .delete(APP, support::TIMEOUT)
-        .unwrap();
+    delete_group(&cluster);
     let (outcome, _) = command(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
     assert!(outcome.unwrap_err().message.contains("--topic-from"));
     succeed(&cluster, &["reset", APP, "--yes", "--topic-from", "lines=latest"]);
@@ -277,22 +277,12 @@ async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
 
 #[tokio::test]
 async fn reset_recovers_from_lost_offsets_and_changelogs() {
-    let losses: [fn(&MemoryCluster); 2] = [
-        |cluster| {
-            cluster
-                .group_admin("test")
-                .unwrap()
-                .unwrap()
-                .delete(APP, support::TIMEOUT)
-                .unwrap()
-        },
-        |cluster| {
-            let mut admin = cluster.admin("test").unwrap();
-            admin
-                .delete_topics(&internal_topics(cluster), support::TIMEOUT)
-                .unwrap();
-        },
-    ];
+    let losses: [fn(&MemoryCluster); 2] = [delete_group, |cluster| {
+        let mut admin = cluster.admin("test").unwrap();
+        admin
+            .delete_topics(&internal_topics(cluster), support::TIMEOUT)
+            .unwrap();
+    }];
     for lose in losses {
         let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
         write(&cluster, &["a a"]);

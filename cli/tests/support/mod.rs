@@ -8,7 +8,7 @@
 
 pub mod faulty;
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use millstream::{cluster::Cluster, prelude::*};
 use millstream_cli::{Exit, Failure, Invocation, Terminal};
@@ -59,13 +59,23 @@ pub async fn count(cluster: &MemoryCluster, dir: &Path) {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
+/// Processes all input. Records that fail become dead letters in the topic `failed`.
+pub async fn run_with_dead_letters(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) {
+    let handlers = Handlers {
+        processing: Arc::new(LogAndContinue),
+        dead_letter_topic: Some("failed".into()),
+        ..Handlers::default()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let app = app.state_dir(dir.path()).handlers(handlers);
+    let app = app.start_on(cluster.clone(), topology).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    app.close(CloseOptions::default()).await.unwrap();
+}
+
 /// The newest count of each word.
 pub fn counts(cluster: &MemoryCluster) -> BTreeMap<String, i64> {
-    cluster
-        .read("counts", StringSerde, I64Serde)
-        .unwrap()
-        .into_iter()
-        .collect()
+    BTreeMap::from_iter(cluster.read("counts", StringSerde, I64Serde).unwrap())
 }
 
 /// Runs a command non-interactively and returns its outcome and output.

@@ -63,8 +63,7 @@ fn response_to_a_timed_out_heartbeat_leaves_no_task_unassigned() {
     let simulator = counting().instances(3).faults(faults);
     survives(&simulator, "answer to a heartbeat that nobody waited for", 10);
     for seed in [3_042_133, 3_044_082, 3_061_553, 3_088_206] {
-        let scenario = scenario(seed).unwrap();
-        run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        a_seed_survives(seed);
     }
 }
 
@@ -83,8 +82,7 @@ fn promoted_standby_restores_only_its_lag() {
     survives(&simulator, "copy of a task's state taken over", 10);
     // Records that a takeover restored beyond its target offset were counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
-        let scenario = scenario(seed).unwrap();
-        run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        a_seed_survives(seed);
     }
 }
 

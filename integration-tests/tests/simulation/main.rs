@@ -192,9 +192,7 @@ fn quiet_offsets_are_committed_once_a_minute() {
 /// the changelog. The new owner's row is then older than the changelog, but correct.
 #[test]
 fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
-    let seed = 10_081_840;
-    let scenario = scenario(seed).unwrap();
-    run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+    a_seed_survives(10_081_840);
 }
 
 /// A heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members then owned it,
