@@ -9,21 +9,15 @@
 
 mod support;
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use millstream::{
     Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
     client::ClusterExt,
     cluster::{Isolation, memory::MemoryCluster},
-    dsl::{
-        engine::{Handlers, LogAndContinue, Topology},
-        prelude::*,
-    },
+    dsl::{engine::Topology, prelude::*},
 };
-use support::{RawWriter, close, cluster, cluster_with, log, run_app, start_app, until, visit};
+use support::{RawWriter, close, cluster, cluster_with, log, run_app, skip_unreadable, start_app, until, visit};
 
 /// Part of every bad record. It must never appear in logs or errors.
 const CANARY: &[u8] = b"canary-4711";
@@ -90,13 +84,6 @@ fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
         .commit_interval(Duration::from_millis(30))
         .state_dir(dir)
-}
-
-fn skipping() -> Handlers {
-    Handlers {
-        deserialization: Arc::new(LogAndContinue),
-        ..Handlers::default()
-    }
 }
 
 /// Writes the bad record at offset 1, between two valid ones.
@@ -175,7 +162,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert_no_payload(bad.name, &everything_of(&error));
         drop(broken);
         // An instance that skips the record continues after it and does not repeat earlier records.
-        let starting = app(dir.path()).handlers(skipping());
+        let starting = app(dir.path()).handlers(skip_unreadable(None));
         let repaired = start_app(starting, &cluster, copying(TimestampExtractor::LogAndSkip)).await;
         until(bad.name, || written(&cluster).len() >= 2).await;
         assert_eq!(

@@ -10,9 +10,10 @@ use millstream::{
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{FINALS, Input, cluster, named, run, topology, values, write},
+    final_results::{FINALS, Input, cluster, named, topology, values, write},
     shop::app,
     support::{
+        run_app,
         site::{MINUTE, now_ms},
         start_app,
     },
@@ -44,7 +45,7 @@ async fn a_quiet_partition_emits_its_results_when_another_passes_them() {
             finals(builder, input).to("out");
         });
         write(&cluster, "in", [(key("quiet", 0), 1_000), (key("busy", 1), 5 * MINUTE)]);
-        run(app(&dir), &cluster, &topology).await;
+        run_app(app(&dir), &cluster, topology.clone()).await;
         assert_eq!(
             (values(&cluster, "quiet"), values(&cluster, "busy")),
             (vec![1], vec![]),
@@ -93,12 +94,12 @@ async fn a_rewind_recovers_every_task_from_a_future_timestamp_in_one_partition()
             (key("fast clock", 1), past + 80 * MINUTE),
         ];
         write(&cluster, "in", first);
-        run(app(&dir), &cluster, &topology).await;
+        run_app(app(&dir), &cluster, topology.clone()).await;
         assert_eq!(values(&cluster, "before"), [1]);
 
         for time in [past + 1_000, past + 2_000, past + 5 * MINUTE] {
             write(&cluster, "in", (0..3).map(|partition| (key("after", partition), time)));
-            run(app(&dir).rewind_stream_time(past), &cluster, &topology).await;
+            run_app(app(&dir).rewind_stream_time(past), &cluster, topology.clone()).await;
         }
         assert_eq!(values(&cluster, "after"), [2, 2, 2], "rekeys: {rekeys}");
     }

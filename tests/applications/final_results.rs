@@ -29,10 +29,6 @@ pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology 
     builder.build().unwrap()
 }
 
-pub(crate) async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: &Topology) {
-    run_app(app, cluster, topology.clone()).await;
-}
-
 /// Writes keys with their timestamps. Each value is 1.
 pub(crate) fn write<K: Into<String>>(
     cluster: &MemoryCluster,
@@ -63,31 +59,16 @@ pub(crate) type Finals = fn(&StreamsBuilder, Input) -> Input;
 /// Operators that emit 1 for a lone record, about a minute after it.
 pub(crate) const FINALS: [Finals; 5] = [
     |_, input| {
-        named(
-            &input
-                .group_by_key()
-                .windowed_by(TimeWindows::of(minutes(1)))
-                .emit(EmitStrategy::OnWindowClose)
-                .count(),
-        )
+        let windows = input.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
+        named(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     |_, input| {
-        named(
-            &input
-                .group_by_key()
-                .windowed_by(SlidingWindows::of(minutes(1)))
-                .emit(EmitStrategy::OnWindowClose)
-                .count(),
-        )
+        let windows = input.group_by_key().windowed_by(SlidingWindows::of(minutes(1)));
+        named(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     |_, input| {
-        named(
-            &input
-                .group_by_key()
-                .windowed_by(SessionWindows::of(minutes(1)))
-                .emit(EmitStrategy::OnWindowClose)
-                .count(),
-        )
+        let windows = input.group_by_key().windowed_by(SessionWindows::of(minutes(1)));
+        named(&windows.emit(EmitStrategy::OnWindowClose).count())
     },
     suppressed,
     |builder, input| {
@@ -116,7 +97,7 @@ async fn a_backlog_loses_no_window_that_is_emitted_on_close() {
     for cache in [0, 1 << 20] {
         let (cluster, dir) = (cluster(1), tempdir().unwrap());
         write(&cluster, "in", (0..603).map(|n| ("ann", n * 10_000)));
-        run(app(&dir).record_cache_bytes(cache), &cluster, &topology).await;
+        run_app(app(&dir).record_cache_bytes(cache), &cluster, topology.clone()).await;
         assert_eq!(values(&cluster, "ann"), [6; 100], "cache of {cache}");
     }
 }
@@ -128,10 +109,10 @@ async fn all_results_before_a_gap_are_emitted_once_caught_up() {
         let (cluster, dir) = (cluster(4), tempdir().unwrap());
         write(&cluster, "in", (0..300).map(|n| (format!("key {n}"), n * 7_000)));
         write(&cluster, "in", (0..40).map(|n| (format!("end {n}"), 86_400_000)));
-        run(
+        run_app(
             app(&dir).record_cache_bytes(0),
             &cluster,
-            &topology(|b, input| finals(b, input).to("out")),
+            topology(|b, input| finals(b, input).to("out")),
         )
         .await;
         emitted.push(values(&cluster, "key").len());
@@ -174,12 +155,12 @@ async fn a_final_result_stays_final_after_a_restart_a_move_and_an_upgrade() {
             "in",
             [("ann", 1_000), ("ann", 2_000), ("ann", 3_000), ("ben", 70_000)],
         );
-        run(app(&dirs[0]), &cluster, &topology).await;
+        run_app(app(&dirs[0]), &cluster, topology.clone()).await;
         if upgrades {
             forget_clocks(&cluster);
         }
         write(&cluster, "in", [("ann", 4_000), ("ben", 61_000), ("cat", 120_000)]);
-        run(app(&dirs[usize::from(moves)]), &cluster, &topology).await;
+        run_app(app(&dirs[usize::from(moves)]), &cluster, topology.clone()).await;
         assert_eq!(values(&cluster, ""), [3, 2], "moves: {moves}, upgrades: {upgrades}");
     }
 }
@@ -190,12 +171,12 @@ async fn a_restart_does_not_move_a_window_to_the_time_of_records_that_it_never_s
     for upgrades in [false, true] {
         let (cluster, dir) = (cluster(1), tempdir().unwrap());
         write(&cluster, "in", [("ann", 1_000), ("ignored", 900_000)]);
-        run(app(&dir), &cluster, &topology).await;
+        run_app(app(&dir), &cluster, topology.clone()).await;
         if upgrades {
             forget_clocks(&cluster);
         }
         write(&cluster, "in", [("ann", 2_000), ("ben", 60_000)]);
-        run(app(&dir), &cluster, &topology).await;
+        run_app(app(&dir), &cluster, topology.clone()).await;
         assert_eq!(values(&cluster, "ann"), [2]);
     }
 }
@@ -206,9 +187,9 @@ async fn no_result_is_written_for_a_record_that_the_window_store_has_dropped() {
         topology(|_, input| named(&input.group_by_key().windowed_by(TimeWindows::of(minutes(1))).count()).to("out"));
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", [("fast clock", 3_000_000)]);
-    run(app(&dir).record_cache_bytes(0), &cluster, &topology).await;
+    run_app(app(&dir).record_cache_bytes(0), &cluster, topology.clone()).await;
     write(&cluster, "in", [("ann", 1_000), ("ann", 2_000), ("ann", 3_000)]);
-    run(app(&dir).record_cache_bytes(0), &cluster, &topology).await;
+    run_app(app(&dir).record_cache_bytes(0), &cluster, topology.clone()).await;
     assert_eq!(values(&cluster, "ann"), [0; 0]);
 }
 
@@ -228,10 +209,10 @@ async fn a_long_emission_is_committed_in_parts_and_resumes_after_an_abort() {
         write(&cluster, "in", (100..250).map(|n| (format!("key {n}"), 1_000)));
         write(&cluster, "in", [("end", 62_000)]);
         let app = app(&dir).on_uncaught_error(|_| UncaughtAction::ReplaceThread);
-        run(
+        run_app(
             app,
             &cluster,
-            &topology(|b, input| finals(b, input).peek(slow).to("out")),
+            topology(|b, input| finals(b, input).peek(slow).to("out")),
         )
         .await;
         let all: Vec<(String, i64)> = cluster.read("out", StringSerde, I64Serde).unwrap();
@@ -267,6 +248,6 @@ async fn a_skipped_record_leaves_the_sessions_that_it_would_have_merged() {
         processing: Arc::new(LogAndContinue),
         ..Handlers::default()
     };
-    run(app(&dir).handlers(handlers), &cluster, &topology).await;
+    run_app(app(&dir).handlers(handlers), &cluster, topology.clone()).await;
     assert_eq!(values(&cluster, "ann@0").last(), Some(&3));
 }

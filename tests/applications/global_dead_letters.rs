@@ -2,6 +2,8 @@
 
 use millstream::prelude::*;
 
+use crate::support::skip_unreadable;
+
 type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -15,11 +17,7 @@ async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> Outcome {
     let cluster = MemoryCluster::new();
     cluster.create_topics(&["rules", "payments", "approved", "dead"], 1)?;
     cluster.write("rules", StringSerde, StringSerde, [("limit", "500"), ("limit", "5,5")])?;
-    let handlers = Handlers {
-        deserialization: std::sync::Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
+    let handlers = skip_unreadable(Some("dead"));
     let state = tempfile::tempdir()?;
     let starting = KafkaStreams::builder("rules")
         .state_dir(state.path())

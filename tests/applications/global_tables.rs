@@ -3,21 +3,17 @@
 use std::{
     collections::BTreeMap,
     path::Path,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, start_app, visit};
+use crate::support::{self, PARTITIONS, RawWriter, TIMEOUT, close, running_app, skip_unreadable, start_app, visit};
 use futures::StreamExt as _;
 use millstream::{
     CloseOptions, Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder,
     ProcessingGuarantee::{self, AtLeastOnce, ExactlyOnce},
     State,
     cluster::{Cluster, Isolation, TopicPartition, memory::MemoryCluster},
-    dsl::{
-        engine::{Handlers, LogAndContinue, Topology},
-        prelude::*,
-    },
+    dsl::{engine::Topology, prelude::*},
 };
 
 const BOTH: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
@@ -365,10 +361,7 @@ async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
             (Some("cities"), Some(1), Some(1), Some("global"))
         );
         assert!(!format!("{error} {error:?}").contains("canary"), "{error:?}");
-        let skipping = Handlers {
-            deserialization: Arc::new(LogAndContinue),
-            ..Handlers::default()
-        };
+        let skipping = skip_unreadable(None);
         let starting = app(ExactlyOnce, dir.path()).handlers(skipping);
         let app = start_app(starting, &world.cluster, counted()).await;
         world.visit("a", "c1");

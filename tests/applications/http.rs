@@ -17,7 +17,10 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::support::{close, start_app, until};
+use crate::{
+    shop::counting,
+    support::{close, start_app, until},
+};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -67,16 +70,6 @@ fn app(port: u16, dir: &std::path::Path) -> KafkaStreamsBuilder {
         .commit_interval(Duration::from_millis(20))
         .state_dir(dir)
         .application_server("127.0.0.1", port)
-}
-
-fn counting() -> (Topology, Queryable<String, i64>) {
-    let builder = StreamsBuilder::new();
-    let counts = builder
-        .stream::<String, i64>("in")
-        .group_by_key()
-        .count_with("counts")
-        .queryable();
-    (builder.build().unwrap(), counts)
 }
 
 async fn until_listening(port: u16) {

@@ -11,7 +11,10 @@ use std::{
 
 use millstream::{ErrorKind, GroupProtocol, KafkaStreams, KafkaStreamsBuilder, prelude::*, queries::Freshness};
 
-use crate::support::{TIMEOUT, caught_up_app, close, cluster_with_heartbeat, start_app, until, write_timed};
+use crate::{
+    shop::counting,
+    support::{TIMEOUT, caught_up_app, close, cluster_with_heartbeat, start_app, until, write_timed},
+};
 
 fn cluster(topics: &[&str], partitions: i32) -> MemoryCluster {
     cluster_with_heartbeat(100, topics, partitions)
@@ -170,13 +173,7 @@ async fn concurrent_readers_see_only_committed_state() {
 }
 
 async fn standbys_serve_queries(protocol: GroupProtocol) {
-    let builder = StreamsBuilder::new();
-    let counts = builder
-        .stream::<String, i64>("in")
-        .group_by_key()
-        .count_with("counts")
-        .queryable();
-    let topology = builder.build().unwrap();
+    let (topology, counts) = counting();
     let cluster = cluster(&["in"], 4);
     let keys: Vec<String> = (0..40).map(|n| format!("key-{n}")).collect();
     let records = keys.iter().map(|key| (key.as_str(), 1_i64));

@@ -23,6 +23,7 @@ use millstream::{
 
 use crate::{
     http::{free_port, get, request, serve},
+    shop::counting,
     support::{self, TIMEOUT, close, start_app, until},
 };
 
@@ -72,18 +73,10 @@ struct Node {
 
 impl Node {
     async fn start(cluster: &MemoryCluster, with: impl Fn(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> Self {
-        let builder = StreamsBuilder::new();
-        let counts = builder
-            .stream::<String, i64>("in")
-            .group_by_key()
-            .count_with("counts")
-            .queryable();
+        let (topology, counts) = counting();
         let (port, link, dir) = (free_port(), Arc::<Link>::default(), tempfile::tempdir().unwrap());
         let app = with(support::app(dir.path()).application_server("127.0.0.1", port));
-        let app = app
-            .start_on(cluster.through(link.clone()), builder.build().unwrap())
-            .await
-            .unwrap();
+        let app = app.start_on(cluster.through(link.clone()), topology).await.unwrap();
         app.until_caught_up(TIMEOUT).await.unwrap();
         Self {
             counts: app.local(&counts).unwrap(),

@@ -3,11 +3,7 @@
 use millstream::prelude::*;
 use tempfile::{TempDir, tempdir};
 
-use crate::support::{
-    TIMEOUT, cluster_with,
-    site::{HOUR, now_ms},
-    write_timed,
-};
+use crate::support::{TIMEOUT, cluster_with, site::now_ms, write_timed};
 
 pub(crate) use crate::support::site::{HOUR, topology};
 
@@ -61,4 +57,12 @@ impl Shop {
     pub(crate) fn output(&self) -> Vec<(String, i64)> {
         self.cluster.read("out", StringSerde, I64Serde).unwrap()
     }
+}
+
+/// Counts the records of each key of `in` in the store `counts`.
+pub(crate) fn counting() -> (Topology, Queryable<String, i64>) {
+    let builder = StreamsBuilder::new();
+    let counts = builder.stream::<String, i64>("in").group_by_key().count_with("counts");
+    let counts = counts.queryable();
+    (builder.build().unwrap(), counts)
 }

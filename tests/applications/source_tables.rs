@@ -9,7 +9,7 @@ use tempfile::{TempDir, tempdir};
 
 use crate::support::{
     self, TIMEOUT, close, cluster_with_heartbeat, commit_offsets, latest, optimized_builder, set_topic_config,
-    start_app, until, write_timed,
+    skip_unreadable, start_app, until, write_timed,
 };
 
 const KEYS: i64 = 40;
@@ -20,11 +20,7 @@ fn cluster() -> MemoryCluster {
 }
 
 fn app(dir: &TempDir) -> KafkaStreamsBuilder {
-    support::app(dir.path()).handlers(Handlers {
-        deserialization: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    })
+    support::app(dir.path()).handlers(skip_unreadable(Some("dead")))
 }
 
 /// Joins each record of `asks` with its price, or -1. A price is also its own timestamp, so a negative one is dropped.

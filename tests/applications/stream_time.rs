@@ -6,10 +6,10 @@ use millstream::{ErrorKind, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{FINALS, Finals, Input, cluster, forget_clocks, named, run, suppressed, topology, values, write},
+    final_results::{FINALS, Finals, Input, cluster, forget_clocks, named, suppressed, topology, values, write},
     shop::app,
     support::{
-        RawWriter, TIMEOUT, caught_up_app, close,
+        RawWriter, TIMEOUT, caught_up_app, close, run_app,
         site::{MINUTE, now_ms},
         start_app,
     },
@@ -64,7 +64,7 @@ async fn time_waits_for_an_open_transaction_and_does_not_go_back_after_a_restart
     close(running).await;
 
     write(&cluster, "in", [("ann", 3_000), ("ben", now_ms())]);
-    run(app(&dir), &cluster, &idle(suppressed)).await;
+    run_app(app(&dir), &cluster, idle(suppressed)).await;
     assert_eq!(values(&cluster, "ann"), [2]);
 }
 
@@ -104,7 +104,7 @@ async fn finish_closes_the_windows_of_an_earlier_version() {
         let (cluster, dir) = (cluster(1), tempdir().unwrap());
         let topology = topology(|b, input| finals(b, input).to("out"));
         write(&cluster, "in", [("ann", 100_000)]);
-        run(app(&dir), &cluster, &topology).await;
+        run_app(app(&dir), &cluster, topology.clone()).await;
         forget_clocks(&cluster);
         let starting = KafkaStreams::builder("shop").state_dir(dir.path());
         let app = start_app(starting, &cluster, topology).await;
@@ -124,16 +124,16 @@ async fn a_rewind_recovers_from_a_future_timestamp_and_survives_a_restore() {
             "in",
             [("before", past - 5 * MINUTE), ("fast clock", past + 80 * MINUTE)],
         );
-        run(app(&dirs[0]), &cluster, &topology).await;
+        run_app(app(&dirs[0]), &cluster, topology.clone()).await;
         write(&cluster, "in", [("ann", past + 1_000), ("ben", past + 1_000)]);
-        run(app(&dirs[0]).rewind_stream_time(past), &cluster, &topology).await;
+        run_app(app(&dirs[0]).rewind_stream_time(past), &cluster, topology.clone()).await;
 
         let second = if n == 4 { "other" } else { "in" };
         write(&cluster, second, [("ann", past + 1_000)]);
-        run(app(&dirs[0]).rewind_stream_time(past), &cluster, &topology).await;
+        run_app(app(&dirs[0]).rewind_stream_time(past), &cluster, topology.clone()).await;
         write(&cluster, second, [("ben", past + 1_000)]);
         write(&cluster, "in", [("end", past + 5 * MINUTE)]);
-        run(app(&dirs[1]), &cluster, &topology).await;
+        run_app(app(&dirs[1]), &cluster, topology.clone()).await;
         assert_eq!(values(&cluster, ""), [1, 2, 2], "operator {n}");
     }
 }
@@ -143,9 +143,9 @@ async fn a_rewind_repairs_deduplication() {
     let (cluster, dir, now) = (cluster(1), tempdir().unwrap(), now_ms());
     let topology = topology(|_, input| input.deduplicate(|key, _| key.clone(), minutes(10)).to("out"));
     write(&cluster, "in", [("fast clock", now + 50 * MINUTE)]);
-    run(app(&dir), &cluster, &topology).await;
+    run_app(app(&dir), &cluster, topology.clone()).await;
     write(&cluster, "in", [("ann", now); 3]);
-    run(app(&dir).rewind_stream_time(now - MINUTE), &cluster, &topology).await;
+    run_app(app(&dir).rewind_stream_time(now - MINUTE), &cluster, topology.clone()).await;
     assert_eq!(values(&cluster, "ann"), [1]);
 }
 
@@ -156,7 +156,7 @@ async fn a_rewind_leaves_healthy_tasks_alone_and_rejects_a_future_time() {
     for _ in 0..2 {
         write(&cluster, "in", [("ann", 1_000), ("ben", 70_000)]);
         let to = i64::try_from(values(&cluster, "").len()).unwrap();
-        run(app(&dir).rewind_stream_time(to), &cluster, &topology).await;
+        run_app(app(&dir).rewind_stream_time(to), &cluster, topology.clone()).await;
     }
     assert_eq!(values(&cluster, "ann"), [1]);
     let error = match app(&dir)

@@ -1,10 +1,8 @@
 //! Future timestamps, and the warnings about dropped records, async fallbacks, jumps of stream time and missing repartitions.
 
-use std::sync::Arc;
-
 use millstream::{prelude::*, testing::TopologyTestDriver};
 
-use crate::support::start_app;
+use crate::support::{skip_unreadable, start_app};
 
 const NOW: i64 = 1_800_000_000_000;
 
@@ -115,11 +113,7 @@ fn a_wrong_unit_is_named_and_a_quiet_weekend_is_not_reported() {
 
 #[test]
 fn records_beyond_max_ahead_become_dead_letters_and_move_no_time() {
-    let handlers = Handlers {
-        deserialization: Arc::new(LogAndContinue),
-        dead_letter_topic: Some("dead".into()),
-        ..Handlers::default()
-    };
+    let handlers = skip_unreadable(Some("dead"));
     let times = TimestampExtractor::<String, i64>::custom(|record| *record.value);
     let driver = counting(Consumed::topic("in").timestamps(times).max_ahead(minutes(5)), handlers);
     let (past, future) = (NOW - 3_600_000, NOW + 300_001);

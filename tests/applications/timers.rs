@@ -5,10 +5,10 @@ use millstream::{dsl::serde::SerdeError, prelude::*};
 use tempfile::tempdir;
 
 use crate::{
-    final_results::{Input, cluster, run, topology, values, write},
+    final_results::{Input, cluster, topology, values, write},
     shop::app,
     support::{
-        TIMEOUT, caught_up_app, close, optimized_builder,
+        TIMEOUT, caught_up_app, close, optimized_builder, run_app,
         site::{HOUR, MINUTE, unconfirmed},
         start_app, until, write_timed,
     },
@@ -65,7 +65,7 @@ async fn a_burst_of_restored_timers_spans_commits_and_precedes_its_record() {
                 .uncommitted_bytes(64 << 10)
         };
         write(&cluster, "in", keys(8_000, 0));
-        run(app(0), &cluster, &topology).await;
+        run_app(app(0), &cluster, topology.clone()).await;
         write(&cluster, "in", [("key 7999", 1_000)]);
         let app = caught_up_app(app(1), &cluster, topology).await;
         assert!(values(&cluster, "") == [1_000; 8_000]);
@@ -96,10 +96,10 @@ async fn timers_on_a_new_source_follow_the_time_of_that_source() {
         builder.build().unwrap()
     };
     write(&cluster, "customers", [("ann", 10 * HOUR)]);
-    run(app(&dir), &cluster, &version(false)).await;
+    run_app(app(&dir), &cluster, version(false)).await;
     let confirmed = |hour: i64| [("ann", 70, hour * HOUR), ("ann", 0, hour * HOUR + MINUTE)];
     write_timed(&cluster, "payments", (0..10_i64).flat_map(confirmed));
-    run(app(&dir), &cluster, &version(true)).await;
+    run_app(app(&dir), &cluster, version(true)).await;
     assert_eq!(values(&cluster, "ann"), [0; 0], "payments reported as unconfirmed");
 }
 
@@ -224,9 +224,9 @@ async fn timers_and_expiring_state_follow_a_key_migration() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     let with = |keyed: Keyed<String, i64>| topology(|_, input| timeouts(&input, keyed.ttl(seconds(2)), in_a_second));
     write(&cluster, "in", keys(5, 0));
-    run(app(&dir), &cluster, &with(Keyed::named("t"))).await;
+    run_app(app(&dir), &cluster, with(Keyed::named("t"))).await;
     write(&cluster, "in", keys(3, 10).chain(keys(1, 5_000)));
-    run(app(&dir), &cluster, &with(Keyed::named("t").key_serde(UpperCase))).await;
+    run_app(app(&dir), &cluster, with(Keyed::named("t").key_serde(UpperCase))).await;
     assert_eq!(values(&cluster, ""), [1_000; 2]);
     assert_eq!(compacted(&cluster, "shop-t-changelog"), [("KEY 0000".to_owned(), 1)]);
 }
@@ -261,7 +261,7 @@ async fn a_ttl_can_be_added_to_existing_state_and_removed_again() {
     };
     for start in [0, 100_000] {
         write(&cluster, "in", keys(600, start).chain(keys(2, start + 15_000)));
-        run(app(&dir), &cluster, &version(false)).await;
+        run_app(app(&dir), &cluster, version(false)).await;
         let app = start_app(app(&dir), &cluster, version(true)).await;
         until("the old rows are retracted", || {
             values(&cluster, "all").last() == Some(&2)
@@ -289,13 +289,13 @@ async fn a_table_that_was_restored_from_its_source_gets_a_changelog_with_its_ttl
         builder.build().unwrap()
     };
     write(&cluster, "in", [("old", 0), ("new", 20_000)]);
-    run(app(&dirs[0]), &cluster, &version(Materialized::named("rows"))).await;
+    run_app(app(&dirs[0]), &cluster, version(Materialized::named("rows"))).await;
     for dir in &dirs[1..] {
         write(&cluster, "in", [("new", 21_000)]);
-        run(
+        run_app(
             app(dir),
             &cluster,
-            &version(Materialized::named("rows").ttl(seconds(10))),
+            version(Materialized::named("rows").ttl(seconds(10))),
         )
         .await;
         assert_eq!(values(&cluster, "old"), [1, -1]);
@@ -319,7 +319,7 @@ async fn a_join_of_cached_tables_loses_no_expiry() {
     for topic in ["in", "other"] {
         write(&cluster, topic, (0..50).map(|n| (format!("key {n}"), n * 60)));
     }
-    run(app(&dir), &cluster, &topology).await;
+    run_app(app(&dir), &cluster, topology.clone()).await;
     assert_eq!(
         compacted(&cluster, "out"),
         [("key 48".to_owned(), 2), ("key 49".to_owned(), 2)]

@@ -1,7 +1,7 @@
 //! The data and files of the web UI. The extended integration tests check the page in a browser.
 #![cfg(feature = "http")]
 
-use std::{collections::BTreeSet, net::TcpListener, sync::Arc, time::Instant};
+use std::{collections::BTreeSet, net::TcpListener, time::Instant};
 
 use millstream::prelude::*;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::{
     http::{free_port, get, serve},
-    support::{TIMEOUT, cluster_with_heartbeat},
+    support::{TIMEOUT, cluster_with_heartbeat, skip_unreadable},
 };
 
 const AUTHORIZED: &str = "Authorization: Bearer right\r\n";
@@ -27,11 +27,7 @@ async fn start(cluster: &MemoryCluster, port: u16, token: &str) -> (KafkaStreams
         .state_dir(dir.path())
         .application_server("127.0.0.1", port)
         .http_token(token)
-        .handlers(Handlers {
-            deserialization: Arc::new(LogAndContinue),
-            dead_letter_topic: Some("dead".into()),
-            ..Handlers::default()
-        });
+        .handlers(skip_unreadable(Some("dead")));
     let topology = builder.build().unwrap();
     (app.start_on(cluster.clone(), topology).await.unwrap(), dir)
 }

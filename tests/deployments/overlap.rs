@@ -61,8 +61,8 @@ async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
         site.run_in(protocol, joined(hours(1), t)).await;
         let parts = ["grace period", "would be late", "KafkaStreams::finish"];
         site.rejects(protocol, joined(minutes(1), t), &parts).await;
-        let app = site.app().group_protocol(protocol);
-        site.finish(app, joined(hours(1), t)).await;
+        site.finish(site.app().group_protocol(protocol), joined(hours(1), t))
+            .await;
         site.run_in(protocol, joined(minutes(1), t)).await;
         assert_eq!(site.values("out", "ann@0"), [1]);
     }

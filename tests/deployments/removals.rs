@@ -75,8 +75,7 @@ async fn an_operator_with_unemitted_results_can_be_removed_after_finish() {
             site.run_in(protocol, with(define)).await;
             site.rejects(protocol, without(), &[message, "KafkaStreams::finish"])
                 .await;
-            let app = site.app().group_protocol(protocol);
-            site.finish(app, with(define)).await;
+            site.finish(site.app().group_protocol(protocol), with(define)).await;
             site.run_in(protocol, without()).await;
             assert_eq!(site.read("out").len(), 1, "{message}");
         }

@@ -264,8 +264,8 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_finish() {
         site.run_in(protocol, version(hours(1))).await;
         let parts = ["grace period", "minutes", "would be late", "KafkaStreams::finish"];
         site.rejects(protocol, version(minutes(1)), &parts).await;
-        let app = site.app().group_protocol(protocol);
-        site.finish(app, version(hours(1))).await;
+        site.finish(site.app().group_protocol(protocol), version(hours(1)))
+            .await;
         site.run_in(protocol, version(minutes(1))).await;
         assert_eq!(
             Vec::from_iter(site.read("out").into_iter().map(|(_, sum)| sum)),

@@ -109,6 +109,15 @@ pub fn optimized_builder() -> StreamsBuilder {
     })
 }
 
+/// Returns handlers that skip records which cannot be deserialized, and write them to this topic if there is one.
+pub fn skip_unreadable(dead_letter_topic: Option<&str>) -> Handlers {
+    Handlers {
+        deserialization: Arc::new(LogAndContinue),
+        dead_letter_topic: dead_letter_topic.map(Into::into),
+        ..Handlers::default()
+    }
+}
+
 pub const PARTITIONS: i32 = 3;
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -99,10 +99,7 @@ async fn unreadable_rows_go_to_the_deserialization_handler() {
         "line 1 is unreadable",
     )
     .await;
-    let skipping = site.app("a").handlers(Handlers {
-        deserialization: std::sync::Arc::new(LogAndContinue),
-        ..Handlers::default()
-    });
+    let skipping = site.app("a").handlers(skip_unreadable(None));
     close(site.run(with_bad_row(skipping), topology).await).await;
     site.assert_counted(-30..0);
 }

@@ -20,8 +20,8 @@ use millstream::{
     replay::{Input, InputError, Row},
 };
 use support::{
-    PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, optimized_builder, start_app,
-    write_timed,
+    PARTITIONS, RawWriter, TIMEOUT, assert_error, caught_up_app, close, delete_topic, optimized_builder,
+    skip_unreadable, start_app, write_timed,
 };
 
 const HISTORY: &str = "fraud-millstream-history-payments";
