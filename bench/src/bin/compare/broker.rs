@@ -14,7 +14,6 @@ use millstream::{
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 
 use crate::{
-    digest::{Digest, Output},
     engine::Job,
     input::{Data, HOUR},
     relay::Relay,
@@ -190,8 +189,8 @@ impl Broker {
         Ok(bytes)
     }
 
-    /// Reads the output, once the markers of the last transaction have reached all its partitions.
-    pub(crate) fn digest(&mut self, job: &Job, output: Output) -> Result<Digest, BoxError> {
+    /// Waits until the markers of the last transaction have reached all partitions of the output.
+    pub(crate) fn wait_for_markers(&mut self, job: &Job) -> Result<(), BoxError> {
         let partitions = self.admin.partitions(std::slice::from_ref(&job.output), TIMEOUT)?;
         let mut ends = |isolation| self.admin.offsets(&partitions, isolation, TIMEOUT);
         let start = Instant::now();
@@ -201,7 +200,7 @@ impl Broker {
             }
             thread::sleep(millis(10));
         }
-        Digest::read(&self.cluster, &job.output, output)
+        Ok(())
     }
 
     pub(crate) fn delete_topics_of(&mut self, job: &Job) -> Result<(), BoxError> {

@@ -113,9 +113,9 @@ impl<'a> Harness<'a> {
             .map(|(data, share)| self.broker.shared(data, share, workload.compression));
         let inputs = inputs.collect::<Result<Vec<_>, _>>()?;
         let is_cold = self.restarted.contains(&engine);
-        let (samples, digest) = self.run_job(&options, workload, engine, &inputs, |job| {
-            job.backlog(workload, &inputs)
-        })?;
+        let measure = |job: &mut Measurement<'_>| job.backlog(workload, &inputs);
+        let read = |broker: &Broker, job: &Job| Digest::read(&broker.cluster, &job.output, workload.output);
+        let (samples, digest) = self.run_job(&options, workload, engine, &inputs, measure, read)?;
         Ok(Run {
             samples,
             digest,
@@ -128,15 +128,16 @@ impl<'a> Harness<'a> {
         })
     }
 
-    /// Gives `measure` a new job and an engine. Afterwards it stops the job, reads its output and deletes its topics.
-    pub(crate) fn run_job(
+    /// Gives `measure` a new job and an engine. Afterwards it stops the job, calls `read` and deletes its topics.
+    pub(crate) fn run_job<T>(
         &mut self,
         options: &Options,
         workload: &Workload,
         engine: Engine,
         inputs: &[Input],
         measure: impl FnOnce(&mut Measurement<'_>) -> Result<Vec<Sample>, BoxError>,
-    ) -> Result<(Vec<Sample>, Digest), BoxError> {
+        read: impl FnOnce(&Broker, &Job) -> Result<T, BoxError>,
+    ) -> Result<(Vec<Sample>, T), BoxError> {
         let state = tempfile::tempdir()?;
         let job = self.job(options, workload, engine, inputs, state.path())?;
         let is_kept = engine != Engine::Millstream && workload.measure != Measure::Restart;
@@ -163,7 +164,8 @@ impl<'a> Harness<'a> {
         }
         let run = samples.and_then(|mut samples| {
             samples[0].job_cpu_s = stopped?.cpu_s - before.cpu_s;
-            Ok((samples, self.broker.digest(&job, workload.output)?))
+            self.broker.wait_for_markers(&job)?;
+            Ok((samples, read(&self.broker, &job)?))
         });
         if let Err(error) = self.broker.delete_topics_of(&job) {
             eprintln!("cannot delete the topics of {}: {error}", job.id);

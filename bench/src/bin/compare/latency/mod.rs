@@ -208,14 +208,16 @@ fn measure(
     let mut workload = workload(topology, &[], 1, Output::Stream);
     (workload.measure, workload.compression) = (Measure::Latency, "none");
     let mut brokers = [0.0; 2];
-    let outcome = harness.run_job(common, &workload, engine, &[], |run| {
+    let measure = |run: &mut Measurement<'_>| {
         let mut sample = run.start()?;
         run.process.call("resume", TIMEOUT)?;
         brokers = apply_load(run, load, &mut sample)?;
         sample.note = run.process.call("finish", TIMEOUT)?;
         Ok(vec![sample])
-    });
-    let (mut samples, _) = outcome.map_err(|error| format!("{topology} on {engine}: {error}"))?;
+    };
+    // The caller has checked each reply, so the output is not read again.
+    let outcome = harness.run_job(common, &workload, engine, &[], measure, |_, _| Ok(()));
+    let (mut samples, ()) = outcome.map_err(|error| format!("{topology} on {engine}: {error}"))?;
     Ok((samples.remove(0), brokers))
 }
 
