@@ -28,6 +28,8 @@ struct Mutation {
     /// The recovery bound, which can be short because the scenario is expected to fail.
     within: Duration,
     librdkafka: bool,
+    /// The number of runs of which one must detect the bug.
+    attempts: u32,
 }
 
 #[cfg(feature = "mutants")]
@@ -39,6 +41,7 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
         count,
         within: MUTATION_RECOVERY_BOUND,
         librdkafka: false,
+        attempts: 1,
     }
 }
 
@@ -49,7 +52,11 @@ const MUTATIONS: [Mutation; 15] = [
     mutation("OffsetTooLow", "R01", 0, 3),
     // The process dies after sending the offsets, and after the response.
     mutation("StateBeforeTransaction", "R02", 4, 2),
-    mutation("MarkTooHigh", "R02", 4, 2),
+    // Depends on timing: later changelog records may overwrite those that the wrong checkpoint skips.
+    Mutation {
+        attempts: 5,
+        ..mutation("MarkTooHigh", "R02", 4, 2)
+    },
     mutation("NoCommitOnRevoke", "R03", 0, 1),
     mutation("NoLastCommit", "R05", 0, 1),
     // The second process takes over the transactional ID. The first still recovers, but only after the commit timeout.
@@ -73,9 +80,6 @@ const MUTATIONS: [Mutation; 15] = [
 ];
 #[cfg(feature = "mutants")]
 const MUTATION_RECOVERY_BOUND: Duration = Duration::from_secs(30);
-/// A fault can miss a bug. For example, the changelog records that a wrong checkpoint skips may be overwritten by later ones.
-#[cfg(feature = "mutants")]
-const MUTATION_ATTEMPTS: u32 = 5;
 
 fn main() -> ExitCode {
     tracing_subscriber::fmt()
@@ -223,6 +227,7 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             count,
             within,
             librdkafka,
+            attempts,
         } = **mutation;
         let scenario = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such scenario")?;
         world.set_recovery_bound(within);
@@ -241,9 +246,12 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             controls.push((id, first, count));
         }
         world.set_environment(&[("MILLSTREAM_MUTANT", mutant)]);
-        let detected = (1..=MUTATION_ATTEMPTS).find_map(|attempt| {
-            let violations = scenario.run_from(world, first, count).violations;
-            Some((attempt, violations.into_iter().next()?))
+        let detected = (1..=attempts).find_map(|attempt| {
+            let outcome = scenario.run_from(world, first, count);
+            if let (None, Some(error)) = (outcome.detection(), outcome.violations.first()) {
+                println!("  {mutant}: harness error in attempt {attempt}: {error}");
+            }
+            Some((attempt, outcome.detection()?.clone()))
         });
         world.set_environment(&[]);
         match &detected {

@@ -30,8 +30,14 @@ pub use world::World;
 /// start-up and log recovery load them at exactly that time, so the bound is twice that plus 10 s.
 pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 
-/// The result of a harness operation. An error means that the fault was not injected or that the harness failed.
+/// The result of a harness operation. An error means that the fault was not injected or that the harness failed,
+/// unless it is an `ApplicationFailure`.
 pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// An error that ends a scenario because the application misbehaves, and not the harness.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct ApplicationFailure(String);
 
 /// A chaos scenario, which injects one kind of fault.
 #[derive(Clone, Copy)]
@@ -85,9 +91,7 @@ impl Scenario {
         let done = (self.run)(&mut scenario);
         let mut outcome = scenario.outcome;
         if let Err(error) = done {
-            outcome
-                .violations
-                .push(format!("the scenario could not continue: {error}"));
+            outcome.ended_by(&*error);
         }
         outcome.finish(started.elapsed());
         outcome

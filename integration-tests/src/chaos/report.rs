@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Attempt, Scenario};
+use super::{ApplicationFailure, Attempt, Scenario};
 
 /// The results of one scenario.
 #[derive(Clone, Debug, Serialize)]
@@ -24,6 +24,9 @@ pub struct Outcome {
     pub compared: u64,
     /// Descriptions of the violations. Empty if the scenario passed.
     pub violations: Vec<String>,
+    /// The violations that only show that the harness failed or that a fault missed its target.
+    #[serde(skip)]
+    harness_errors: Vec<String>,
     /// Milliseconds from clearing each fault until all previously acknowledged input had committed output.
     pub recovery_ms: Vec<u64>,
     /// Counts of events that must occur at least once. Zero is a violation.
@@ -50,6 +53,7 @@ impl Outcome {
             full_count: row.full_count,
             compared: 0,
             violations: Vec::new(),
+            harness_errors: Vec::new(),
             recovery_ms: Vec::new(),
             sometimes: BTreeMap::new(),
             checked: Vec::new(),
@@ -62,6 +66,28 @@ impl Outcome {
 
     pub(super) fn violation(&mut self, sentence: impl Into<String>) {
         self.violations.push(sentence.into());
+    }
+
+    /// Fails the scenario without blaming the application.
+    pub(super) fn harness_error(&mut self, sentence: impl Into<String>) {
+        let sentence = sentence.into();
+        self.harness_errors.push(sentence.clone());
+        self.violation(sentence);
+    }
+
+    /// Records the error that has ended the scenario early.
+    pub(super) fn ended_by(&mut self, error: &(dyn std::error::Error + 'static)) {
+        let sentence = format!("the scenario could not continue: {error}");
+        if error.is::<ApplicationFailure>() {
+            self.violation(sentence);
+        } else {
+            self.harness_error(sentence);
+        }
+    }
+
+    /// Returns the first violation that a checker found or the application caused. Only such a one detects an injected bug.
+    pub fn detection(&self) -> Option<&String> {
+        self.violations.iter().find(|v| !self.harness_errors.contains(v))
     }
 
     /// Counts an event that must occur at least once in the scenario.
@@ -92,13 +118,13 @@ impl Outcome {
     pub(super) fn finish(&mut self, took: Duration) {
         self.took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         if self.injected == 0 {
-            self.violation("nothing was injected");
+            self.harness_error("nothing was injected");
         }
         if self.compared == 0 {
-            self.violation("nothing was compared");
+            self.harness_error("nothing was compared");
         }
         for what in self.missed().collect::<Vec<_>>() {
-            self.violation(format!("never happened: {what}"));
+            self.harness_error(format!("never happened: {what}"));
         }
         self.recovery_ms.sort_unstable();
     }
@@ -265,5 +291,16 @@ mod tests {
         nothing.sometimes("it rained", false);
         nothing.finish(Duration::ZERO);
         assert_eq!(nothing.violations.len(), 3);
+    }
+
+    #[test]
+    fn a_harness_error_fails_the_scenario_but_detects_no_bug() {
+        let mut outcome = Outcome::new(&Scenario::all()[0]);
+        outcome.ended_by(&std::io::Error::other("the proxy has no port"));
+        outcome.sometimes("a commit was lost", false);
+        outcome.finish(Duration::ZERO);
+        assert_eq!((outcome.violations.len(), outcome.detection()), (4, None));
+        outcome.ended_by(&ApplicationFailure("instance 0 does not run".into()));
+        assert!(outcome.detection().unwrap().ends_with("instance 0 does not run"));
     }
 }

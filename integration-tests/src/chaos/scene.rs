@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::checker::OutputChecker;
 use super::feeder::Feeder;
 use super::verify::{Expectation, verify, whereabouts};
 use super::world::World;
+use super::{ApplicationFailure, checker::OutputChecker};
 use super::{Attempt, Execution, Outcome, RECOVERY_BOUND};
 use crate::app::{AppEvent, AppOptions, AppProcess};
 use crate::applications::Application;
@@ -389,7 +389,7 @@ impl Scene {
     /// Waits until an instance is RUNNING. Returns the milliseconds since its start and the number of restored records.
     pub(super) fn wait_until_running(&mut self, index: usize) -> Attempt<(u64, u64)> {
         let running = self.process(index)?.wait_until_running(START_LIMIT);
-        running.ok_or_else(|| format!("instance {index} does not run after {START_LIMIT:?}").into())
+        running.ok_or_else(|| ApplicationFailure(format!("instance {index} does not run after {START_LIMIT:?}")).into())
     }
 
     pub(super) fn wait_until_all_run(&mut self) -> Attempt {
@@ -412,7 +412,7 @@ impl Scene {
         if self.checker.wait_for(&wanted, Duration::from_secs(30)) {
             return Ok(());
         }
-        Err(format!("no results: {}", self.checker.seen().missing(&wanted)).into())
+        Err(ApplicationFailure(format!("no results: {}", self.checker.seen().missing(&wanted))).into())
     }
 
     /// Restarts and returns the instances that exited without being killed.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::polling::becomes;
 use super::super::scene::Scene;
+use super::super::{ApplicationFailure, polling::becomes};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{NO_OFFSETS, await_match, mentions, stop};
 use crate::kafka::{ObservedRecord, Signal};
@@ -81,7 +81,7 @@ fn hard_kill(s: &mut Execution<'_>) -> Attempt {
     // The ratio of a few kills is a matter of chance.
     if s.count >= 20 && open * 10 < s.outcome.injected * 3 {
         let sentence = format!("only {open} kills hit an open transaction: the row proves little");
-        s.outcome.violation(sentence);
+        s.outcome.harness_error(sentence);
     }
     to_running.sort_unstable();
     if let (Some(p50), Some(max)) = (to_running.get(to_running.len() / 2), to_running.last()) {
@@ -186,7 +186,7 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
         let mut process = scene.take(0)?;
         process.signal(Signal::Terminate)?;
         if !process.wait_until_ended(Duration::from_secs(10)) {
-            return Err("the instance did not stop in order within 10 s".into());
+            return Err(ApplicationFailure("the instance did not stop in order within 10 s".into()).into());
         }
         if s.world.proxy.in_transaction(&scene.client(0)) {
             s.outcome.violation("a clean shutdown has left a transaction open");
@@ -289,7 +289,7 @@ fn twins(s: &mut Execution<'_>) -> Attempt {
             s.outcome.variant("state directory");
             let mut twin = scene.launch(0, 0, &[])?;
             if !twin.wait_until_ended(Duration::from_secs(20)) {
-                return Err("two processes run on one state directory".into());
+                return Err(ApplicationFailure("two processes run on one state directory".into()).into());
             }
             let error = twin.error().unwrap_or_default();
             if !error.contains("locked by another instance") {

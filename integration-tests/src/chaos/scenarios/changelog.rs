@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;
 
-use super::super::polling::becomes;
 use super::super::scene::Scene;
+use super::super::{ApplicationFailure, polling::becomes};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, restart, stop};
 use crate::kafka::{NewRecord, ObservedRecord, View};
@@ -254,7 +254,7 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     for index in 0..2 {
         let stopped = scene.take(index)?.stop(LIMIT)?;
         if !stopped {
-            return Err(format!("instance {index} did not stop in order").into());
+            return Err(ApplicationFailure(format!("instance {index} did not stop in order")).into());
         }
     }
     let copy = s.world.observer.read_committed(&topic)?;
@@ -265,7 +265,9 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
         scene.start(index, &[])?;
         let mut process = scene.take(index)?;
         if !process.wait_until_ended(ENDS_WITHIN) {
-            return Err(format!("instance {index} keeps running although its changelog is gone").into());
+            return Err(
+                ApplicationFailure(format!("instance {index} keeps running although its changelog is gone")).into(),
+            );
         }
         let error = process.error().unwrap_or_default();
         if !error.contains("changelog") {

@@ -5,7 +5,7 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::super::scene::Scene;
+use super::super::{ApplicationFailure, scene::Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, await_match, restart};
 use crate::kafka::Signal;
@@ -190,7 +190,7 @@ fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
             s.outcome.variant("stopped");
             scene.process(0)?.signal(Signal::Terminate)?;
             if !scene.process(0)?.wait_until_ended(Duration::from_secs(20)) {
-                return Err("a stop while restoring takes too long".into());
+                return Err(ApplicationFailure("a stop while restoring takes too long".into()).into());
             }
             drop(scene.take(0)?);
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rocksdb::{DB, Options};
 
-use super::super::scene::Scene;
+use super::super::{ApplicationFailure, scene::Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::task_dirs;
 use super::restart;
@@ -52,7 +52,7 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
     if scene.take(index)?.stop(END_LIMIT)? {
         Ok(())
     } else {
-        Err(format!("instance {index} did not stop in order").into())
+        Err(ApplicationFailure(format!("instance {index} did not stop in order")).into())
     }
 }
 

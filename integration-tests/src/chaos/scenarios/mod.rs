@@ -16,7 +16,7 @@ mod user_code;
 use std::path::Path;
 use std::time::Duration;
 
-use super::scene::Scene;
+use super::{ApplicationFailure, scene::Scene};
 use super::{Attempt, Execution, Scenario};
 use crate::proxy::{Action, Armed, Rule, Side, api};
 
@@ -76,7 +76,7 @@ fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
     for index in 0..2 {
         let mut process = scene.take(index)?;
         if !process.wait_until_ended(END_LIMIT) {
-            return Err(format!("instance {index} keeps running although it must stop").into());
+            return Err(ApplicationFailure(format!("instance {index} keeps running although it must stop")).into());
         }
         let error = process.error().unwrap_or_default();
         if error.is_empty() {
@@ -109,7 +109,7 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
     if scene.take(index)?.stop(Duration::from_secs(10))? {
         Ok(())
     } else {
-        Err(format!("instance {index} did not stop in order within 10 s").into())
+        Err(ApplicationFailure(format!("instance {index} did not stop in order within 10 s")).into())
     }
 }
 

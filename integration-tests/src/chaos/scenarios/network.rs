@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, await_match, spoken};
 use crate::proxy::{Action, Line, Rule, Side, Wall, api};
 
@@ -144,7 +144,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
             let renewed = s.world.proxy.arm(renewed);
             await_match(&held, "no commit was seen")?;
             if !renewed.wait_matched(1, GIVEN_UP) {
-                return Err("the client did not abandon its commit".into());
+                return Err(ApplicationFailure("the client did not abandon its commit".into()).into());
             }
             drop(lost);
         }
