@@ -101,7 +101,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Sends a group request and returns its response.
-fn ask(cluster: &MemoryCluster, request: GroupRequest) -> GroupResponse {
+fn group_request(cluster: &MemoryCluster, request: GroupRequest) -> GroupResponse {
     let mut group = cluster.group("recording", APP, Arc::new(NoWaker)).unwrap();
     group.send(request);
     group.poll().unwrap().1.unwrap()
@@ -130,7 +130,7 @@ fn record(cluster: &MemoryCluster) -> Value {
             partitions: vec![TopicPartition::new(topic.as_str(), 0)],
             require_stable: false,
         };
-        let GroupResponse::FetchOffsets(committed) = ask(cluster, request) else {
+        let GroupResponse::FetchOffsets(committed) = group_request(cluster, request) else {
             panic!("no offsets");
         };
         let committed: Vec<Value> = committed.iter().map(|o| json!([o.offset, o.metadata])).collect();
@@ -163,7 +163,7 @@ fn replay(topics: &Value) -> MemoryCluster {
             };
             let identity = GroupIdentity::non_member(APP);
             let offsets = vec![offset];
-            ask(&cluster, GroupRequest::CommitOffsets { identity, offsets });
+            group_request(&cluster, GroupRequest::CommitOffsets { identity, offsets });
         }
     }
     cluster

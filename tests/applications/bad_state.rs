@@ -14,7 +14,7 @@ use crate::support::{
 };
 use millstream::{Error, ErrorKind, cluster::memory::MemoryCluster};
 
-async fn refused(dir: &Path) -> Error {
+async fn start_error(dir: &Path) -> Error {
     let start = Instant::now();
     let error = app(dir).start_on(cluster(), word_count()).await.unwrap_err();
     assert!(start.elapsed() < TIMEOUT);
@@ -80,7 +80,7 @@ async fn directory_locked_by_another_process_fails_start() {
     let lock = dir.path().join("word-count/.lock");
     fs::write(&lock, "").unwrap();
     let other = OtherProcess::locks(&lock);
-    let error = refused(dir.path()).await;
+    let error = start_error(dir.path()).await;
     assert_says(
         &error,
         ErrorKind::StateLocked,
@@ -96,7 +96,7 @@ async fn inaccessible_directory_fails_start() {
     fs::write(&file, "").unwrap();
     // Even root cannot create directories there.
     for place in [file.as_path(), Path::new("/sys/kernel")] {
-        let error = refused(place).await;
+        let error = start_error(place).await;
         let path = place.join("word-count").to_string_lossy().into_owned();
         assert_says(
             &error,
@@ -134,7 +134,7 @@ async fn corrupt_identity_file_is_reported_and_left_unchanged() {
     fs::create_dir(dir.path().join("word-count")).unwrap();
     let file = dir.path().join("word-count/kafka-streams-process-metadata");
     fs::write(&file, "{").unwrap();
-    let error = refused(dir.path()).await;
+    let error = start_error(dir.path()).await;
     assert_says(
         &error,
         ErrorKind::State,

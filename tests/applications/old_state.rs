@@ -45,7 +45,7 @@ fn global_table() -> Topology {
 }
 
 /// Starts an instance, writes rows, and looks up the customer `ann`. `read` is whether tasks process the rows.
-async fn ask(
+async fn look_up(
     cluster: &MemoryCluster,
     topology: Topology,
     read: bool,
@@ -93,17 +93,17 @@ async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology,
     cluster.create_topic("answers", PARTITIONS, &[]).unwrap();
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let rows = [("ann", Some("Ann Lee")), ("bob", Some("Bob Ray"))];
-    let result = ask(&cluster, topology(), read, first.path(), &rows).await;
+    let result = look_up(&cluster, topology(), read, first.path(), &rows).await;
     assert_eq!(result, "Ann Lee");
     let rows = [("ann", None), ("cid", Some("Cid Fox"))];
-    let result = ask(&cluster, topology(), read, second.path(), &rows).await;
+    let result = look_up(&cluster, topology(), read, second.path(), &rows).await;
     assert_eq!(result, "nobody");
     // Simulate a day passing, in which compaction removes the row and its tombstone.
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.clean_logs();
     }
-    let result = ask(&cluster, topology(), read, first.path(), &[]).await;
+    let result = look_up(&cluster, topology(), read, first.path(), &[]).await;
     assert_eq!(result, "nobody", "she was deleted");
 }
 

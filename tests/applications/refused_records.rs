@@ -14,7 +14,7 @@ use millstream::{
 
 /// The component that rejects the large document.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RefusedBy {
+enum RejectedBy {
     /// The document has 2 MiB.
     Client,
     /// The topic's limit is 1,000 bytes, and the document shares a batch with others.
@@ -23,13 +23,13 @@ enum RefusedBy {
 
 /// Processes five orders, of which the third becomes a large document. Returns the number of documents written and the
 /// error.
-async fn print_documents(by: RefusedBy, guarantee: ProcessingGuarantee, handlers: Handlers) -> (usize, Option<Error>) {
+async fn print_documents(by: RejectedBy, guarantee: ProcessingGuarantee, handlers: Handlers) -> (usize, Option<Error>) {
     let cluster = MemoryCluster::new();
     cluster.create_topic("orders", 1, &[]).unwrap();
     let limit = [("max.message.bytes", "1000")];
     let (config, large) = match by {
-        RefusedBy::Client => (&[][..], 2 << 20),
-        RefusedBy::Brokers => (&limit[..], 2_000),
+        RejectedBy::Client => (&[][..], 2 << 20),
+        RejectedBy::Brokers => (&limit[..], 2_000),
     };
     cluster.create_topic("documents", PARTITIONS, config).unwrap();
     let builder = StreamsBuilder::new();
@@ -72,7 +72,7 @@ fn lenient() -> Handlers {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn record_rejected_by_the_client_can_be_skipped() {
     for guarantee in GUARANTEES {
-        let (written, error) = print_documents(RefusedBy::Client, guarantee, lenient()).await;
+        let (written, error) = print_documents(RejectedBy::Client, guarantee, lenient()).await;
         let error = error.map(|e| e.to_string());
         assert_eq!((written, error), (4, None), "{guarantee:?}");
     }
@@ -81,7 +81,7 @@ async fn record_rejected_by_the_client_can_be_skipped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn record_rejected_by_the_broker_can_be_skipped_without_its_batch() {
     for guarantee in GUARANTEES {
-        let (written, error) = print_documents(RefusedBy::Brokers, guarantee, lenient()).await;
+        let (written, error) = print_documents(RejectedBy::Brokers, guarantee, lenient()).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
         // Under at-least-once, records written before the rejection may be duplicated.
         let twice = guarantee == ProcessingGuarantee::AtLeastOnce;
@@ -94,7 +94,7 @@ async fn record_rejected_by_the_broker_can_be_skipped_without_its_batch() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejection_error_names_the_input_record() {
-    for by in [RefusedBy::Client, RefusedBy::Brokers] {
+    for by in [RejectedBy::Client, RejectedBy::Brokers] {
         for guarantee in GUARANTEES {
             let (_, error) = print_documents(by, guarantee, Handlers::default()).await;
             let error = error.unwrap();

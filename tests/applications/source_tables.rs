@@ -59,7 +59,7 @@ fn records_in(cluster: &MemoryCluster, topic: &str) -> usize {
 }
 
 /// The price of each key, as the running application joins it.
-async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
+async fn joined_prices_of(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
     app.until_caught_up(TIMEOUT).await.unwrap();
     write(cluster, "asks", 0..KEYS, Some(0));
     app.until_caught_up(TIMEOUT).await.unwrap();
@@ -68,7 +68,7 @@ async fn ask(app: &KafkaStreams, cluster: &MemoryCluster) -> Vec<i64> {
 
 async fn run(app: KafkaStreamsBuilder, cluster: &MemoryCluster, topology: Topology) -> Vec<i64> {
     let app = start_app(app, cluster, topology).await;
-    let joined_prices = ask(&app, cluster).await;
+    let joined_prices = joined_prices_of(&app, cluster).await;
     close(app).await;
     joined_prices
 }
@@ -363,7 +363,7 @@ async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
     until("standbys continue", || replicated() == 80).await;
 
     close(first).await;
-    assert_eq!(ask(&second, &cluster).await, [4; 40]);
+    assert_eq!(joined_prices_of(&second, &cluster).await, [4; 40]);
     assert_eq!(second.metrics().records_restored, 0);
 }
 

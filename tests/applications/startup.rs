@@ -21,7 +21,7 @@ fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
     }
 }
 
-async fn refused_by(port: u16, guarantee: ProcessingGuarantee, startup_limit: Duration) -> Error {
+async fn start_error(port: u16, guarantee: ProcessingGuarantee, startup_limit: Duration) -> Error {
     let dir = tempfile::tempdir().unwrap();
     let start = Instant::now();
     let error = app(dir.path())
@@ -43,7 +43,7 @@ async fn unreachable_broker_fails_start() {
         .local_addr()
         .unwrap()
         .port();
-    let error = refused_by(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
+    let error = start_error(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
     let address = format!("127.0.0.1:{port}");
     assert_says(
         &error,
@@ -55,14 +55,14 @@ async fn unreachable_broker_fails_start() {
 #[tokio::test]
 async fn unresponsive_broker_fails_start() {
     let port = old_broker::start_silent();
-    let error = refused_by(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
+    let error = start_error(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
     assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
 #[tokio::test]
 async fn unreachable_broker_fails_start_with_the_default_timeout() {
     let port = old_broker::start_silent();
-    let error = refused_by(port, ProcessingGuarantee::ExactlyOnce, Duration::from_secs(25)).await;
+    let error = start_error(port, ProcessingGuarantee::ExactlyOnce, Duration::from_secs(25)).await;
     assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
@@ -71,7 +71,7 @@ async fn broker_without_streams_groups_fails_start() {
     for early_access in [false, true] {
         for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
             let port = old_broker::start(early_access);
-            let error = refused_by(port, guarantee, Duration::from_secs(25)).await;
+            let error = start_error(port, guarantee, Duration::from_secs(25)).await;
             assert_says(
                 &error,
                 ErrorKind::UnsupportedBroker,

@@ -31,7 +31,7 @@ async fn a_source_table_is_restored_with_the_aborted_records_that_it_has_process
     assert_eq!(site.values("out", "ann"), [7, 7]);
 }
 
-/// changes to at-least-once and loses its disk.
+/// An exactly-once application aborts an update, then changes to at-least-once and loses its disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn aborted_updates_are_not_restored_under_at_least_once() {
     let (site, t, empty) = (Site::new(&["in", "out"], 1), ago(HOUR), tempdir().unwrap());

@@ -99,7 +99,7 @@ async fn a_repartition_topic_can_be_renamed_once_its_records_are_processed() {
     }
 }
 
-/// the advice of the error to keep its state.
+/// The input has a custom partitioner and gets more partitions. The application follows the advice of the error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
     let (site, t) = (Site::new(&["raw", "in", "out"], 2), ago(HOUR));
@@ -127,7 +127,7 @@ async fn the_remedy_for_added_partitions_keeps_the_state_or_is_rejected() {
     assert_eq!(wrong, 0, "of 40 keys, so many have lost their count");
 }
 
-/// Whether any are depends on the moment of closing, so the test goes back and forth.
+/// Whether markers are left unread depends on the moment of closing, so the test switches several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordering_can_be_disabled_after_the_application_has_caught_up() {
     let site = Site::new(&["in", "out"], 3);

@@ -252,7 +252,7 @@ async fn a_version_that_a_classic_group_rejects_retires_no_store() {
     assert_eq!(site.values("out", "ann"), [1, 2, 3]);
 }
 
-/// record is abandoned.
+/// The input offsets are committed, so a version without the operator would abandon every held record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removing_an_async_operator_does_not_drop_its_held_records() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));

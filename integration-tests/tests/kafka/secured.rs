@@ -31,7 +31,7 @@ fn topics(client: &WireClient) -> Result<Vec<(String, i32)>> {
     client.admin("test").partition_counts(&["t".to_owned()], TIMEOUT)
 }
 
-fn ask(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
+fn call(group: &mut impl GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
     let start = Instant::now();
     loop {
         let id = group.send(request.clone());
@@ -86,14 +86,14 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
         let until = Instant::now() + Duration::from_secs(4);
         while Instant::now() < until {
             assert!(matches!(
-                ask(&mut group, &commit(number)),
+                call(&mut group, &commit(number)),
                 Ok(GroupResponse::CommitOffsets)
             ));
             let ends = admin.offsets(std::slice::from_ref(&partition), Isolation::ReadCommitted, TIMEOUT);
             assert_eq!(ends.unwrap(), [(0, 0)]);
             std::thread::sleep(Duration::from_millis(100));
         }
-        let fetched = ask(
+        let fetched = call(
             &mut group,
             &GroupRequest::FetchOffsets {
                 identity: None,
@@ -106,7 +106,7 @@ fn topics_and_offsets_are_managed_over_tls_with_every_mechanism_and_sessions_are
 }
 
 /// Asserts that a metadata request fails quickly, and returns the error.
-fn refused(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
+fn rejected(name: &str, bootstrap: &str, properties: &[(String, String)]) -> ClusterError {
     let start = Instant::now();
     let error = client(bootstrap, properties).and_then(|client| topics(&client));
     let error = error.expect_err(name);
@@ -141,7 +141,7 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
     ]);
     let tls = with(admin.clone(), &[("security.protocol", "SSL")]);
     for (shown, port) in bad.into_iter().zip(&ports) {
-        let error = refused(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
+        let error = rejected(&format!("{shown:?}"), &format!("localhost:{port}"), &tls);
         assert!(error.message.contains(expected[&shown]), "{shown:?}: {error}");
     }
     // Without host name verification, any name is accepted.
@@ -188,7 +188,7 @@ fn security_misconfigurations_fail_quickly_with_a_reason() {
             "asks for no SASL there",
         ),
     ] {
-        let error = refused(name, bootstrap, &with(admin.clone(), changes));
+        let error = rejected(name, bootstrap, &with(admin.clone(), changes));
         assert!(error.message.contains(part), "{name}: {error}");
     }
 }

@@ -3,7 +3,7 @@ use std::time::{Duration, Instant};
 
 use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaCluster};
 
-use super::support::{Member, PROTOCOL, refused, subscription};
+use super::support::{Member, PROTOCOL, rejected, subscription};
 use crate::support::unique;
 
 const A_MOMENT: Duration = Duration::from_millis(400);
@@ -27,7 +27,7 @@ pub(crate) fn a_member_is_named_leads_and_gets_its_assignment(kafka: &KafkaClust
     assert_eq!(member.synced(), b"all of it");
     assert_eq!(member.beat().unwrap(), ClassicResponse::Beaten);
     member.leave();
-    let error = refused(member.beat(), 25);
+    let error = rejected(member.beat(), 25);
     assert_eq!(error.class, ErrorClass::Migrated);
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
     first.is_called();
     second.expect_no_response(A_MOMENT);
     // Heartbeats get a response while the other member's join is pending.
-    assert_eq!(refused(first.beat(), 27).class, ErrorClass::Retry);
+    assert_eq!(rejected(first.beat(), 27).class, ErrorClass::Retry);
 
     first.begin_join(b"first");
     let (led, followed) = (first.joined(), second.joined());
@@ -60,7 +60,7 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
 
     // A heartbeat with an old generation is rejected, but the member stays in the group.
     first.identity.generation = 1;
-    assert_eq!(refused(first.beat(), 22).class, ErrorClass::Retry);
+    assert_eq!(rejected(first.beat(), 22).class, ErrorClass::Retry);
 }
 
 pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
@@ -103,7 +103,7 @@ pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluste
     after.begin_sync(&[]);
     assert_eq!(after.synced(), b"its tasks");
 
-    let error = refused(before.beat(), 82);
+    let error = rejected(before.beat(), 82);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(
         error.message.contains("thread-1") && error.message.contains("group.instance.id"),
@@ -118,7 +118,7 @@ pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let mut hasty = Member::new(kafka, &group);
     hasty.session_ms = 1;
     let response = hasty.until_ready(|member| member.begin_join(b""));
-    let error = refused(response, 26);
+    let error = rejected(response, 26);
     assert_eq!(error.class, ErrorClass::Fatal);
     assert!(error.message.contains("group.min.session.timeout.ms"), "{error}");
     assert!(error.message.contains(&group), "{error}");
@@ -127,13 +127,13 @@ pub(crate) fn rejections_are_actionable(kafka: &KafkaCluster) {
     let mut other = Member::new(kafka, &group);
     other.protocol = "range".into();
     let response = other.until_ready(|member| member.begin_join(b""));
-    let error = refused(response, 23);
+    let error = rejected(response, 23);
     assert_eq!(error.class, ErrorClass::Retry);
     assert!(error.message.contains("members of another kind"), "{error}");
     first.leave();
 
     let response = Member::new(kafka, "").until_ready(|member| member.begin_join(b""));
-    assert_eq!(refused(response, 24).class, ErrorClass::Fatal);
+    assert_eq!(rejected(response, 24).class, ErrorClass::Fatal);
 }
 
 /// A join may take longer than the timeout of any other request.
@@ -146,7 +146,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     first.is_called();
     for _ in 0..24 {
         second.expect_no_response(Duration::from_millis(500));
-        refused(first.beat(), 27);
+        rejected(first.beat(), 27);
     }
     first.begin_join(b"");
     assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
@@ -168,7 +168,7 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     let response = first.until_ready(|member| member.begin_beat());
     assert_eq!(response.map_err(|error| error.message), Ok(ClassicResponse::Beaten));
     let response = second.until_ready(|member| member.begin_join(b""));
-    assert_eq!(refused(response, 25).class, ErrorClass::Migrated);
+    assert_eq!(rejected(response, 25).class, ErrorClass::Migrated);
     second.identity.member_id.clear();
     second.named();
     second.begin_join(b"");

@@ -5,12 +5,12 @@ use millstream::cluster::{
 };
 
 use super::{
-    support::{Member, refused},
+    support::{Member, rejected},
     topics,
 };
 use crate::support::{TIMEOUT, unique, wait_for, waker};
 
-fn ask(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
+fn call(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     let (response_id, response) = wait_for("an offset response", || client.poll());
     assert_eq!(response_id, id);
@@ -34,7 +34,7 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
             member_epoch: generation,
         };
         let offsets = vec![offset];
-        ask(&mut *client, GroupRequest::CommitOffsets { identity, offsets })
+        call(&mut *client, GroupRequest::CommitOffsets { identity, offsets })
     };
     let (id, now) = (member.identity.member_id.clone(), member.identity.generation);
     assert_eq!(now, 1);
@@ -46,9 +46,9 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
     assert_eq!(member.join(b"other bytes").generation, 2);
     member.begin_sync(&[(&id, b"all")]);
     assert_eq!(member.synced(), b"all");
-    refused(commit(&id, 1, offset(6, "late")), 22);
+    rejected(commit(&id, 1, offset(6, "late")), 22);
     assert_eq!(
-        refused(commit("nobody", 2, offset(6, "stranger")), 25).class,
+        rejected(commit("nobody", 2, offset(6, "stranger")), 25).class,
         ErrorClass::Migrated
     );
     assert!(matches!(
@@ -61,7 +61,7 @@ pub(crate) fn commits_are_fenced_by_the_generation(kafka: &KafkaCluster) {
         partitions: vec![at(0), at(1)],
         require_stable: true,
     };
-    match ask(&mut *client, request) {
+    match call(&mut *client, request) {
         Ok(GroupResponse::FetchOffsets(offsets)) => assert_eq!(offsets, [offset(7, "of two")]),
         other => panic!("{other:?} has no offsets"),
     }

@@ -170,7 +170,7 @@ impl Member {
 }
 
 #[track_caller]
-pub(crate) fn refused<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
+pub(crate) fn rejected<T: std::fmt::Debug>(response: Result<T>, code: i32) -> ClusterError {
     let error = response.expect_err("refused");
     assert_eq!(error.code, code, "{error}");
     error

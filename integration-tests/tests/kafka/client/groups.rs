@@ -140,7 +140,7 @@ impl Member {
         });
     }
 
-    fn ask(&mut self, request: GroupRequest) -> Result<GroupResponse> {
+    fn call(&mut self, request: GroupRequest) -> Result<GroupResponse> {
         let id = self.client.send(request);
         let mut responses = Vec::new();
         until("a request completes", || {
@@ -161,7 +161,7 @@ impl Member {
         let start = Instant::now();
         loop {
             let (identity, partitions) = (self.machine.identity(), vec![partition.clone()]);
-            match self.ask(GroupRequest::FetchOffsets {
+            match self.call(GroupRequest::FetchOffsets {
                 identity,
                 partitions,
                 require_stable: true,
@@ -234,7 +234,7 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
         identity: a.identity(),
         offsets: offsets.clone(),
     };
-    assert!(matches!(a.ask(request), Ok(GroupResponse::CommitOffsets)));
+    assert!(matches!(a.call(request), Ok(GroupResponse::CommitOffsets)));
     assert_eq!(a.committed(&TopicPartition::new(&*topic, 1)), vec![offsets[0].clone()]);
 
     for (member, epoch) in [("a", 77), ("stranger", 1)] {
@@ -244,7 +244,7 @@ fn offsets_committed_with_the_current_epoch_can_be_fetched() {
             member_epoch: epoch,
         };
         let error = a
-            .ask(GroupRequest::CommitOffsets {
+            .call(GroupRequest::CommitOffsets {
                 identity,
                 offsets: offsets.clone(),
             })
