@@ -144,7 +144,7 @@ fn source(topic: &str, cut_over: Option<i64>) -> Consumed<String, i64> {
     }
 }
 
-/// Writes the count of each card with history, and each payment without it, after a repartition.
+/// Writes each card's count to `counts`, including results from history, and repartitions live payments to `alerts`.
 fn counting(cut_over: Option<i64>) -> Topology {
     counting_with(cut_over, |_| {})
 }

@@ -12,12 +12,12 @@ struct Batch {
     records: Box<dyn RecordBatch>,
     next: usize,
     /// The first record that has not been announced to the operators for prefetching.
-    expected: usize,
+    announced_to: usize,
 }
 
 /// The number of records announced together: enough to overlap the memory loads of many rows, and few enough to fit the
 /// L1 cache.
-const EXPECTED: usize = 16;
+const PREFETCH_RECORDS: usize = 16;
 
 /// The retry state of a partition that is unknown to the brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,12 +44,15 @@ pub struct InputProgress<'a> {
 /// The interleaving state of one input.
 #[derive(Default)]
 pub(super) struct Pacing {
-    /// Records with later timestamps have to wait. None: the task is not interleaved.
+    /// Records with later timestamps have to wait. `None` if the task is not interleaved.
     pub(super) until: Option<i64>,
-    /// Since when it has been empty although records are expected.
+    /// When the buffer became empty, if more records are expected.
     pub(super) empty_since: Option<Duration>,
+    /// Whether interleaving waits for this input's next fetch.
     pub(super) is_awaited: bool,
+    /// When the input last had neither buffered records nor lag.
     pub(super) drained_at: Option<Duration>,
+    /// The number of processed records at the last check.
     pub(super) processed: u64,
 }
 
@@ -73,19 +76,19 @@ pub(super) struct Input {
     /// The next offset to process, or `None` if it is unknown until the first record arrives.
     pub(super) position: Option<i64>,
     /// The last position before it was found to be out of range.
-    came_to: Option<i64>,
+    last_valid_position: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
-    /// The entries of the metadata that belong to no operator of this version.
+    /// Offset metadata entries that belong to no operator of this version.
     pub(super) unknown: Vec<(String, i64)>,
     pub(super) table: Option<TableMarker>,
     pub(super) log: SourceLog,
     pub(super) pacing: Pacing,
     pub(super) order: InputOrder,
-    /// Whether it holds the history of another input.
+    /// Whether this partition holds the warm-start history of another input.
     pub(super) is_history: bool,
-    /// The event time from which its records count, if it has history.
+    /// The event time at which this input takes over from its history, if it has one.
     pub(super) cut_over: Option<i64>,
-    /// It is not fetched until its history has been processed.
+    /// Whether fetching waits until the input's history has been processed.
     pub(super) awaits_history: bool,
     /// Whether to commit the offset even if it has not moved.
     pub(super) recommit: bool,
@@ -93,7 +96,7 @@ pub(super) struct Input {
     pub(super) attempted: Option<(i64, String)>,
     /// The end offset, if the consumer has reached it and no record has arrived since.
     pub(super) end: Option<i64>,
-    /// The offset from which records wait for the end of a move.
+    /// The first offset that must not be processed until a move of state between partitions has finished.
     pub(super) limit: Option<i64>,
     /// The deadline for waiting on an empty partition without lag.
     pub(super) idle_until: Option<Duration>,
@@ -122,7 +125,7 @@ impl Input {
             head_timestamp: None,
             partition_time: metadata.partition_time.unwrap_or(-1),
             position: committed.as_ref().map(|(offset, _)| *offset),
-            came_to: None,
+            last_valid_position: None,
             committed,
             unknown: Vec::new(),
             table: None,
@@ -189,7 +192,7 @@ impl Input {
             self.batches.push_back(Batch {
                 records,
                 next: 0,
-                expected: 0,
+                announced_to: 0,
             });
         }
     }
@@ -227,10 +230,10 @@ impl Input {
     pub(super) fn look_ahead(&mut self, graph: &TaskGraph) {
         if self.looks_ahead
             && let Some(batch) = self.batches.front_mut()
-            && batch.next >= batch.expected
+            && batch.next >= batch.announced_to
         {
             let left = batch.records.len() - batch.next;
-            let mut next = [Upcoming::default(); EXPECTED];
+            let mut next = [Upcoming::default(); PREFETCH_RECORDS];
             for (n, upcoming) in next.iter_mut().enumerate().take(left) {
                 let record = batch.records.get(batch.next + n);
                 *upcoming = Upcoming {
@@ -239,7 +242,7 @@ impl Input {
                 };
             }
             self.looks_ahead = graph.expect(self.source, next.get(..left).unwrap_or(&next));
-            batch.expected = batch.next + EXPECTED;
+            batch.announced_to = batch.next + PREFETCH_RECORDS;
         }
     }
 
@@ -262,10 +265,10 @@ impl Input {
     ///
     /// A transaction without offsets is not fenced, so a member that the group has long replaced could commit it.
     pub(super) fn processed_to(&self) -> Option<i64> {
-        self.position.or(self.came_to)
+        self.position.or(self.last_valid_position)
     }
 
-    /// Returns whether the offset has moved, or is due again. Brokers reject offsets of a topic that does not exist.
+    /// Returns whether the offset has moved or must be recommitted. Brokers reject offsets of a nonexistent topic.
     pub(super) fn needs_commit(&self) -> bool {
         let has_moved = self.position != self.committed.as_ref().map(|(offset, _)| *offset);
         self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_id()))
@@ -281,7 +284,7 @@ impl Input {
     pub(super) fn forget_position(&mut self) -> bool {
         self.clear_buffer();
         let position = self.position.take();
-        self.came_to = position.or(self.came_to);
+        self.last_valid_position = position.or(self.last_valid_position);
         position.is_some()
     }
 

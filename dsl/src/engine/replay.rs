@@ -1,10 +1,13 @@
-//! What a replay changes in a task: the wall clock follows the stamps, and a row can be unreadable without having bytes.
+//! Task support for replays: drives the wall clock from the records' stamps, and reports unreadable input rows.
+//!
+//! A stamp is a record's position in the time order of an ordered topology; see `docs/ordered-repartition.md`.
 use millstream_state::Headers;
 
 use super::{ProcessError, ProcessErrorKind, ProcessResult, RawHeaders, RawRecord, TaskContext, TaskGraph};
 
 impl TaskContext {
-    /// Returns the time that decides whether a timestamp is in the future, and how often a warning is repeated.
+    /// Returns the wall-clock time, or the real start time of a replay. It is used to detect future timestamps and to
+    /// throttle warnings.
     pub(crate) fn real_time_ms(&self) -> i64 {
         self.replay_start_ms.get().unwrap_or(self.wall_clock_ms())
     }
@@ -36,7 +39,7 @@ impl TaskGraph {
         self.context.wall_clock_ms()
     }
 
-    /// Passes a row that never became a record to the deserialization handler. `Ok` means that it is skipped.
+    /// Passes an unreadable input row to the deserialization handler. Returns `Ok` if the handler skips it.
     pub fn reject_row(&self, topic: &str, message: &str) -> ProcessResult {
         let record = RawRecord {
             topic: Some(topic),

@@ -1,4 +1,4 @@
-//! Rewrites of the logical graph before it is written: fewer topics and stores for the same results.
+//! Optimizes the logical graph so that it needs fewer repartition topics and stores for the same results.
 //!
 //! Names, node order and what is merged follow Kafka Streams, because internal topics and `describe()` depend on them.
 use std::collections::BTreeSet;
@@ -17,14 +17,14 @@ pub(super) fn optimize(builder: &mut Builder, writer: &mut TopologyWriter) {
 }
 
 /// A node that changes keys or merges re-keyed streams, and the repartition topics downstream of it.
-struct Sharing {
-    changer: GraphId,
+struct RepartitionGroup {
+    key_changer: GraphId,
     repartitions: Vec<GraphId>,
 }
 
 fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) {
-    for sharing in sharings(builder) {
-        let plans: Vec<_> = sharing
+    for group in repartition_groups(builder) {
+        let plans: Vec<_> = group
             .repartitions
             .iter()
             .filter_map(|id| match &builder.nodes.get(id.0)?.role {
@@ -36,39 +36,39 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
         let Some(mut merged) = first.merged(&plans, builder) else {
             continue;
         };
-        merged.priority = builder.nodes.get(sharing.changer.0).map_or(0, |n| n.priority);
+        merged.priority = builder.nodes.get(group.key_changer.0).map_or(0, |n| n.priority);
         let name = merged.name.clone();
         let id = GraphId(builder.nodes.len());
         builder.nodes.push(merged);
-        for old in sharing.repartitions {
-            replace(builder, sharing.changer, old, id);
+        for old in group.repartitions {
+            replace(builder, group.key_changer, old, id);
             if let Some(old) = builder.nodes.get(old.0) {
                 writer.replaced_sources.insert(old.name.clone(), name.clone());
             }
         }
-        builder.link(sharing.changer, id);
+        builder.link(group.key_changer, id);
     }
 }
 
-/// Moves the path from `changer` to the repartition node `old` downstream of `new`, and removes `old` from it.
-fn replace(builder: &mut Builder, changer: GraphId, old: GraphId, new: GraphId) {
-    // If there is none, the path already starts at the new node, because it shares a prefix with that of another
-    // repartition topic.
-    if let Some(child) = find(builder, old, &|id| parents(builder, id).contains(&changer)) {
+/// Moves the path from `key_changer` to the repartition node `old` downstream of `new`, and removes `old` from it.
+fn replace(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: GraphId) {
+    // If no child of `key_changer` leads to `old`, the path has already been moved, because it shares a prefix with the
+    // path of another repartition topic.
+    if let Some(child) = find(builder, old, &|id| parents(builder, id).contains(&key_changer)) {
         builder.link(new, child);
-        builder.unlink(changer, child);
+        builder.unlink(key_changer, child);
     }
-    let above = parents(builder, old).to_vec();
-    let below = builder.nodes.get(old.0).map(|n| n.children.clone()).unwrap_or_default();
-    for child in &below {
-        for parent in &above {
+    let old_parents = parents(builder, old).to_vec();
+    let old_children = builder.nodes.get(old.0).map(|n| n.children.clone()).unwrap_or_default();
+    for child in &old_children {
+        for parent in &old_parents {
             builder.link(*parent, *child);
         }
     }
-    for parent in above {
+    for parent in old_parents {
         builder.unlink(parent, old);
     }
-    for child in below {
+    for child in old_children {
         builder.unlink(old, child);
     }
     if let Some(node) = builder.nodes.get_mut(old.0) {
@@ -76,62 +76,63 @@ fn replace(builder: &mut Builder, changer: GraphId, old: GraphId, new: GraphId) 
     }
 }
 
-fn sharings(builder: &Builder) -> Vec<Sharing> {
-    let mut sharings: Vec<Sharing> = Vec::new();
+/// Groups the repartition nodes that can share one topic, by their upstream key-changing or merge node.
+fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
+    let mut groups: Vec<RepartitionGroup> = Vec::new();
     let mut merges = Vec::new();
     for (index, node) in builder.nodes.iter().enumerate() {
         let id = GraphId(index);
         if node.key_changing {
-            sharings.push(Sharing {
-                changer: id,
+            groups.push(RepartitionGroup {
+                key_changer: id,
                 repartitions: Vec::new(),
             });
         } else if matches!(&node.role, Role::Repartition(plan) if plan.can_be_merged()) {
-            if let Some(changer) = changer_of(builder, id)
-                && let Some(sharing) = sharings.iter_mut().find(|s| s.changer == changer)
+            if let Some(key_changer) = key_changer_of(builder, id)
+                && let Some(group) = groups.iter_mut().find(|s| s.key_changer == key_changer)
             {
-                sharing.repartitions.push(id);
+                group.repartitions.push(id);
             }
         } else if node.merge {
             merges.push(id);
         }
     }
     let mut taken = BTreeSet::new();
-    let mut of_merges = Vec::new();
+    let mut merge_groups = Vec::new();
     for merge in merges {
         let mut repartitions: Vec<GraphId> = Vec::new();
-        for sharing in &sharings {
-            let all_behind = sharing
+        for group in &groups {
+            let all_downstream = group
                 .repartitions
                 .iter()
                 .all(|id| find(builder, *id, &|n| parents(builder, n).contains(&merge)).is_some());
-            let above = find(builder, merge, &|n| parents(builder, n).contains(&sharing.changer)).is_some();
-            if all_behind && above {
-                let new = sharing.repartitions.iter().filter(|id| !repartitions.contains(id));
+            let is_upstream = find(builder, merge, &|n| parents(builder, n).contains(&group.key_changer)).is_some();
+            if all_downstream && is_upstream {
+                let new = group.repartitions.iter().filter(|id| !repartitions.contains(id));
                 let new: Vec<_> = new.copied().collect();
                 repartitions.extend(new);
-                taken.insert(sharing.changer);
+                taken.insert(group.key_changer);
             }
         }
-        of_merges.push(Sharing {
-            changer: merge,
+        merge_groups.push(RepartitionGroup {
+            key_changer: merge,
             repartitions,
         });
     }
-    sharings.retain(|s| !taken.contains(&s.changer));
-    sharings.extend(of_merges);
-    sharings.retain(|s| !s.repartitions.is_empty());
-    sharings
+    groups.retain(|s| !taken.contains(&s.key_changer));
+    groups.extend(merge_groups);
+    groups.retain(|s| !s.repartitions.is_empty());
+    groups
 }
 
-/// The node that made this repartition topic necessary, unless values change between the two.
-fn changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
+/// Returns the key-changing node that made this repartition topic necessary, unless values change between the two.
+fn key_changer_of(builder: &Builder, repartition: GraphId) -> Option<GraphId> {
     let is = |id: GraphId, with_values: bool| {
         let node = builder.nodes.get(id.0);
         node.is_some_and(|n| n.key_changing || (with_values && n.value_changing))
     };
     let nearest = find(builder, repartition, &|id| is(id, true))?;
-    find(builder, repartition, &|id| is(id, false)).filter(|changer| *changer == nearest)
+    find(builder, repartition, &|id| is(id, false)).filter(|key_changer| *key_changer == nearest)
 }
 
 /// Searches upstream from `start` as Kafka Streams does: a matching parent wins, otherwise the result from the last
@@ -180,15 +181,15 @@ fn find_kept_null_keys(builder: &Builder, writer: &mut TopologyWriter) {
         .map(GraphId)
         .filter(|id| builder.nodes.get(id.0).is_some_and(|n| n.joins_null_keys))
         .collect();
-    let mut above = BTreeSet::new();
+    let mut upstream = BTreeSet::new();
     while let Some(id) = open.pop() {
         for parent in parents(builder, id) {
-            if above.insert(*parent) {
+            if upstream.insert(*parent) {
                 open.push(*parent);
             }
         }
     }
-    let names = above.iter().filter_map(|id| builder.nodes.get(id.0));
+    let names = upstream.iter().filter_map(|id| builder.nodes.get(id.0));
     writer.kept_null_keys.extend(
         names
             .filter(|n| matches!(n.role, Role::Repartition(_)))

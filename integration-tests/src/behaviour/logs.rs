@@ -1,4 +1,6 @@
-//! Log metadata in the clients. These methods have default bodies, which would disable the runtime's checks.
+//! Tests the client methods that report offsets, topic IDs, leader epochs and rejected records.
+//!
+//! These trait methods have default bodies, so a client that omitted one would silently disable the runtime's checks.
 use std::{sync::Arc, time::Instant};
 
 use millstream::cluster::{
@@ -14,7 +16,7 @@ use super::{
     },
 };
 
-/// The start, the end and the topic ID agree with what the admin client reports.
+/// The consumer reports the log start offset, the end offset and the same topic ID as the admin client.
 pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 5);
     create(cluster, &[(names.topic("t"), 8)])?;
@@ -34,7 +36,7 @@ pub fn a_consumer_knows_the_bounds_and_the_id_of_its_log(cluster: &dyn Cluster, 
     assert_eq!(admin.topic_ids(&[names.topic("t")], LIMIT)?, [Some(id)]);
 
     consumer.seek(&partition, 0)?;
-    let error = failure(&mut *consumer, &partition)?;
+    let error = fetch_until_error(&mut *consumer, &partition)?;
     assert_eq!(error.code, ClusterError::OFFSET_OUT_OF_RANGE, "{error}");
     assert_eq!(consumer.truncated_at(&partition), None);
     Ok(())
@@ -52,7 +54,7 @@ pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Clus
 
     recreate(cluster, &partition.topic, 1)?;
     produce(cluster, &partition, &["new"; 5])?;
-    failure(&mut *consumer, &partition)?;
+    fetch_until_error(&mut *consumer, &partition)?;
     let records = eventually("the new topic", || {
         consumer.unassign(&partition);
         consumer.assign(&partition, StartOffset::Earliest)?;
@@ -63,7 +65,7 @@ pub fn a_recreated_topic_is_not_continued_at_the_old_position(cluster: &dyn Clus
     Ok(())
 }
 
-/// A position that its leader epoch never reached means that the log has lost records.
+/// A position beyond the end offset of its leader epoch is reported as log truncation.
 pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     create(cluster, &[(names.topic("t"), 1)])?;
@@ -81,7 +83,7 @@ pub fn a_position_is_validated_by_its_leader_epoch(cluster: &dyn Cluster, names:
     };
     assert_eq!(drain(&mut *resume(2)?, &partition)?.0.len(), 1);
     let mut ahead = resume(5)?;
-    let error = failure(&mut *ahead, &partition)?;
+    let error = fetch_until_error(&mut *ahead, &partition)?;
     assert_eq!(error.code, ClusterError::LOG_TRUNCATED, "{error}");
     assert_eq!(ahead.truncated_at(&partition), Some(3));
     Ok(())
@@ -96,7 +98,7 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
     let report = eventually("a report", || {
         consumer.unassign(&partition);
         consumer.assign(&partition, StartOffset::At(7))?;
-        failure(&mut *consumer, &partition)?;
+        fetch_until_error(&mut *consumer, &partition)?;
         Ok(failures.unreadable(Instant::now()).pop())
     })?;
     assert_eq!(report.partition, partition);
@@ -104,7 +106,7 @@ pub fn an_unreadable_partition_is_reported(cluster: &dyn Cluster, names: &TestNa
     Ok(())
 }
 
-/// A record above the topic's `max.message.bytes` is rejected immediately, or named afterwards.
+/// A record above the topic's `max.message.bytes` is rejected immediately, or returned by `take_refused`.
 pub fn a_record_that_the_broker_rejects_is_named(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let partition = names.partition("t", 0);
     let topic = TopicInfo {
@@ -165,7 +167,7 @@ pub fn a_clean_commit_leaves_the_producer_settled(cluster: &dyn Cluster, names: 
 }
 
 /// Fetches until the consumer reports that its position is invalid. It must not deliver a record first.
-fn failure(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<ClusterError> {
+fn fetch_until_error(consumer: &mut dyn Consumer, partition: &TopicPartition) -> Result<ClusterError> {
     eventually("a fetch error", || {
         let _transient = consumer.serve();
         let fetched = consumer.fetch(partition, 100);

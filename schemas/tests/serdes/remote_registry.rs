@@ -17,20 +17,20 @@ fn serve_responses<S: Read + Write>(
 ) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let asked = Arc::new(Mutex::new(Vec::new()));
-    let kept = asked.clone();
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let recorded = requests.clone();
     thread::spawn(move || {
         for (status, body) in responses {
             let mut stream = secure(listener.accept().unwrap().0);
             let Some(request) = request(&mut stream) else { continue };
-            kept.lock().unwrap().push(request);
+            recorded.lock().unwrap().push(request);
             let length = body.len();
             let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
             stream.write_all((head + body).as_bytes()).unwrap();
             stream.flush().unwrap();
         }
     });
-    (address, asked)
+    (address, requests)
 }
 
 /// Reads the head and body of a request, or `None` if the client has disconnected.
@@ -50,23 +50,23 @@ fn request(stream: &mut impl Read) -> Option<String> {
 }
 
 fn server(responses: Vec<(u16, &'static str)>) -> (RegistryBuilder, Arc<Mutex<Vec<String>>>) {
-    let (address, asked) = serve_responses(responses, |stream| stream);
+    let (address, requests) = serve_responses(responses, |stream| stream);
     (
         SchemaRegistry::builder(&format!("http://ann:s%65cret@{address}")),
-        asked,
+        requests,
     )
 }
 
 #[test]
 fn tls_registry_is_trusted_if_its_ca_is_configured() {
-    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let pem = made.cert.pem();
-    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
+    let certified = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let pem = certified.cert.pem();
+    let key = PrivateKeyDer::try_from(certified.signing_key.serialize_der()).unwrap();
     let config = ServerConfig::builder_with_provider(millstream::crypto_provider().unwrap())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![certified.cert.der().clone()], key)
         .unwrap();
     let config = Arc::new(config);
     let secure = move |stream| StreamOwned::new(ServerConnection::new(config.clone()).unwrap(), stream);
@@ -85,22 +85,26 @@ fn tls_registry_is_trusted_if_its_ca_is_configured() {
 
 #[test]
 fn busy_registry_is_retried() {
-    let (registry, asked) = server(vec![(503, "busy"), (500, ""), (200, r#"{"id":7}"#)]);
+    let (registry, requests) = server(vec![(503, "busy"), (500, ""), (200, r#"{"id":7}"#)]);
     let names = registry.build().unwrap().avro_of::<String>("\"string\"").unwrap();
     let mut bytes = Vec::new();
     names.serialize(&"tea".to_owned(), &mut bytes).unwrap();
     assert_eq!(bytes, [0, 0, 0, 0, 7, 6, b't', b'e', b'a']);
     names.serialize(&"tea".to_owned(), &mut bytes).unwrap();
-    let asked = asked.lock().unwrap();
-    assert_eq!(asked.len(), 3, "and never again for a schema that is known");
-    assert!(asked[0].starts_with("POST /subjects/string/versions "), "{}", asked[0]);
-    assert!(asked[0].contains("Basic YW5uOnNlY3JldA=="), "{}", asked[0]);
-    assert!(asked[0].ends_with(r#"{"schema":"\"string\""}"#), "{}", asked[0]);
+    let requests = requests.lock().unwrap();
+    assert_eq!(requests.len(), 3, "and never again for a schema that is known");
+    assert!(
+        requests[0].starts_with("POST /subjects/string/versions "),
+        "{}",
+        requests[0]
+    );
+    assert!(requests[0].contains("Basic YW5uOnNlY3JldA=="), "{}", requests[0]);
+    assert!(requests[0].ends_with(r#"{"schema":"\"string\""}"#), "{}", requests[0]);
 }
 
 #[test]
 fn rejected_request_reports_a_remedy() {
-    for (status, body, says) in [
+    for (status, body, expected) in [
         (
             401,
             r#"{"error_code":401,"message":"Unauthorized"}"#,
@@ -125,7 +129,7 @@ fn rejected_request_reports_a_remedy() {
         let (registry, _) = server(vec![(status, body)]);
         let names = registry.build().unwrap().avro_of::<String>("\"string\"").unwrap();
         let error = names.serialize(&"tea".to_owned(), &mut Vec::new()).unwrap_err();
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
         assert!(error.is_unavailable(), "{error}");
         assert!(!error.to_string().contains("cret"), "{error}");
     }
@@ -133,7 +137,7 @@ fn rejected_request_reports_a_remedy() {
 
 #[test]
 fn unknown_schema_id_is_a_record_error_and_requested_once() {
-    let (registry, asked) = server(vec![(404, r#"{"error_code":40403,"message":"Schema not found"}"#)]);
+    let (registry, requests) = server(vec![(404, r#"{"error_code":40403,"message":"Schema not found"}"#)]);
     let names = registry.build().unwrap().avro_of::<String>("\"string\"").unwrap();
     for _ in 0..3 {
         let error = names.deserialize(&[0, 0, 0, 0, 9, 6]).unwrap_err();
@@ -143,7 +147,7 @@ fn unknown_schema_id_is_a_record_error_and_requested_once() {
         );
         assert!(!error.is_unavailable());
     }
-    assert_eq!(asked.lock().unwrap().len(), 1);
+    assert_eq!(requests.lock().unwrap().len(), 1);
 }
 
 #[test]

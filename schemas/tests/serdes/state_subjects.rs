@@ -1,4 +1,4 @@
-//! The subjects that running applications use for their state.
+//! Tests the schema registry subjects that running applications use for their state stores.
 use millstream::prelude::*;
 use millstream_schemas::SchemaRegistry;
 

@@ -1,7 +1,7 @@
-//! Determines up to which time the versioned global tables have every version.
+//! Determines the time up to which all versions of the versioned global tables are loaded.
 //!
-//! A version that is not below the end offsets requested at time T is written after T, so it takes effect after T plus
-//! the lead time. Half of the lead time is kept as a margin for clock skew and replication.
+//! A version at or beyond the end offsets requested at time T was written after T, so it takes effect after T plus the
+//! lead time. Half of the lead time is kept as a margin for clock skew and replication.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::{
     log_throttle,
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUPS_PER_LEAD_TIME: u32 = 10;
-/// The settings that a topic needs, and what happens otherwise.
-const SETTINGS: [(&str, &str, &str); 4] = [
+/// Topic configs: the name, the required value, and the effect of any other value.
+const REQUIRED_TOPIC_CONFIGS: [(&str, &str, &str); 4] = [
     ("cleanup.policy", "delete", "compaction removes earlier versions"),
     ("retention.ms", "-1", "versions are deleted, including the one in force"),
     (
@@ -31,17 +31,18 @@ const SETTINGS: [(&str, &str, &str); 4] = [
 ];
 
 /// End offsets, and when they were requested.
-struct Ends {
+struct EndOffsets {
     at: Now,
     offsets: Vec<(TopicPartition, i64)>,
 }
 
 pub(super) struct Completeness {
     topics: Vec<String>,
-    /// The shortest of all tables.
+    /// The shortest lead time of any table.
     lead_time: Duration,
     until: CompleteUntil,
-    ends: Option<Ends>,
+    ends: Option<EndOffsets>,
+    /// When the next end offset request is due.
     pub(super) look_at: Duration,
 }
 
@@ -51,7 +52,7 @@ impl Completeness {
         let tables = topology.versioned_global_topics();
         let lead_time = tables.iter().map(|(_, lead_time)| *lead_time).min()?;
         let topics: Vec<String> = tables.iter().map(|(topic, _)| topic.to_string()).collect();
-        warn_of_settings(&topics, admin);
+        check_topic_configs(&topics, admin);
         Some(Self {
             topics,
             lead_time,
@@ -65,11 +66,11 @@ impl Completeness {
     pub(super) fn look_up(&mut self, admin: &mut dyn Admin, now: Now) -> impl Iterator<Item = &TopicPartition> {
         if now.elapsed >= self.look_at {
             self.look_at = now.elapsed + self.lead_time / LOOKUPS_PER_LEAD_TIME;
-            // Ends that are not reached in time may have been truncated.
+            // Discard end offsets that were not reached within the lead time: the log may have been truncated.
             self.ends.take_if(|ends| now.elapsed > ends.at.elapsed + self.lead_time);
             if self.ends.is_none() {
                 let offsets = end_offsets(&self.topics, admin).inspect_err(warn).ok();
-                self.ends = offsets.map(|offsets| Ends { at: now, offsets });
+                self.ends = offsets.map(|offsets| EndOffsets { at: now, offsets });
             }
         }
         self.ends
@@ -80,7 +81,7 @@ impl Completeness {
 
     /// Publishes the time of the end offsets if they are reached. `position` returns a partition's committed position.
     pub(super) fn advance(&mut self, position: impl Fn(&TopicPartition) -> Option<i64>) {
-        let is_reached = |ends: &mut Ends| {
+        let is_reached = |ends: &mut EndOffsets| {
             ends.offsets
                 .iter()
                 .all(|(partition, end)| position(partition) >= Some(*end))
@@ -94,7 +95,7 @@ impl Completeness {
 
 fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, i64)>> {
     // A version in a partition that was just added counts too, as does one in an open transaction.
-    let partitions = admin.partitions(topics, REQUEST_LIMIT)?;
+    let partitions = admin.partitions(topics, REQUEST_TIMEOUT)?;
     if let Some(missing) = topics
         .iter()
         .find(|topic| !partitions.iter().any(|p| *p.topic == ***topic))
@@ -106,7 +107,7 @@ fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<
             format!("topic {missing} is unknown"),
         ));
     }
-    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
     Ok(partitions
         .into_iter()
         .zip(bounds.into_iter().map(|(_, end)| end))
@@ -121,10 +122,12 @@ fn warn(error: &cluster::ClusterError) {
     }
 }
 
-/// Settings that the principal may not describe are not checked.
-fn warn_of_settings(topics: &[String], admin: &mut dyn Admin) {
-    for (setting, wanted, effect) in SETTINGS {
-        let values = admin.topic_setting(topics, setting, REQUEST_LIMIT).unwrap_or_default();
+/// Warns about unsuitable topic configs. Skips those that the principal is not authorized to describe.
+fn check_topic_configs(topics: &[String], admin: &mut dyn Admin) {
+    for (setting, wanted, effect) in REQUIRED_TOPIC_CONFIGS {
+        let values = admin
+            .topic_setting(topics, setting, REQUEST_TIMEOUT)
+            .unwrap_or_default();
         for (topic, value) in topics.iter().zip(values) {
             if let Some(value) = value.filter(|value| value != wanted) {
                 tracing::warn!(

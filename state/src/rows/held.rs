@@ -9,7 +9,7 @@ use crate::rows::row_list::RowList;
 use crate::rows::table::{Found, LendRow, Table, Times};
 use crate::rows::time_ordered::TimeOrderedRows;
 
-/// The rows of a key in a segment, up to a suffix.
+/// Selects the rows of one record key in one segment of a window or session store.
 pub(crate) struct Group<'a> {
     pub(crate) segment: i64,
     pub(crate) key: &'a [u8],
@@ -35,6 +35,7 @@ pub(crate) trait HeldRows {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64);
     /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>>;
+    /// Returns one page of a range scan over the in-memory rows and the database.
     fn page(
         &mut self,
         database: &dyn Database,
@@ -46,8 +47,8 @@ pub(crate) trait HeldRows {
     fn of_group(&mut self, _: &dyn Database, _: Group<'_>, _: &Times, _reverse: bool) -> Result<Option<Vec<Found>>> {
         Ok(None)
     }
-    /// Passes the times, values and timestamps of the same rows to `f` while it returns `true`. Returns `false` if the
-    /// caller must scan.
+    /// Like `of_group`, but passes each row's times, value and timestamp to a callback, until it returns `false`.
+    /// Returns `false` if the caller must scan.
     fn lend_group(
         &mut self,
         _: &dyn Database,

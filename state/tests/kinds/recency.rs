@@ -1,4 +1,4 @@
-//! Compares LRU stores with a list in order of use, with a map as the record cache.
+//! The model of an LRU store: a list ordered by last use, and a map for the record cache.
 use std::collections::BTreeMap;
 
 use millstream_state::{StoreKind, StoreSpec, TaskState};
@@ -6,7 +6,7 @@ use millstream_state::{StoreKind, StoreSpec, TaskState};
 use super::Kind;
 use crate::support::{Logged, context, spec};
 
-const MAX: usize = 4;
+const MAX_ENTRIES: usize = 4;
 
 #[derive(Clone, Copy)]
 pub(crate) struct Lru {
@@ -16,21 +16,21 @@ pub(crate) struct Lru {
 
 #[derive(Clone, Default)]
 pub(crate) struct Model {
-    /// Key and value, the eldest first.
+    /// Key and value, least recently used first.
     rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// Every row written or read. The cache never fills up.
     cache: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    /// Keys that wait in the cache, in the order of their last update.
-    waiting: Vec<Vec<u8>>,
-    /// There is no cache.
-    bare: bool,
+    /// Keys with unflushed updates in the cache, in the order of their last update.
+    dirty_keys: Vec<Vec<u8>>,
+    /// Whether the store has no record cache.
+    uncached: bool,
 }
 
 impl Model {
     fn put(&mut self, key: &[u8], value: Option<Vec<u8>>) {
         self.rows.retain(|(other, _)| other != key);
         self.rows.extend(value.map(|value| (key.to_vec(), value)));
-        if self.rows.len() > MAX {
+        if self.rows.len() > MAX_ENTRIES {
             self.rows.remove(0);
         }
     }
@@ -60,7 +60,7 @@ impl Kind for Lru {
     fn spec(&self) -> StoreSpec {
         let kind = StoreKind::Lru {
             timestamped: self.timestamped,
-            max_entries: MAX,
+            max_entries: MAX_ENTRIES,
         };
         StoreSpec {
             caching: self.caching,
@@ -74,8 +74,8 @@ impl Kind for Lru {
         let value = value.map(<[u8]>::to_vec);
         if self.caching {
             model.cache.insert(key.to_vec(), value);
-            model.waiting.retain(|other| other != key);
-            model.waiting.push(key.to_vec());
+            model.dirty_keys.retain(|other| other != key);
+            model.dirty_keys.push(key.to_vec());
         } else {
             model.put(key, value);
         }
@@ -85,7 +85,7 @@ impl Kind for Lru {
         let store = state.key_value("lru").unwrap();
         let mut value = Vec::new();
         let found = store.get(key, &mut value).unwrap().map(|_| value);
-        assert_eq!(found, model.get(key, self.caching && !model.bare));
+        assert_eq!(found, model.get(key, self.caching && !model.uncached));
         let rows = store.range(None, None, reverse).map(|row| row.unwrap());
         let rows: Vec<_> = rows.map(|row| (row.key.to_vec(), row.value.to_vec())).collect();
         let mut expected: BTreeMap<_, _> = model.rows.iter().cloned().collect();
@@ -105,7 +105,7 @@ impl Kind for Lru {
     /// Reads are not logged, and tables log no tombstones for evicted rows.
     fn restored(&self, _: &Model, records: &[Logged]) -> Model {
         let mut model = Model {
-            bare: true,
+            uncached: true,
             ..Model::default()
         };
         records.iter().for_each(|(key, value, _)| model.put(key, value.clone()));
@@ -114,12 +114,12 @@ impl Kind for Lru {
 
     fn forget(&self, model: &mut Model) {
         model.cache.clear();
-        model.waiting.clear();
+        model.dirty_keys.clear();
     }
 
     fn flush(&self, state: &TaskState, model: &mut Model) {
         let mut expected = Vec::new();
-        for key in std::mem::take(&mut model.waiting) {
+        for key in std::mem::take(&mut model.dirty_keys) {
             let new = model.cache.get(&key).cloned().flatten();
             let old = model.value(&key);
             if new.is_some() || old.is_some() {

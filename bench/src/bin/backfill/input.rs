@@ -9,14 +9,14 @@ use millstream::{cluster::StartOffset, prelude::*};
 
 use crate::rows::Row;
 
-/// Counts by the sum of window start and key, which is unique because keys are below 60,000.
+/// Counts indexed by window start plus key. The sum is unique because windows are 60,000 ms apart and keys are smaller.
 pub(crate) type Counts = HashMap<i64, i64>;
 
 pub(crate) fn now_ms() -> i64 {
     UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
 }
 
-/// Writes cards as keys and merchants as values. Returns the correct result.
+/// Writes cards as keys and merchants as values. Returns the expected counts.
 pub(crate) fn write(cluster: &KafkaCluster, topic: &str, row: &Row) -> Result<Counts, BoxError> {
     let mut writer = cluster.writer(topic, I64Serde, I64Serde)?;
     let (began, mut expected) = (now_ms(), Counts::new());

@@ -21,7 +21,8 @@ pub(crate) enum Output {
 pub(crate) struct Digest {
     pub(crate) results: u64,
     pub(crate) checksum: u64,
-    /// Also covers timestamps. Equality ignores it, because Flink and the substitutes for our operators set other ones.
+    /// Also covers timestamps. Equality ignores it, because Flink and the substitutes for our operators assign
+    /// different timestamps.
     pub(crate) timed_checksum: u64,
 }
 

@@ -31,7 +31,7 @@ impl Frame {
 /// Encodes a request with its length prefix and header.
 pub(crate) fn framed(
     frame: Frame,
-    correlation: i32,
+    correlation_id: i32,
     client_id: &StrBytes,
     body: impl FnOnce(&mut BytesMut) -> Result<()>,
 ) -> Result<BytesMut> {
@@ -40,7 +40,7 @@ pub(crate) fn framed(
     let header = RequestHeader::default()
         .with_request_api_key(frame.key)
         .with_request_api_version(frame.version)
-        .with_correlation_id(correlation)
+        .with_correlation_id(correlation_id)
         .with_client_id(Some(client_id.clone()));
     encode(&header, &mut out, frame.request_header)?;
     body(&mut out)?;

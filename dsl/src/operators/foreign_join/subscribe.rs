@@ -66,7 +66,7 @@ impl<K, V, KO> Subscribe<K, V, KO> {
         let old = self.extract(cx, change.key, change.old)?;
         let new = self.extract(cx, change.key, change.new)?;
         scratch.foreign_keys.clear();
-        let moved = match (&old, &new) {
+        let foreign_key_changed = match (&old, &new) {
             (Some(old), Some(new)) => {
                 let same = scratch.foreign_keys.same(&*self.foreign_key, old, new);
                 !same.map_err(|e| faults::write("foreign key", &self.node, e))?
@@ -74,9 +74,9 @@ impl<K, V, KO> Subscribe<K, V, KO> {
             (old, _) => old.is_some(),
         };
         Ok(if self.left {
-            left_plan(change, old, new, moved)
+            left_plan(change, old, new, foreign_key_changed)
         } else {
-            inner_plan(cx, &self.node, change, old, new, moved)
+            inner_plan(cx, &self.node, change, old, new, foreign_key_changed)
         })
     }
 
@@ -110,7 +110,12 @@ impl<K, V, KO> Subscribe<K, V, KO> {
     }
 }
 
-fn left_plan<K, V, KO>(change: &Change<'_, K, V>, old: Option<KO>, new: Option<KO>, moved: bool) -> Plan<KO> {
+fn left_plan<K, V, KO>(
+    change: &Change<'_, K, V>,
+    old: Option<KO>,
+    new: Option<KO>,
+    foreign_key_changed: bool,
+) -> Plan<KO> {
     if change.old.is_none() && change.new.is_none() {
         return Plan {
             first: None,
@@ -118,7 +123,9 @@ fn left_plan<K, V, KO>(change: &Change<'_, K, V>, old: Option<KO>, new: Option<K
         };
     }
     Plan {
-        first: old.filter(|_| moved).map(|old| (Some(old), Instruction::Forget)),
+        first: old
+            .filter(|_| foreign_key_changed)
+            .map(|old| (Some(old), Instruction::Forget)),
         // A row without a foreign key still needs a result or a tombstone.
         second: Some((new, Instruction::KeepAndRespond)),
     }
@@ -130,7 +137,7 @@ fn inner_plan<K, V, KO>(
     change: &Change<'_, K, V>,
     old: Option<KO>,
     new: Option<KO>,
-    moved: bool,
+    foreign_key_changed: bool,
 ) -> Plan<KO> {
     if change.new.is_some() && new.is_none() {
         // A row without a foreign key has no result.
@@ -138,7 +145,7 @@ fn inner_plan<K, V, KO>(
     }
     match (old, new) {
         // The result for the old foreign key may have to be deleted, so always request a response.
-        (Some(old), Some(new)) if moved => Plan {
+        (Some(old), Some(new)) if foreign_key_changed => Plan {
             first: Some((Some(old), Instruction::Forget)),
             second: Some((Some(new), Instruction::KeepAndRespond)),
         },

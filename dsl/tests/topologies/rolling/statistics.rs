@@ -51,7 +51,7 @@ impl Settings {
         let sum = f.decayed_sum("sum", ms(HALF_LIFE), all, |n| *n);
         let mean = f.decayed_mean("mean", ms(HALF_LIFE), all, |n| *n as f64);
         let quantile = f.quantile("quantile", self.share, all, |n| *n as f64 * 0.37);
-        // It splits a tile into several entries, out of their order of arrival.
+        // `distinct` splits a tile into several entries, which are not in arrival order.
         let values = f.distinct("values", all, |n| (n % 2 == 0).then_some(n % 5));
         let show = move |r: &Features| {
             assert!(last.iter().all(|feature| r.is_complete(*feature)));
@@ -64,12 +64,13 @@ impl Settings {
         (f, show)
     }
 
-    /// `records`: the times and values of a key, in arrival order. `is_own`: the last one gets the result.
-    fn expected(self, horizon: i64, records: &[(i64, i64)], end: i64, is_own: bool) -> Results {
+    /// Computes the model's results from the times and values of a key, in arrival order. `is_record_result` is true
+    /// for the result of the last record, and false for a query.
+    fn expected(self, horizon: i64, records: &[(i64, i64)], end: i64, is_record_result: bool) -> Results {
         let tile = if horizon > self.exact_up_to { self.tile } else { 1 };
         let times = (end - horizon).div_euclid(tile) * tile..=end;
         let mut within: Vec<_> = records.iter().copied().filter(|(t, _)| times.contains(t)).collect();
-        let others = within[..within.len() - usize::from(is_own)].iter();
+        let others = within[..within.len() - usize::from(is_record_result)].iter();
         let gap = others.filter(|(_, n)| is_marked(n)).map(|(t, _)| end - t).min();
         within.sort_by_key(|(time, _)| *time);
         let mut numbers: Vec<_> = within.iter().map(|(_, n)| *n).collect();
@@ -93,14 +94,14 @@ impl Settings {
         ((last, gap, values), floats, quantile)
     }
 
-    fn check(self, shown: &str, records: &[(i64, i64)], end: i64, is_own: bool, place: &str) {
-        let is_near = |a: Option<f64>, b: Option<f64>, share: f64| match a.zip(b) {
-            Some((a, b)) => (a - b).abs() <= share * b.abs() + 1e-7,
+    fn check(self, shown: &str, records: &[(i64, i64)], end: i64, is_record_result: bool, place: &str) {
+        let is_near = |a: Option<f64>, b: Option<f64>, tolerance: f64| match a.zip(b) {
+            Some((a, b)) => (a - b).abs() <= tolerance * b.abs() + 1e-7,
             None => a == b,
         };
         let actual: [Results; 2] = serde_json::from_str(shown).unwrap();
         for (actual, horizon) in actual.into_iter().zip(self.horizons) {
-            let expected = self.expected(horizon, records, end, is_own);
+            let expected = self.expected(horizon, records, end, is_record_result);
             let are_near = (0..4).all(|n| is_near(actual.1[n], expected.1[n], 1e-10));
             assert!(
                 actual.0 == expected.0 && are_near && is_near(actual.2, expected.2, QUANTILE_ERROR),
@@ -110,7 +111,7 @@ impl Settings {
     }
 }
 
-/// Exact until the division.
+/// Returns the sample variance. Integer arithmetic keeps it exact until the final division.
 fn variance(numbers: &[i64]) -> Option<f64> {
     let sum = |power: u32| numbers.iter().map(|n| i128::from(*n).pow(power)).sum::<i128>();
     let count = sum(0);
@@ -136,7 +137,7 @@ fn compare_with_model(seed: u64, records: i64) {
         random.pick(&[3, 50_000]),
         random.pick(&[1, 3, 40]),
     );
-    let (mut taken, mut now, mut clock) = (std::collections::BTreeMap::<String, Vec<_>>::new(), 0, 0);
+    let (mut accepted, mut now, mut clock) = (std::collections::BTreeMap::<String, Vec<_>>::new(), 0, 0);
     for n in 0..records {
         let place = format!("seed {seed}, record {n}");
         let longest_gap = if random.below(150) == 0 { 500 } else { step };
@@ -144,12 +145,12 @@ fn compare_with_model(seed: u64, records: i64) {
         let delay = random.below(settings.grace + 4) * i64::from(random.below(disorder) == 0);
         let (key, value, time) = (random.key(), random.below(2 * spread) - spread, (now - delay).max(0));
         clock = time.max(clock);
-        // Before the first record of its store, a preview calls no feature complete.
+        // Until the store has its first record, a preview reports every feature as incomplete.
         let preview = (random.below(4) == 0 && n > 0).then(|| driver.preview(&query, &key, &value, time));
         let result = pipe_one(&driver, &key, value, time);
         assert_eq!(result.is_some(), time >= clock - settings.grace, "{place}");
         if let Some(result) = result {
-            let records = taken.entry(key).or_default();
+            let records = accepted.entry(key).or_default();
             records.push((time, value));
             settings.check(&result, records, time, true, &place);
             assert!(
@@ -161,7 +162,7 @@ fn compare_with_model(seed: u64, records: i64) {
             let (key, time) = (random.key(), (clock - settings.grace).max(0) + random.below(200));
             let (found, records) = (
                 driver.query_as_of(&query, &key, time).unwrap(),
-                taken.entry(key).or_default(),
+                accepted.entry(key).or_default(),
             );
             let nothing = || serde_json::to_string(&[0, 0].map(|_| settings.expected(0, &[], 0, false))).unwrap();
             settings.check(&found.map_or_else(nothing, |r| show(&r)), records, time, false, &place);
@@ -185,7 +186,7 @@ fn the_variance_of_large_numbers_keeps_its_digits() {
     let mut f = Rolling::<i64>::named("f");
     let [feature] = f.variance("var", [millis(99)], |n| *n);
     let driver = TopologyTestDriver::new(&rolling(f, move |r| r[feature].unwrap_or(0.0).to_string())).unwrap();
-    // The first number leaves the horizon, and must leave no error behind.
+    // The first number leaves the horizon, and must cause no rounding error afterwards.
     let numbers: Vec<_> = [i64::MAX]
         .into_iter()
         .chain((1..300).map(|n| 1_000_000_000 + n % 7))
@@ -245,7 +246,7 @@ fn last_values_are_columns_of_their_type() {
 }
 
 #[test]
-fn a_new_length_or_half_life_starts_again_and_a_new_share_does_not() {
+fn changing_the_length_or_half_life_resets_a_feature_but_changing_the_quantile_does_not() {
     let version = |n: usize, share: f64| {
         let (mut f, all) = (Rolling::<i64>::named("f"), [millis(100)]);
         let ([last], [quantile]) = (f.last("last", n, all, |n| *n), f.quantile("q", share, all, |n| *n));
