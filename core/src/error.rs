@@ -25,8 +25,8 @@ pub enum ErrorKind {
     MissingSourceTopic,
     /// Give the topics that are joined the same number of partitions, or repartition one side.
     IncorrectlyPartitioned,
-    /// Partitions were added to an input topic, so it has more than the state. The message explains how to keep the
-    /// state.
+    /// Partitions were added to an input topic, so it has more partitions than the state was built for. The message
+    /// explains how to keep the state.
     PartitionsAdded,
     /// The brokers are unreachable. Check `bootstrap_servers`, the network and the security settings, then restart.
     BrokerUnavailable,
@@ -159,7 +159,7 @@ impl Error {
         self.kind
     }
 
-    /// Returns the suggested remedy: that of the [kind](ErrorKind::advice), or a more specific one.
+    /// Returns the suggested remedy: the advice of the [kind](ErrorKind::advice), or a more specific one.
     pub fn advice(&self) -> &'static str {
         self.advice
             .or_else(|| self.state_advice())

@@ -41,6 +41,7 @@ pub(super) enum Readiness {
     Ready,
     /// The lag, in records.
     Behind(i64),
+    /// The assignee has no usable state.
     Nothing,
 }
 
@@ -84,9 +85,9 @@ pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BT
 struct Assignee {
     load: Load,
     owned: usize,
-    /// The number of unowned items for which it has caught up.
+    /// The number of unowned items for which this assignee has caught up.
     ready: usize,
-    /// The number of items that it should get.
+    /// The number of items that this assignee should get.
     quota: usize,
     tasks: BTreeSet<TaskId>,
     /// The number of tasks per sub-topology. These tend to cost the same, so expensive ones should be spread out.
@@ -127,6 +128,7 @@ impl Assignee {
     }
 }
 
+/// Returns the assignees, each with the number of items that it should get.
 fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
     let assignee = |load: &Load| Assignee {
         load: *load,
@@ -166,8 +168,8 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
 
 /// A bipartite matching of tasks and assignees.
 ///
-/// A task whose assignees are full may displace one that has an alternative. Otherwise the result would depend on the
-/// order of tasks: a task revoked for one member could go to another in the next rebalance, and so on forever.
+/// A task whose candidates are all full may displace a task that has an alternative. Otherwise the result would depend
+/// on the order of tasks: a task revoked for one member could go to another in the next rebalance, and so on forever.
 struct Matching<'a> {
     assignees: Vec<Assignee>,
     items: BTreeMap<TaskId, &'a Item>,
@@ -195,8 +197,8 @@ impl<'a> Matching<'a> {
         unassigned
     }
 
-    /// Searches breadth-first for an assignee within `reach`, for the task itself or for one that it displaces.
-    /// `exhausted` holds the assignees from which earlier searches could move no task.
+    /// Searches breadth-first for an assignee whose readiness is `reach` or better, for the task itself or for one that
+    /// it displaces. `exhausted` holds the assignees from which earlier searches could move no task.
     fn settle(&mut self, item: &Item, reach: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
         let mut seen = exhausted.clone();
         let mut pushed_by = BTreeMap::new();
@@ -207,7 +209,8 @@ impl<'a> Matching<'a> {
                 return true;
             }
             for (at, assignee) in self.assignees.iter().enumerate() {
-                // Displacing others' tasks pays only if the assignee has caught up. An owner may always swap its own.
+                // Displace another owner's task only on an assignee that has caught up. An owner may swap its own
+                // tasks.
                 let ready = reach == Readiness::Ready;
                 let may_push = next.owner == Some(at) || ready && next.readiness(at) <= reach;
                 if may_push && seen.insert(at) {

@@ -29,7 +29,7 @@ pub fn plan(members: &[JoinedMember], tasks: &BTreeMap<TaskId, TaskFacts>, setti
         let member_tasks = assign_members(&group, &tasks, &placements, &standbys, sticky);
         add_tasks(&mut assignments, &group, &tasks, member_tasks);
         add_endpoints(&mut assignments, &group);
-        // One member suffices to trigger the probing rebalance. If all rejoin immediately, that rebalance probes.
+        // One member is enough to trigger the probing rebalance. If all members rejoin immediately, none is needed.
         if (sticky || standbys.unfinished)
             && let Some(assignment) = assignments
                 .iter_mut()

@@ -120,6 +120,7 @@ impl Layout<'_> {
         }
     }
 
+    /// Moves one standby from process `from` to a less loaded process. Returns whether there was such a move.
     fn relieve(&mut self, from: usize, acceptable_lag: i64) -> bool {
         let processes = self.group.processes.iter().zip(&self.loads).enumerate();
         let Some((_, (process, load))) = processes.clone().nth(from) else {

@@ -11,10 +11,10 @@ use std::{collections::VecDeque, time::Duration};
 const SHARE: u64 = 5;
 /// A commit is slow if it takes longer than the transaction timeout divided by this.
 const SLOW_SHARE: u32 = 8;
-/// The limit ends after this many transaction timeouts without a slow commit.
+/// The limit expires after this many transaction timeouts without a slow commit.
 const LASTS_TIMEOUTS: u32 = 30;
 
-/// Numbers of records. Input counts too, because record caches defer its output until the commit.
+/// The size of a transaction, in records. Input counts too, because record caches defer its output until the commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Size {
     processed: u64,
@@ -33,13 +33,13 @@ struct Transaction {
 pub struct TransactionLimit {
     timeout: Duration,
     open: Transaction,
-    /// The transaction that is being committed, and since when.
+    /// The transaction that is being committed, and when its commit began.
     committing: Option<(Transaction, Duration)>,
     /// The producer's record count when `open` was last updated.
     total_sent: u64,
-    /// The commits within the last timeout.
+    /// The time and size of each commit within the last transaction timeout.
     recent: VecDeque<(Duration, Size)>,
-    /// The limit, and when it ends.
+    /// The limit, and when it expires.
     limit: Option<(Size, Duration)>,
 }
 
@@ -91,7 +91,8 @@ impl TransactionLimit {
         };
         let duration = now.saturating_sub(since);
         self.recent.push_back((now, transaction.size));
-        // Keeping a size that was safe stops a latency that does not depend on the size from shrinking it for ever.
+        // The limit never drops below a size that was committed in time. Otherwise a latency that is independent of the
+        // size would shrink transactions indefinitely.
         let safe = if duration <= self.timeout / 2 {
             transaction.size
         } else {

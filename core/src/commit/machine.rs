@@ -88,7 +88,7 @@ pub struct CommitMachine {
     generation_retries: u32,
 }
 
-/// The retries while waiting for a new generation, which the coordinator announces to all members together.
+/// The retry limit while waiting for a new generation, which the coordinator announces to all members together.
 const MAX_GENERATION_RETRIES: u32 = 20;
 
 impl CommitMachine {
@@ -161,8 +161,8 @@ impl CommitMachine {
         self.enter(State::Renew);
     }
 
-    /// Returns the timeout of the current step. That of a transaction is short, because its outcome can be looked up.
-    /// Other steps wait for the cluster to recover or be repaired.
+    /// Returns the timeout of the current step. A transactional commit has a short one, because its outcome can be
+    /// looked up. Other steps wait for the cluster to recover or be repaired.
     fn step_timeout(&self) -> Duration {
         match self.state {
             State::Transaction => self.settings.patience,

@@ -96,7 +96,8 @@ fn missing(of: &Topics<'_>, from: &Topics<'_>) -> Vec<String> {
     names.map(|name| (*name).to_owned()).collect()
 }
 
-/// Clears the partition counts that `new` leaves open. The coordinator of an active group reports derived ones.
+/// Clears the partition counts that `new` does not declare. For those, the coordinator of an active group reports the
+/// counts that it has derived.
 pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) {
     let (changelogs, repartitions) = (changelogs(new), repartitions(new));
     let is_derived = |topic: &TopicInfo| {

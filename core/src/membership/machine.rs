@@ -95,7 +95,7 @@ impl Membership {
         }
     }
 
-    /// Advances the state machine. `result` is that of the last [`Action::Send`], once it is known.
+    /// Advances the state machine. `result` is the result of the last [`Action::Send`], once it is known.
     pub fn step(&mut self, now_ms: i64, result: Option<Result<HeartbeatResponse>>) -> Vec<Action> {
         let mut actions = Vec::new();
         if let Some(result) = result {
@@ -144,7 +144,8 @@ impl Membership {
             if self.phase == Phase::Member {
                 self.phase = Phase::Joining;
                 self.epoch = requests::JOIN;
-                // Its response would restore the old membership without tasks, and the broker would not resend them.
+                // The response to a heartbeat in flight would restore the old membership without tasks, and the broker
+                // would not resend them.
                 self.outdated = self.in_flight.is_some() && !is_injected(Mutant::OutdatedHeartbeat);
             }
         }

@@ -43,7 +43,7 @@ pub struct MemberConfig {
     pub rebalance_timeout_ms: i32,
     /// The endpoint for interactive queries (`application.server`).
     pub user_endpoint: Option<(String, u16)>,
-    /// Rack-aware standby placement (`client.tag.*`).
+    /// The tags for rack-aware placement of standby replicas (`client.tag.*`).
     pub client_tags: Vec<(String, String)>,
     /// The heartbeat intervals.
     pub timing: Timing,
@@ -73,7 +73,7 @@ pub enum Action {
     Left,
 }
 
-/// One line of a group's status.
+/// One entry of a group's status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The status code.

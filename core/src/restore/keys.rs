@@ -18,18 +18,18 @@ use crate::{
     task::partition_of,
 };
 
-/// The keys that one step handles.
+/// The number of keys that one step handles.
 pub(super) const PAGE_KEYS: usize = 256;
-/// The keys of each store that are compared again after all have been checked.
+/// The number of keys per store that are rechecked as a sample once a full check has passed.
 const SAMPLE_KEYS: usize = 16;
-/// The note that lists the stores whose local rows have all been checked.
+/// The name of the database note that lists the stores whose local rows have all been checked.
 const CHECKED: &str = "keys-checked";
-/// Part of the key of every tombstone that is a marker instead of the deletion of a row.
+/// A tombstone whose key contains these bytes is an internal marker, not the deletion of a row.
 const MARKER: &[u8] = b"millstream-";
-/// The start time and the sequence number at the end of a window store's changelog key.
+/// The length of the start time and the sequence number at the end of a window store's changelog key.
 const WINDOW_SUFFIX_BYTES: usize = 12;
 
-/// The stores among `specs` whose keys can have several encodings.
+/// Returns the stores among `specs` whose keys can have several encodings.
 pub fn keyed_stores<'a>(
     topology: &Topology,
     application_id: &str,
@@ -100,7 +100,7 @@ struct Store {
 }
 
 impl Store {
-    /// Returns the number of keys checked.
+    /// Checks the encoding and the partition of the next `max_keys` keys. Returns the number of keys checked.
     fn check(&mut self, max_keys: usize) -> std::result::Result<usize, Failure> {
         let page = self.rows.next_keys(max_keys)?;
         for stored in &page {
@@ -128,7 +128,7 @@ impl Store {
         Ok(page.len())
     }
 
-    /// Returns false at the end.
+    /// Rewrites the next page of rows under their current key encoding. Returns false if no rows were left.
     fn migrate(&mut self, now_ms: i64) -> std::result::Result<bool, Failure> {
         let keys = &self.keys;
         if Rekeying::is_append_only(&keys.spec.kind) {
@@ -155,7 +155,7 @@ pub struct KeyMigration {
 }
 
 impl KeyMigration {
-    /// `placement` returns the partition of the task and the partition count of a repartition topic.
+    /// Creates a migration. For a repartition topic, `placement` returns the task's partition and the partition count.
     pub fn new(state: &TaskState, stores: Vec<StoreKeys>, placement: impl Fn(&str) -> Option<(i32, i32)>) -> Self {
         let store = |keys: StoreKeys| {
             Some(Store {
@@ -187,7 +187,7 @@ impl KeyMigration {
         Ok(self.unchecked.iter().all(|store| store.outdated == 0))
     }
 
-    /// Checks further keys, and returns whether all are checked.
+    /// Checks the next page of keys, and returns whether all keys have been checked.
     pub fn check(&mut self) -> Result<bool> {
         while let Some(mut store) = self.unchecked.pop_front() {
             if store
@@ -217,12 +217,12 @@ impl KeyMigration {
         Ok(true)
     }
 
-    /// Whether the check has found rows that have not moved yet.
+    /// Returns whether the check has found rows that have not been migrated yet.
     pub fn is_needed(&self) -> bool {
         !self.outdated.is_empty()
     }
 
-    /// Moves further rows.
+    /// Migrates the next page of rows.
     pub fn migrate(&mut self, now_ms: i64) -> Result<()> {
         let Some(store) = self.outdated.front_mut() else {
             return Ok(());
@@ -269,7 +269,7 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
     state.commit(&[]).map_err(failed)
 }
 
-/// Fails if one of these stores has a row that belongs to another partition. `placement` is that of [`KeyMigration::new`].
+/// Fails if a row of these stores belongs to another partition. See [`KeyMigration::new`] for `placement`.
 pub fn check_placement(database: TaskDatabase, mut stores: Vec<StoreKeys>, placement: (i32, i32)) -> Result<()> {
     stores.iter_mut().for_each(|keys| keys.is_custom = false);
     let state = TaskState::new(database, Rc::new(NoChangelog), 0);
@@ -296,7 +296,8 @@ pub fn migrate_unlogged(
         .ok_or_else(|| Error::new(ErrorKind::State, "the state was closed during key migration"))
 }
 
-/// Converts the changelog of an append-only store while it is restored. It is not compacted, so it cannot be rewritten.
+/// Converts the keys of an append-only store during restoration. Its changelog is not compacted, so it cannot be
+/// rewritten.
 pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>) -> Result<Box<dyn RecordBatch>> {
     let convert = |index| {
         let record = records.get(index);

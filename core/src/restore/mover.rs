@@ -14,12 +14,13 @@ use crate::{
     task::{ChangelogWriter, MovePhase, Output, Task, partition_of},
 };
 
-/// The results that one step emits.
+/// The maximum number of results that one step emits.
 const RESULTS_PER_STEP: usize = 1_000;
 
 /// What the thread does before the next [`Mover::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {
+    /// Nothing: the next step can follow immediately.
     Again,
     /// Lets the task process its input, which ends at its limits.
     Process,
@@ -30,7 +31,7 @@ pub enum MoveStep {
     Reopen,
 }
 
-/// A store whose rows follow the records of a repartition topic.
+/// A store whose rows must be in the same partition as the records of a repartition topic that have their keys.
 pub struct MovingStore {
     keys: StoreKeys,
     rows: Rekeying,
@@ -59,7 +60,8 @@ impl MovingStore {
         }
     }
 
-    /// Copies or deletes further rows that belong elsewhere. Returns false at the end.
+    /// Copies or deletes the rows of the next page that belong to another partition. Returns false if no rows were
+    /// left.
     fn send_page(&mut self, deletes: bool) -> std::result::Result<bool, Failure> {
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for row in page.iter().filter(|row| unstaged(&row.key).is_none()) {
@@ -89,7 +91,7 @@ impl Peers<'_> {
         self.0.iter().map(|metadata| MovePhase::of_offset(metadata))
     }
 
-    /// A task without a phase has finished.
+    /// Returns whether all tasks have reached `phase`. A task without a phase has finished the move.
     fn have_reached(&self, phase: MovePhase) -> bool {
         self.phases().flatten().all(|reached| reached >= phase)
     }
@@ -117,7 +119,7 @@ pub struct Mover {
     deletes: bool,
     /// The clocks to which the task was last advanced.
     aligned_to: Option<Vec<[i64; 2]>>,
-    /// What follows the commit that is awaited.
+    /// The step to take once the pending commit has succeeded.
     after_commit: Option<MoveStep>,
 }
 
@@ -132,8 +134,8 @@ impl Mover {
         }
     }
 
-    /// Call it once the task's stored keys have the current encoding. `peers` has the offset metadata of the sub-topology's
-    /// repartition inputs, fetched after the task was opened.
+    /// Advances the move. The task's stored keys must already have the current encoding. `peers` has the offset
+    /// metadata of the sub-topology's repartition inputs, fetched after the task was opened.
     pub fn step(&mut self, task: &mut Task, peers: Option<&[String]>) -> Result<MoveStep> {
         match self.after_commit {
             Some(_) if task.is_dirty() => return Ok(MoveStep::Commit),
@@ -144,7 +146,7 @@ impl Mover {
             (Some(MovePhase::Drain), _) if !task.is_drained() => return Ok(MoveStep::Process),
             (Some(MovePhase::Drain), _) => return Ok(self.enter(task, Some(MovePhase::Align), MoveStep::Again)),
             (Some(MovePhase::Merge) | None, _) => {
-                // The next opening checks every key, and so verifies the move.
+                // Reopening the task checks every key, and so verifies the move.
                 task.keys_checked = false;
                 return Ok(self.enter(task, None, MoveStep::Reopen));
             }
@@ -158,7 +160,9 @@ impl Mover {
         }
         match phase {
             MovePhase::Align | MovePhase::Aligned if peers.have_reached(MovePhase::Align) => self.align(task, &peers),
-            // Before that, a task that is reopened would initialize its processors with staged rows in its stores.
+            // Wait for all tasks. Otherwise one that is reopened would initialize its processors with staged rows in
+            // its
+            // stores.
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
                 task.keys_checked = false;
@@ -178,7 +182,8 @@ impl Mover {
         MoveStep::Commit
     }
 
-    /// Emitted results can advance a later operator's clock, so this repeats until all tasks agree.
+    /// Advances the task's clocks to the highest among all tasks. Emitted results can advance a downstream operator's
+    /// clock, so this repeats until all tasks agree.
     fn align(&mut self, task: &mut Task, peers: &Peers<'_>) -> Result<MoveStep> {
         let (clocks, are_equal) = peers.clocks(task);
         if self.aligned_to.as_ref() != Some(&clocks) {

@@ -1,4 +1,4 @@
-//! Finds out from the records of a changelog partition whether its rows are where their keys lead.
+//! Scans a changelog partition for rows whose keys now belong to another partition.
 
 use crate::{
     dsl::{
@@ -11,30 +11,32 @@ use crate::{
     task::partition_of,
 };
 
-/// What is unusual about a row.
+/// The reason why a row is, or may be, in the wrong partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Its records go to another partition.
+    /// Records with the row's key go to another partition.
     Misplaced,
-    /// The same, if a custom processor stores rows by record key. It has the hash of the key.
+    /// The row is misplaced if its custom processor stores rows by record key. Holds the hash of the key.
     MaybeMisplaced(u32),
-    /// Its key has another encoding, so other rows may be misplaced.
+    /// The row's key has an outdated encoding, so other rows may be misplaced.
     Outdated,
-    /// The key of its record is unknown.
+    /// The key of the record that wrote the row is unknown.
     Shared,
-    /// Its key has another type than the keys of the records.
+    /// The row's key has a different type than the record keys.
     Unrouted,
+    /// The row's key cannot be deserialized.
     Unreadable,
 }
 
-/// Reads one changelog partition.
+/// The scan of one changelog partition.
 pub struct PlacementScan {
     pub keys: StoreKeys,
     pub partition: i32,
     /// The partition count of the store's repartition topic.
     partitions: i32,
     rows: LiveRows<Finding>,
-    /// Whether the last row that was written or, without one, deleted has a key in another encoding.
+    /// Describes the last write, or the last tombstone if there was no write: whether it has a value, and whether its
+    /// key has an outdated encoding.
     last: Option<(bool, bool)>,
 }
 
@@ -49,6 +51,8 @@ impl PlacementScan {
         }
     }
 
+    /// Adds the next changelog record to the scan.
+    ///
     /// # Errors
     /// Fails if the serde is unavailable.
     pub fn add(&mut self, record: &RawRecord<'_>) -> Result<()> {

@@ -24,7 +24,7 @@ pub struct Changelog {
     pub bounds: ChangelogBounds,
     /// For a source topic, the committed offset. Only earlier records have been processed.
     pub limit: Option<i64>,
-    /// Whether the offset metadata shows that records were written to it.
+    /// Whether the offset metadata shows that records were written to this changelog.
     pub logged: bool,
 }
 
@@ -56,7 +56,7 @@ struct StoreProgress {
     replay: Option<Replay>,
     /// Converts the keys of an append-only store.
     keys: Option<StoreKeys>,
-    /// Whether it has duplicates from before this restoration, which a reload marker discards.
+    /// Whether the store has rows with duplicate keys from before this restoration, which a reload marker discards.
     reloads: bool,
     /// The log start offset.
     first: i64,

@@ -43,7 +43,8 @@ impl Task {
                 format!("task {task}, {records} records"),
             );
         }
-        // Waiting for the application to catch up must not depend on another record.
+        // Commit a changed count now: callers that wait for the application to catch up read it, and there may be no
+        // further record.
         self.dirty |= reported != self.held();
     }
 

@@ -2,7 +2,7 @@
 //!
 //! They are kept twice. The offset metadata is exact for its offsets, and Kafka Streams and earlier releases read it. The
 //! copy in each store's changelog survives when offsets are reset or the inputs change. Neither is ever ahead of the
-//! committed output, so the later one is right.
+//! committed output, so the later of the two is used.
 
 use std::collections::BTreeMap;
 
@@ -22,17 +22,17 @@ use crate::{
 
 /// The first byte of logged clocks. It is followed by `rewound(8) {hash of ID(4) newest(8) now(8) next(8) rows(8)}`.
 const VERSION: u8 = 1;
-/// Unchanged clocks are logged again at this interval while a task works, before compaction can remove them.
+/// While a task is processing, unchanged clocks are logged again at this interval, before compaction can remove them.
 const REFRESH_MS: i64 = 3_600_000;
 
 /// The clocks in the changelogs of a task.
 #[derive(Default)]
 pub(super) struct ClockLog {
-    /// The bytes that each store has.
+    /// The encoded clocks that were last written to each store's changelog.
     logged: BTreeMap<StoreIndex, Vec<u8>>,
     /// The wall-clock time of the last refresh.
     refreshed_ms: i64,
-    /// Whether the clocks may have changed with work since they were logged.
+    /// Whether the task has done work that may have changed the clocks since they were logged.
     pub(super) has_worked: bool,
 }
 
@@ -50,12 +50,13 @@ impl ClockLog {
             }
             log.logged.insert(store.store, bytes);
         }
-        // A store from an earlier release gets its copy without waiting for a record.
+        // The changelog of a store from an earlier release has no clocks. Log them without waiting for a record.
         log.has_worked = log.logged.values().any(Vec::is_empty);
         Ok(log)
     }
 
-    /// Returns the clocks by the hash of their ID. Those from before a rewind that the offsets record are void.
+    /// Returns the logged clocks by the hash of their ID. If the offsets record a rewind, clocks from before it are
+    /// ignored.
     fn clocks(&mut self, rewound: Option<i64>) -> BTreeMap<u32, SavedClock> {
         let mut all = BTreeMap::new();
         for (logged_rewound, clocks) in self.logged.values().filter_map(|bytes| decode(bytes)) {
@@ -68,8 +69,9 @@ impl ClockLog {
     }
 }
 
-/// Omits the clock of timers and TTL. They delete the rows that they have handled, so they repeat nothing without it,
-/// whereas a clock that is ahead of replayed input would fire its timers before the records that cancel them.
+/// Returns the clocks of a store, except the one for timers and TTL. Those delete the rows that they have handled, so
+/// they repeat nothing without a clock. A clock ahead of replayed input would fire timers before the records that
+/// cancel them.
 fn clocks_of<'a>(graph: &'a TaskGraph, store: &'a LoggedStore) -> impl Iterator<Item = (&'a str, SavedClock)> {
     let is_own = |id: &str| {
         id.rsplit_once('/')
@@ -159,7 +161,7 @@ pub(super) fn save(graph: &TaskGraph) -> Clocks {
     clocks
 }
 
-/// Sets the times of a task that was just built.
+/// Restores the stream time, emit positions and clocks of a task that was just built.
 pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators, log: &mut ClockLog) {
     let mut source_times = vec![-1; graph.sources().len()];
     for input in inputs {
@@ -193,8 +195,8 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
     });
 }
 
-/// Returns whether the offset is from a program that processes records without saving clocks. Kafka Streams even commits
-/// the old ones again.
+/// Returns whether the offset was committed by a program that processes records without saving clocks. Kafka Streams
+/// even recommits the stale clocks that it has read.
 fn is_foreign(input: &Input) -> bool {
     let (metadata, offset) = (input.metadata(), input.committed.as_ref().map(|(offset, _)| *offset));
     let is_ours = metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);

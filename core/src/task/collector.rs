@@ -28,7 +28,7 @@ struct Target {
     name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
-    /// The changelog's rank, and the records held until their effects are acknowledged.
+    /// The changelog's rank in the write order, and its records that are held until their effects are acknowledged.
     held: Option<(usize, RefCell<HeldRecords>)>,
     new_timers_rank: Option<usize>,
     /// The stores whose caches must be empty before held records are sent between commits. If `None`, held records
@@ -163,7 +163,7 @@ impl Collector for TaskCollector {
                     }
                 });
             if !(0..topic.partitions).contains(&partition) {
-                // Only the producer can reject it.
+                // Only the producer can reject an invalid partition, so the record must not be held during a commit.
                 self.output.await_commit()?;
             }
             let stamped = self.stamper.stamp(record.topic, record.value);
@@ -245,7 +245,7 @@ impl TaskCollector {
         held.map(|(_, held)| held.borrow().memory).sum()
     }
 
-    /// Releases the held records of each changelog for whose affected stores `is_ready` holds.
+    /// Releases the held records of each changelog if `is_ready` returns true for its affected stores.
     pub(super) fn release_changes(&self, is_ready: impl Fn(Option<&[StoreIndex]>) -> bool) -> Result<(), ClusterError> {
         for target in self.changelogs.iter().flatten() {
             if let Some((rank, held)) = &target.held
@@ -357,7 +357,7 @@ impl ChangeLogger for TaskCollector {
         match self.output.admit(&target.name, &record) {
             Ok(false) => Ok(Admission::Accepted),
             Ok(true) => {
-                // The probe has overtaken the held records, of which one may have the same key.
+                // The record was sent as a size probe, ahead of held records that may have the same key. Hold it too.
                 if let Some((_, held)) = &target.held {
                     held.borrow_mut().push(&record);
                 }

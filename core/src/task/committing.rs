@@ -32,7 +32,8 @@ impl Task {
         }
     }
 
-    /// Writes what has to outlive the offset metadata to topics. Returns whether that needs a commit.
+    /// Writes the clocks and ordering checkpoints to topics, where they outlive the offset metadata. Returns whether
+    /// anything was written, which then needs a commit.
     ///
     /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call it
     /// after the commit has succeeded, because it must never be ahead of the offsets.

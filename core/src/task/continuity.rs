@@ -101,7 +101,7 @@ pub struct TaskLogs {
     /// The high watermark of each ordered input whose committed offset has no checkpoint for this cluster.
     pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
-    /// A position has jumped, and a crash before the next commit would lose that.
+    /// Whether a position has jumped and must be committed soon, because a crash would lose the jump.
     pub wants_commit: bool,
     pub wants_reopening: bool,
 }
@@ -109,10 +109,11 @@ pub struct TaskLogs {
 /// The action to take on a fetch result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resume {
+    /// Process the result.
     Use,
-    /// Discard it, and assign the partition at the task's position.
+    /// Discard the result, and assign the partition at the task's position.
     Reassign,
-    /// Discard it, and wait for the broker to learn that the topic was recreated.
+    /// Discard the result, and wait for the broker to learn that the topic was recreated.
     Wait,
 }
 
@@ -179,7 +180,8 @@ impl Task {
         self.inputs.iter().filter_map(Input::log_position).collect()
     }
 
-    /// Returns the lineage for the database, with these source positions. Those of the changelogs are as of the last commit.
+    /// Returns the lineage to store in the database: these source positions, and the last committed changelog
+    /// positions.
     pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {
@@ -211,7 +213,7 @@ impl Task {
         let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
         if is_back || (relies_on_opening && LogId::differ(log.opened_id, seen)) {
             if !is_back {
-                // Opening finds the old ID in the committed offset.
+                // When the task is reopened, it finds the old ID in the committed offset.
                 input.absence = None;
                 input.recommit = true;
             }
@@ -317,7 +319,7 @@ impl Task {
         };
         let is_deleted = position < first;
         if is_deleted && input.cut_over.is_some_and(|time| input.partition_time < time) {
-            // Opening finds out whether the history covers the deleted records.
+            // Reopening the task checks whether the warm-start history covers the deleted records.
             self.logs.wants_reopening = true;
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! What a task's thread needs to fetch its inputs: start offsets, room in the buffers, and missing partitions.
+//! Supports the stream thread in fetching a task's inputs: start offsets, buffer capacity, and missing partitions.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Holds back changelog records under at-least-once until their effects are acknowledged.
 //!
-//! They are sent after all output is acknowledged, rank by rank. `Topology::changelog_rank` explains the order.
+//! They are sent after all output is acknowledged, in descending rank. `Topology::changelog_rank` explains the ranks.
 use std::{cell::RefCell, sync::Arc};
 
 use rustc_hash::FxHashSet;
@@ -22,7 +22,7 @@ struct Held {
 /// The size of a chunk's buffers doubles up to this limit.
 const MAX_CHUNK_BYTES: usize = 64 << 10;
 
-/// Buffers that never grow, because growing would copy every record once more.
+/// A block of held records. Its buffers never grow, because growing would copy every record again.
 #[derive(Default)]
 struct Chunk {
     bytes: Vec<u8>,
@@ -72,7 +72,7 @@ impl HeldRecords {
         });
     }
 
-    /// Sizes the next chunk by what the last one has used, so that neither of its buffers stays mostly empty.
+    /// Starts a new chunk, sized by what the last one has used, so that neither of its buffers stays mostly empty.
     #[cold]
     fn add_chunk(&mut self, record_bytes: usize) {
         let Chunk { bytes, records } = &self.last;

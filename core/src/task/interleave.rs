@@ -13,8 +13,8 @@ pub const BACKLOG_AFTER: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub struct Written(RefCell<Vec<Unread>>);
 
-/// Both fields are needed: the count misses records while an older backlog is read, and the time misses records that do
-/// not advance it.
+/// The unread records of one partition. Both fields are needed: `count` misses records while an older backlog is
+/// read, and `newest` misses records that do not raise the highest timestamp.
 #[derive(Clone, Default)]
 struct Unread {
     count: u64,
@@ -42,17 +42,17 @@ impl Written {
     }
 }
 
-/// One source topic, over all tasks of the thread. A time of `i64::MAX` means that no record is expected.
+/// The progress of one source topic over all tasks of the thread. A time of `i64::MAX` means no record is expected.
 #[derive(Default)]
 pub struct SourceProgress {
     pub written: Option<Rc<Written>>,
-    /// The tasks that feed it have a backlog, so the end of a partition is not final.
+    /// Whether the upstream tasks have a backlog, so that the end of a partition is not final.
     pub expects_more: bool,
     /// The earliest timestamp that is buffered or awaited.
     pub earliest: i64,
     /// The earliest such timestamp of the upstream sources.
     pub upstream: i64,
-    /// When it last had a backlog.
+    /// When the topic last had a backlog.
     pub backlog_at: Duration,
 }
 
@@ -60,7 +60,7 @@ pub struct SourceProgress {
 #[derive(Clone, Copy)]
 pub struct Timeouts {
     pub fetch: Duration,
-    /// For records in `Written`, which never arrive if the topic was truncated.
+    /// The timeout for records in `Written`, which never arrive if the topic was truncated.
     pub written: Duration,
 }
 

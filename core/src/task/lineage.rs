@@ -1,4 +1,6 @@
-//! The logs that a task's offsets and state refer to, as kept in offset metadata and in the task's database.
+//! A task's lineage: the topic IDs and positions of the logs that its offsets and state refer to.
+//!
+//! It is kept in the offset metadata and in the task's database.
 //!
 //! Bytes in the database, big-endian: `cluster(4) generation(8) {topic name(4) topic ID(4) offset(8)}`. Names and IDs are
 //! hashes, and 0 is an unknown ID.
@@ -67,8 +69,8 @@ impl LogPosition {
         }
     }
 
-    /// Returns an offset in the changelog of a store. It is named after the store, so that it also tells which stores
-    /// have records. No topic has such a name.
+    /// Returns an offset in the changelog of a store. The entry is named after the store, so that it also shows which
+    /// stores have records. The name cannot collide with a topic name.
     pub(super) fn of_store(store: &str, id: Option<LogId>, offset: i64) -> Self {
         Self::new(&format!("/{store}"), id, offset)
     }
@@ -79,11 +81,11 @@ impl LogPosition {
 pub struct Lineage {
     /// The hash of the cluster ID. Mirroring tools copy offset metadata to clusters where the same records have other topic IDs.
     pub cluster: u32,
-    /// The time in milliseconds at which the task began with empty changelogs, or 0 if unknown. It changes with a reset, also on
-    /// brokers without topic IDs.
+    /// The time in milliseconds at which the task began with empty changelogs, or 0 if unknown. An application reset
+    /// changes it, so it reveals a reset even on brokers without topic IDs.
     pub generation: i64,
     pub logs: Vec<LogPosition>,
-    /// In offset metadata: the leader epoch of the record below that offset.
+    /// The leader epoch of the record below the committed offset. Only offset metadata stores it.
     pub leader_epoch: Option<i32>,
 }
 
@@ -143,7 +145,7 @@ impl Lineage {
         Some(lineage)
     }
 
-    /// Adds the lineage to the metadata of the offset of `topic`, with as many of the logs after its own as fit.
+    /// Adds the lineage to the offset metadata of `topic`. That topic's log comes first, then as many others as fit.
     pub fn added_to(&self, metadata: &str, topic: &str) -> String {
         let mut lineage = self.clone();
         let own = lineage.logs.iter().position(|log| log.name == Self::hash(topic));

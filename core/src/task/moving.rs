@@ -11,19 +11,20 @@ use crate::{
     state::{ChangeLogger, Headers, StateError, StoreIndex},
 };
 
-/// The phases of a move, in their order. The numbers are stored.
+/// The phases of a move, in order. The numbers are stored in offset metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MovePhase {
-    /// Processes the records that were repartitioned before the move, while their rows are still here.
+    /// The task processes the records that were repartitioned before the move, while it still has their rows.
     Drain = 1,
-    /// Advances its clocks to the highest of all tasks, so that a window is closed either everywhere or nowhere.
+    /// The task advances its clocks to the highest of all tasks, so that a window is closed everywhere or nowhere.
     Align = 2,
-    /// Has emitted what was due at its committed clocks.
+    /// The task has emitted the results that were due at its committed clocks.
     Aligned = 3,
-    /// Copies rows to the changelogs of other tasks, then deletes them.
+    /// The task copies rows to the changelogs of other tasks, then deletes them.
     Send = 4,
+    /// The task has sent its rows, and waits for the other tasks to send theirs.
     Sent = 5,
-    /// Has restored the rows from all other tasks, and gives them their final keys.
+    /// The task has restored the rows from all other tasks, and gives them their final keys.
     Merge = 6,
 }
 
@@ -62,7 +63,7 @@ pub fn has_checked_keys(metadata: &str) -> bool {
 pub fn predates_key_checks(metadata: &str) -> bool {
     let metadata = OffsetMetadata::decode(metadata);
     let has_processed = metadata.partition_time.is_some_and(|time| time >= 0);
-    // Later releases are unchecked during a migration, but record the identity of the log.
+    // Later releases also commit unchecked keys during a migration, but they always add a lineage.
     has_processed && !metadata.keys_checked && metadata.lineages().next().is_none()
 }
 
@@ -75,12 +76,13 @@ pub fn is_partitioned_by_input(metadata: &str) -> bool {
 #[derive(Default)]
 pub(super) struct Moving {
     phase: Option<MovePhase>,
-    /// Records that are not in the task's stores are being written to its changelogs, so their positions are no checkpoints.
+    /// Whether the changelogs are receiving records that are not in the task's stores. Their positions must then not be
+    /// used as checkpoints.
     pub(super) shares_changelogs: bool,
 }
 
 impl Moving {
-    /// Sets the limits of the inputs.
+    /// Resumes a move in `phase`. In the drain phase, this sets the limits of the inputs.
     pub(super) fn resume(phase: Option<MovePhase>, inputs: &mut [Input]) -> Self {
         for input in inputs.iter_mut().filter(|_| phase == Some(MovePhase::Drain)) {
             // Source topics wait for the end of the move.
@@ -156,7 +158,7 @@ impl Task {
     }
 }
 
-/// Writes to any partition of a changelog, without delay and without regard to a store.
+/// Writes records directly to any partition of a changelog, bypassing the store and the holding of records.
 pub struct ChangelogWriter {
     output: Rc<Output>,
     topic: Arc<str>,

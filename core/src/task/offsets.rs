@@ -7,7 +7,7 @@ use super::{
 };
 use crate::cluster::OffsetToCommit;
 
-/// More logs of each kind never fit the metadata of an offset.
+/// The maximum number of other inputs, and of other topics, in a lineage. More never fit the offset metadata.
 const MAX_NEIGHBOURS: usize = 12;
 
 impl Task {
@@ -46,7 +46,8 @@ impl Task {
         let mut offsets = Vec::new();
         for (n, mut metadata, wanted) in chosen {
             let Some((offset, _)) = wanted else { continue };
-            // It is not compared, or each offset would be committed again whenever its neighbour moves.
+            // The lineage is added after the comparison, or each offset would be recommitted whenever another one
+            // moves.
             metadata.lineage = Some(self.lineage_of(n, offset));
             self.inputs[n].attempted = wanted;
             let metadata = metadata.encode_as(self.compact_offsets);
@@ -55,7 +56,8 @@ impl Task {
         offsets
     }
 
-    /// `carriers` are the inputs that get the values of the operators and the positions of the changelogs.
+    /// Builds the metadata of input `n`. `carriers` are the inputs that store the operator values and the changelog
+    /// positions, respectively.
     fn metadata_of(&self, n: usize, work: Work, carriers: (Option<usize>, Option<usize>)) -> OffsetMetadata {
         let input = &self.inputs[n];
         let mut metadata = OffsetMetadata {
@@ -88,9 +90,9 @@ impl Task {
 
     /// Returns the identity of an input's log, followed by what is known of other inputs, the nearest first.
     ///
-    /// An offset that has expired cannot report that itself. Each offset therefore vouches for the next inputs of its
-    /// task and the next source topics of the application. Both form a ring, so any loss short of all offsets leaves a
-    /// trace. Different partitions start at different topics.
+    /// An expired offset leaves no trace of its own. Each offset therefore also lists the next inputs of its task and
+    /// the next source topics of the application. Both lists wrap around, so a loss is detected unless all offsets are
+    /// lost. Different partitions start at different topics.
     fn lineage_of(&self, n: usize, offset: i64) -> Lineage {
         let input = &self.inputs[n];
         let own = LogPosition::new(&input.partition.topic, input.log.id, offset);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Task;
 
-/// How often a paused task asks its database again.
+/// How often a paused task rechecks its database.
 const RETRY: Duration = Duration::from_millis(5);
 
 impl Task {

@@ -100,7 +100,7 @@ impl Task {
         Ok((done, None))
     }
 
-    /// Returns the lowest timestamp among the next records of its inputs.
+    /// Returns the lowest timestamp among the next records of the task's inputs.
     pub fn next_timestamp(&mut self) -> Result<Option<i64>> {
         let mut lowest: Option<i64> = None;
         for input in &mut self.inputs {

@@ -18,7 +18,7 @@ const MOST: usize = 10_000;
 /// to differ on every attempt, so retrying would never end.
 const MAX_UNMATCHED: u32 = 5;
 
-/// Excludes the partition, because a record without a key may go to another one on the retry.
+/// Identifies a record. It excludes the partition, because a record without a key may go to another one on the retry.
 type Key = (Arc<str>, RecordPrint);
 
 #[derive(Default)]

@@ -15,7 +15,8 @@ use crate::cluster::{ClusterError, Producer, ProducerRecord, RecordSize, Result}
 /// Reads `max.message.bytes` of a topic, or returns `None` if it is unknown.
 pub type LimitLookup = Box<dyn FnMut(&str) -> Option<usize>>;
 
-/// Both sizes count, because a broker may store a record with another compression than the producer's.
+/// A record's size before and after compression. Both count, because a broker may recompress the record with another
+/// codec.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Size {
     payload: usize,
@@ -34,7 +35,7 @@ enum LimitAge {
     Unread,
     /// Read since the last commit.
     Current,
-    /// Good enough to accept a record, but read again before one is rejected.
+    /// Read before the last commit. The limit is still used to accept a record, but is read again before rejecting one.
     Old,
 }
 
@@ -90,7 +91,7 @@ impl Topic {
 pub struct SizeLimits {
     topics: FxHashMap<Arc<str>, Topic>,
     lookup: LimitLookup,
-    /// The record that is in flight alone.
+    /// The size of the probe in flight.
     probe: Option<Size>,
     /// Whether any record was large enough to be checked.
     has_large_records: bool,

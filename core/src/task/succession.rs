@@ -1,7 +1,7 @@
 //! The offset metadata that a task inherits from its predecessors when state moves to more partitions.
 //!
-//! Each clock takes the highest value, so that nothing reopens. An emit position takes the lowest, so that no result is lost,
-//! and marks tell the operator which rows the other predecessors have emitted.
+//! Each clock takes the highest value, so that no closed window reopens. An emit position takes the lowest, so that no
+//! result is lost, and additional entries (marks) record which rows the other predecessors have already emitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,14 @@ use crate::{
     },
 };
 
-/// The broker's default limit is 4,096. The rest is for what a running task adds.
+/// The broker's default limit is 4,096 bytes. The difference is reserved for the entries that a running task adds.
 const MAX_MERGED_LENGTH: usize = 3_500;
 
 /// The committed offsets of the predecessors of one task.
 pub struct Succession<'a> {
     growth: Growth,
     offsets: Vec<(&'a OffsetToCommit, OffsetMetadata)>,
-    /// By old partition.
+    /// The operator values of each predecessor, by its partition.
     tasks: BTreeMap<i32, Operators>,
 }
 
@@ -69,7 +69,7 @@ impl<'a> Succession<'a> {
         }
     }
 
-    /// Returns by how much a clock differs between those predecessors that have had a record.
+    /// Returns how far apart the values of a clock are among the predecessors that have processed a record.
     pub fn spread_ms(&self, clock: &CoupledClock) -> i64 {
         let times = self.tasks.values().filter_map(|task| task.clocks.time_of(&clock.id));
         times.clone().max().unwrap_or(0) - times.min().unwrap_or(0)

@@ -6,9 +6,9 @@ use super::{CommittedMetadata, metadata::OffsetMetadata};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableMarker {
-    /// Only the source topic has all rows. A changelog, if there is one, is stale or incomplete.
+    /// Whether only the source topic has all rows. A changelog, if there is one, is then stale or incomplete.
     pub in_source: bool,
-    /// The source-table optimisation was switched on or off at some time.
+    /// Whether the source-table optimisation has ever been switched on or off.
     pub switched: bool,
 }
 

@@ -62,14 +62,15 @@ pub struct Task {
     pub(super) order: Option<Box<TaskOrder>>,
     /// Whether all stored keys are known to have the current encoding. Committed with the offsets.
     pub keys_checked: bool,
-    /// Whether its repartition topics are partitioned by the key bytes of the input records. Committed with the offsets.
+    /// Whether the task's repartition topics are partitioned by the key bytes of the input records. Committed with the
+    /// offsets.
     pub by_input: bool,
-    /// Whether its offset metadata has the form that neither Kafka Streams nor earlier releases read.
+    /// Whether the offset metadata uses the compact form, which neither Kafka Streams nor earlier releases can read.
     pub compact_offsets: bool,
-    /// Committed with the offsets, also after `history_before` has been removed, in case it returns.
+    /// The warm-start phase. It is still committed after `history_before` is removed, in case that is added again.
     pub(super) history_phase: Option<HistoryPhase>,
     pub(super) moving: Moving,
-    /// Since when its database has been behind.
+    /// When the task was paused because its database fell behind with flushes or compactions.
     pub(super) paused_since: Option<Duration>,
     pub(super) source_changelogs: Vec<(StoreIndex, Arc<str>)>,
     pub(super) logged: Vec<LoggedStore>,
@@ -78,7 +79,7 @@ pub struct Task {
     pub(super) dirty: bool,
     /// Whether the last commit included work.
     pub(super) committed_work: bool,
-    /// Whether it has written records that describe the last commit.
+    /// Whether the task has written clocks or checkpoints of the last commit that the next commit must flush.
     pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
     pub(super) staged: Option<super::committing::Part>,
@@ -87,7 +88,7 @@ pub struct Task {
 }
 
 impl Task {
-    /// Builds a task with the clocks of its offsets and its stores.
+    /// Builds a task, and restores its clocks from the offset metadata and the stores.
     pub fn open(parts: TaskParts) -> Result<Self> {
         let log = ClockLog::read(&parts.graph, &parts.logged);
         let log = log.map_err(|e| clocks::failed("read", e).task(task_name(parts.id)))?;
@@ -241,7 +242,8 @@ impl Task {
     }
 }
 
-/// Explains a failure after the broker rejected a timestamp. The write may have come from a record cache, long after its input.
+/// Adds context to an error after the broker rejected a timestamp. The write may have come from a record cache, long
+/// after its input was processed.
 pub fn with_rejected_timestamp(error: Error, task: Option<&Task>) -> Error {
     let jump = task.and_then(|task| task.graph().last_time_jump());
     let cause = jump.map(|jump| format!(" after {jump}")).unwrap_or_default();

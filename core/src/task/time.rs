@@ -57,9 +57,9 @@ pub struct TaskTime {
     /// Indices of the inputs that other applications write.
     external: Vec<usize>,
     ends: Option<Ends>,
-    /// When the ends may be looked up again.
+    /// When the end offsets may be looked up again.
     pub look_at: Duration,
-    /// The value committed with the offsets of all inputs.
+    /// The pending output that was committed with the offsets of all inputs.
     reported: Option<Pending>,
     /// The lowest [`next_due_time`] of those offsets.
     reported_due: Option<i64>,
@@ -72,12 +72,14 @@ impl TaskTime {
         self.rewound.is_some()
     }
 
-    /// Takes idle time from the promises instead, which account for the other partitions and for due work.
+    /// Takes idle time from the lanes' promises instead of from end offsets. Promises account for the other partitions
+    /// and for due work.
     pub(super) fn follow_lanes(&mut self) {
         self.external.clear();
     }
 
-    /// States that a source of an ordered topology has reached `time`, from which the idle delay is already subtracted.
+    /// Records that a source of an ordered topology has reached `time`, from which the idle delay is already
+    /// subtracted.
     pub(super) fn reach(&mut self, source: SourceIndex, time: i64) {
         if let Some(reached) = self.sources.get_mut(source.0 as usize) {
             *reached = time.max(*reached);
@@ -92,7 +94,7 @@ impl Task {
         let reported = |input: &Input| Pending::of_offset(&input.committed.as_ref()?.1);
         let first = self.inputs.first().and_then(reported);
         self.time.reported = first.filter(|_| self.inputs.iter().all(|input| reported(input) == first));
-        // Waiting for the application to catch up must not depend on another record.
+        // Callers that wait for the application to catch up read the pending flag, so update it even without a record.
         if self.inputs.iter().filter_map(reported).any(|pending| pending.is_due) {
             self.require_commit();
         }
@@ -193,12 +195,12 @@ impl Task {
         is_wanted.then(|| inputs().map(|input| input.partition.clone()).collect())
     }
 
-    /// Stores the high watermarks of those partitions, looked up after `wall_ms`.
+    /// Stores the high watermarks of the partitions from `ends_wanted`, which were looked up after `wall_ms`.
     pub fn found_ends(&mut self, wall_ms: i64, offsets: Vec<i64>) {
         self.time.ends = Some(Ends { wall_ms, offsets });
     }
 
-    /// States that all records which an ordered source had to deliver before `promise` are processed.
+    /// Records that all records of an ordered source before the time `promise` have been processed.
     pub fn promise_time(&mut self, source: SourceIndex, promise: i64) {
         if let (Some(delay), Some(time)) = (self.time.delay_ms, self.time.sources.get_mut(source.0 as usize)) {
             *time = promise.saturating_sub(delay).max(*time);

@@ -24,7 +24,7 @@ impl Task {
         self.timers.collector = collector.holds_changes().then(|| collector.clone());
     }
 
-    /// Adds the held changelog records to the commit that begins. The caches must have been flushed.
+    /// Adds the held changelog records to the commit that is starting. The caches must have been flushed.
     pub fn release_changes(&self) -> Result<()> {
         Ok(self
             .timers
@@ -44,12 +44,13 @@ impl Task {
         })?)
     }
 
-    /// Starts the wall-clock timers once the input that was waiting is processed, because it may cancel overdue ones.
+    /// Starts the wall-clock timers once the input backlog is processed, because its records may cancel overdue timers.
     pub fn resume_timers(&mut self, consumer: &mut dyn Consumer) {
         if !self.graph.wall_clock_timers_wait() {
             return;
         }
-        // The lookup blocks, so it is done once, and only if a timer is pending. If it fails, the task must catch up.
+        // The lookup blocks, so it is done once, and only if a timer is pending. If it fails, the timers wait until the
+        // task has no lag.
         if self.timers.ends.is_none() && self.graph.has_wall_clock_timers() {
             let ends = self
                 .inputs

@@ -67,11 +67,11 @@ pub struct Subscription {
     pub endpoint: Option<(String, u16)>,
     /// The tasks for which the process has local state.
     pub positions: Vec<(TaskId, Position)>,
-    /// Differs in each join, so that the coordinator starts a rebalance.
+    /// A value that changes with each join, so that the coordinator starts a rebalance.
     pub unique: i8,
     /// Requests a shutdown of the whole application.
     pub shutdown: bool,
-    /// `client.tag.*`
+    /// The client tags (`client.tag.*`).
     pub tags: Vec<(String, String)>,
 }
 

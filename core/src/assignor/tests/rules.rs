@@ -7,6 +7,7 @@ use crate::{
     cluster::{TaskId, TopicPartition},
 };
 
+/// Checks the invariants that every plan must satisfy.
 pub(super) fn always(world: &World, plan: &Plan) {
     assert!(plan.unreadable.is_empty());
     assert_eq!(
@@ -87,6 +88,7 @@ pub(super) fn order_does_not_matter(world: &World) {
     assert_eq!(plan(&joined, &world.tasks, &world.settings, NOW_MS), world.plan());
 }
 
+/// Checks that a settled group is balanced, has all its standby replicas, and stays unchanged in another rebalance.
 pub(super) fn settled(world: &World) {
     let even = |what: &str, counts: Vec<usize>| {
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());

@@ -56,7 +56,7 @@ pub(super) struct Thread {
 pub(super) struct World {
     pub(super) tasks: BTreeMap<TaskId, TaskFacts>,
     pub(super) settings: Settings,
-    /// By member ID.
+    /// The stream threads, by member ID.
     pub(super) threads: BTreeMap<String, Thread>,
     /// The changelog position of each task, by process.
     pub(super) disks: BTreeMap<u8, BTreeMap<TaskId, i64>>,

@@ -49,7 +49,7 @@ pub(super) enum Kind {
 pub(super) struct InFlight {
     pub(super) kind: Kind,
     pub(super) since_ms: i64,
-    /// Whether it belongs to a membership that has since ended.
+    /// Whether the request belongs to a membership that has since ended.
     pub(super) outdated: bool,
 }
 
@@ -68,9 +68,9 @@ pub(super) struct Planning {
 pub struct ClassicMembership {
     pub(super) config: ClassicConfig,
     pub(super) phase: Phase,
-    /// Assigned by the broker; empty if not a member.
+    /// The member ID that the broker assigned; empty if not a member.
     pub(super) member_id: String,
-    /// From the last join response, or -1.
+    /// The generation of the last join response, or -1.
     pub(super) generation: i32,
     pub(super) protocol: String,
     pub(super) leads: bool,
@@ -84,11 +84,12 @@ pub struct ClassicMembership {
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
     pub(super) assigned_in: i32,
-    /// When a join that may still arrive was abandoned: since the last assignment, and before it.
+    /// When a join that may still reach the broker was abandoned, if that happened since the last assignment.
     pub(super) abandoned_join_ms: Option<i64>,
+    /// The same for a join that was abandoned before the last assignment, and so may claim outdated tasks.
     pub(super) outdated_join_ms: Option<i64>,
-    /// Set if such a delayed join stood in for this member, which freed its tasks for others. Holds the generation in
-    /// which they were assigned.
+    /// Set if such a delayed join was accepted in place of a current one, which freed this member's tasks for others.
+    /// Holds the generation in which the tasks were assigned to this member.
     pub(super) overtaken: Option<i32>,
     /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
@@ -111,11 +112,11 @@ pub struct ClassicMembership {
     pub(super) left_out: u32,
     /// The last time that the coordinator is known to have renewed the session.
     pub(super) session_renewed_ms: i64,
-    /// Since when the group has had members of another protocol.
+    /// When the member was first rejected because the group has members of another protocol.
     pub(super) rejected_since_ms: Option<i64>,
 
     pub(super) leaving: bool,
-    /// Since when a rebalance has been waiting for this member to leave.
+    /// When a rebalance began waiting for this member to leave.
     pub(super) blocking_since_ms: Option<i64>,
     /// When the first leave was sent.
     pub(super) leave_since_ms: Option<i64>,

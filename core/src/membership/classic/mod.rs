@@ -21,9 +21,10 @@ pub struct ClassicConfig {
     pub group_id: String,
     /// `<process id>-<thread>`, which is stable across restarts.
     pub instance_id: String,
-    /// Must not exceed the rebalance timeout, or the group could remove a member that still runs its tasks.
+    /// The session timeout. If it exceeded the rebalance timeout, the group could remove a member that still runs
+    /// tasks.
     pub session_timeout_ms: i32,
-    /// Also bounds how late the member learns of a rebalance.
+    /// The heartbeat interval, which also bounds how late the member learns of a rebalance.
     pub beat_interval_ms: i64,
 }
 
@@ -31,9 +32,11 @@ pub struct ClassicConfig {
 #[derive(Clone, Debug)]
 pub enum Response {
     Joined(JoinedGroup),
+    /// The coordinator has assigned this member ID, and the join must be repeated with it.
     Named(String),
     /// `None` if the leader omitted this member or sent an invalid assignment.
     Synced(Option<Assigned>),
+    /// The heartbeat succeeded.
     Beaten,
     Left,
 }
@@ -55,7 +58,7 @@ pub enum ClassicAction {
     /// Send a join that claims `owned`. `identity` has the generation in which they were assigned, or -1.
     ///
     /// The subscription must differ from that of the last join, or the coordinator treats it as a retry and does not
-    /// rebalance. After an error, send the same bytes for exactly that effect.
+    /// rebalance. After an error, send the same bytes, so that the join does count as a retry.
     Join {
         identity: ClassicIdentity,
         owned: TaskLists,

@@ -91,7 +91,7 @@ impl ClassicMembership {
         }
     }
 
-    /// Sends the leave even while a join is pending, because only the leave ends that wait.
+    /// Sends `LeaveGroup` even while a join is pending, because only leaving ends that wait.
     fn send_leave(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         let kind = self.in_flight.map(|request| request.kind);
         // The group may know the member before the member knows its ID. The instance ID then identifies it.

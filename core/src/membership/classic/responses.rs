@@ -11,7 +11,7 @@ use crate::{
 
 /// Being fenced three times within this many session timeouts means that another process shares the state directory.
 const FENCED_SESSIONS: i64 = 3;
-/// The margin for slow members of another protocol. Those that were killed expire after one session timeout.
+/// Extra time for slow members of another protocol to leave. Killed members expire after one session timeout.
 const OTHERS_LEAVE_MS: i64 = 15_000;
 /// How long a failed leave is retried, since the tasks would otherwise idle until the session expires. Also how long a
 /// leaving member may delay a rebalance.
@@ -48,8 +48,8 @@ impl ClassicMembership {
 
     fn joined(&mut self, now_ms: i64, group: JoinedGroup, actions: &mut Vec<ClassicAction>) {
         self.member_id.clone_from(&group.member_id);
-        // The member skipped a generation without being removed. A delayed duplicate of an earlier join must have stood
-        // in for it, and claimed fewer tasks than it owns now.
+        // The member skipped a generation without being removed. The coordinator must have accepted a delayed duplicate
+        // of an earlier join, which claimed fewer tasks than the member owns now.
         if self.outdated_join_ms.is_some() && group.generation > self.generation + 1 {
             self.overtaken.get_or_insert(self.assigned_in);
         }

@@ -1,4 +1,4 @@
-//! The clocks of a task's operators in offset metadata, where each is known by a hash of its ID.
+//! The clocks of a task's operators in offset metadata, where each is identified by a hash of its ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ pub(in crate::task) struct Clocks {
     pub(super) parts: BTreeMap<(ClockPart, u32), i64>,
 }
 
-/// Includes the position, so that the metadata of two different commits cannot combine to skip rows.
+/// Returns the key of a clock's row count. It includes the emit position, so that the metadata of two different
+/// commits cannot combine to skip rows.
 fn rows_key(id: &str, next: i64) -> (ClockPart, u32) {
     (ClockPart::Rows, hash32(format!("{id}/{next}").as_bytes()))
 }
@@ -44,7 +45,7 @@ impl Clocks {
         }
     }
 
-    /// Returns a clock. The emit position, and any time that was not committed, are those of `fallback`.
+    /// Returns a clock. The emit position, and any time that was not committed, are taken from `fallback`.
     pub(in crate::task) fn get(&self, id: &str, fallback: SavedClock) -> SavedClock {
         let hash = hash32(id.as_bytes());
         let value = |part| self.parts.get(&(part, hash)).copied();
@@ -75,14 +76,14 @@ impl Clocks {
             .filter(|now| *now >= 0)
     }
 
-    /// Whether an operator has stopped between results that are due.
+    /// Returns whether an operator was interrupted while it was emitting due results.
     pub(in crate::task) fn is_interrupted(&self) -> bool {
         self.parts
             .keys()
             .any(|(part, _)| matches!(part, ClockPart::Rows | ClockPart::StampTime))
     }
 
-    /// Gives each clock its highest times among different tasks.
+    /// Combines the clocks of several tasks, taking the highest times of each clock.
     pub(in crate::task) fn latest<'a>(tasks: impl Iterator<Item = &'a Self> + Clone) -> Self {
         let mut latest = Self::at(tasks.clone().filter_map(|task| task.stream_time).max());
         let hashes: BTreeSet<u32> = tasks

@@ -36,12 +36,13 @@ impl OffsetMetadata {
                 None => metadata.read(name, value),
             }
         }
-        // Without them, the offset is treated like one that a tool has set.
+        // If the packed fields are missing or invalid, the offset is treated like one that a tool has set.
         let _intact = packed::read(words.into_values(), &mut metadata);
         metadata
     }
 
-    /// Adds the request for a move to committed text. Decoding and encoding it would lose what earlier releases wrote.
+    /// Adds a request to move rows to committed metadata. It edits the envelope, because a round trip through
+    /// `OffsetMetadata` would lose the entries of earlier releases.
     pub(in crate::task) fn request_move(text: &str, limit: i64) -> String {
         let mut envelope = CommittedMetadata::decode(text);
         let entries = &mut envelope.processors;

@@ -1,6 +1,7 @@
 //! A shorter form of the envelope's entries, for ordered topologies. Kafka Streams and earlier releases cannot read it.
 //!
-//! An entry is `tag(1) value name`. The top two bits of the tag give the form of the value, and the others that of the name.
+//! An entry is `tag(1) value name`. The top two bits of the tag select the encoding of the value, and the other six
+//! select the encoding of the name.
 
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
@@ -10,19 +11,19 @@ use super::{
     take,
 };
 
-/// A length and the text.
+/// The name is stored as a length and the text.
 const TEXT: u8 = 0;
-/// The letter and the hash of a clock or mark.
+/// The name is stored as the letter and the hash of a clock or mark.
 const HASHED: u8 = 1;
-/// The fields of a checkpoint, each as a tag and a value.
+/// The name is stored as the fields of a checkpoint, each as a tag and a value.
 const CHECKPOINT: u8 = 2;
-/// Plus the index in [`FIXED_NAMES`].
+/// The first tag of a fixed name. The index in [`FIXED_NAMES`] is added to it.
 const FIXED: u8 = 3;
-/// Plus the index of a packed word.
+/// The first tag of a packed word. The index of the word is added to it.
 const WORD: u8 = 24;
 const NAME_MASK: u8 = 0x3f;
 
-/// The order is stored.
+/// The names that are stored as their index, so the order must never change.
 const FIXED_NAMES: [&str; 12] = [
     names::SIGNATURE,
     names::TABLE,
@@ -40,7 +41,8 @@ const FIXED_NAMES: [&str; 12] = [
 /// The sizes of a checkpoint's fields.
 const FIELDS: [usize; 8] = [8, 8, 4, 8, 8, 8, 8, 8];
 
-/// A value is a varint relative to zero, the partition time or the previous value, or else has eight bytes.
+/// The bases of delta encoding: zero, the partition time and the previous value. A value is stored as a varint
+/// relative to the nearest base, or in eight bytes if none is near.
 struct Bases([i64; 3]);
 
 impl Bases {

@@ -1,4 +1,4 @@
-//! The envelope of Kafka Streams around offset metadata: the partition time and a list of named numbers.
+//! The Kafka Streams format of offset metadata, or envelope: the partition time and a list of named numbers.
 //!
 //! It is base64 of `2 ++ partition time(8) ++ [count(4) {key length(4) key value(8)}]`. Version 1 ends after the time. As
 //! in Kafka Streams, any other text decodes as empty metadata.
@@ -8,12 +8,13 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use super::{compact, names, take};
 
 const LATEST: u8 = 2;
-/// Our own version, with [`compact`] entries. Its text starts with `T`.
+/// Millstream's own version, with [`compact`] entries. Its base64 text starts with `T`.
 const COMPACT: u8 = b'M';
 /// The broker's default `offset.metadata.max.bytes`.
 pub(super) const LIMIT: usize = 4096;
-/// The bytes before the first entry, and those of an entry apart from its name.
+/// The number of bytes before the first entry.
 pub(super) const HEAD_BYTES: usize = 13;
+/// The size of an entry without its name.
 pub(super) const ENTRY_BYTES: usize = 12;
 
 /// The decoded metadata of a committed offset.
@@ -35,8 +36,8 @@ impl Default for CommittedMetadata {
 }
 
 impl CommittedMetadata {
-    /// If the text would exceed the broker's limit, processor names are replaced by hashes. If that is not enough, the
-    /// entries that results depend on least are omitted.
+    /// Encodes the metadata. If the text would exceed the broker's limit, processor names are replaced by hashes. If
+    /// that is not enough, the least important entries are omitted.
     pub fn encode(&self) -> String {
         let whole = write(self.partition_time, &self.processors);
         if whole.len() <= LIMIT {

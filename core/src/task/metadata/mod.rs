@@ -1,7 +1,8 @@
 //! The metadata of a committed offset.
 //!
-//! The rest of the crate uses [`OffsetMetadata`]. `codec` maps its fields to the entries in `names`, `packed` fits those
-//! of variable size into numbers, and `envelope` is the format that Kafka Streams can read. `compact` shortens it.
+//! The rest of the crate uses [`OffsetMetadata`]. `envelope` is the format that Kafka Streams can read: a list of
+//! named numbers. `codec` maps the fields to entries with the names in `names`, `packed` splits fields of variable
+//! size into numbers, and `compact` is a shorter form of the envelope.
 
 mod clocks;
 mod codec;
@@ -23,7 +24,7 @@ use super::{
 };
 use crate::dsl::{engine::TaskGraph, topology::OutdatedEntries};
 
-/// The most bytes of unknown entries that a task commits again.
+/// The maximum size of the unknown entries that a task carries over into its commits.
 const MAX_UNKNOWN_BYTES: usize = 1024;
 
 /// Everything that is committed with one offset.
@@ -31,15 +32,16 @@ const MAX_UNKNOWN_BYTES: usize = 1024;
 pub(super) struct OffsetMetadata {
     /// The highest timestamp processed.
     pub(super) partition_time: Option<i64>,
-    /// Its first log is this partition. Only as many of the others are stored as there is room for.
+    /// The lineage, whose first log is this partition. The other logs are stored only as far as there is room.
     pub(super) lineage: Option<Lineage>,
     pub(super) table: Option<TableMarker>,
-    /// With ordering, the highest time seen, processed or not. All instances read it to find the horizon.
+    /// With ordering, the highest time fetched, processed or not. All instances read it to find the horizon, the time
+    /// up to which the source partitions are complete.
     pub(super) seen: Option<i64>,
     /// With ordering, the time of the last stamp of a source partition.
     pub(super) stamped: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
-    /// The same on every input of the task, because readers of any release take an offset without it as unfinished.
+    /// Repeated on every input of the task, because readers of any release treat an offset without it as unfinished.
     pub(super) work: Work,
     /// Whether all stored keys of the task are known to have the current encoding.
     pub(super) keys_checked: bool,
@@ -47,13 +49,13 @@ pub(super) struct OffsetMetadata {
     pub(super) by_input: bool,
     pub(super) history_phase: Option<HistoryPhase>,
     pub(super) move_phase: Option<MovePhase>,
-    /// The offset at which the records of the partition start to have the partitioning that rows move to.
+    /// During a move of rows, the offset of the first record that has the new partitioning.
     pub(super) move_limit: Option<i64>,
-    /// Only on the first input of the task, unless rows are moving.
+    /// Stored only with the first input of the task, unless rows are moving.
     pub(super) operators: Operators,
     /// The positions of the changelogs, by [store](LogPosition::of_store). Only on the last input of the task.
     pub(super) changelogs: Vec<LogPosition>,
-    /// Identifies the commit.
+    /// A number that identifies the commit.
     pub(super) signature: Option<i64>,
     pub(super) earlier: Earlier,
 }
@@ -87,7 +89,7 @@ pub(super) struct Operators {
 /// What earlier releases have committed in entries that are no longer written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Earlier {
-    /// Kafka Streams leaves those of all partitions of a task on each.
+    /// There can be several, because Kafka Streams copies the entries of all partitions of a task to each partition.
     pub(super) lineages: Vec<Lineage>,
     pub(super) logged: LoggedStores,
 }
@@ -101,8 +103,8 @@ impl OffsetMetadata {
 }
 
 impl CommittedMetadata {
-    /// Returns the text without outdated entries and the positions of discarded stores, if it has any. Each store comes with its
-    /// changelog topic.
+    /// Returns the text without outdated entries and the positions of discarded stores, or `None` if it has neither.
+    /// `discarded` holds pairs of a store name and its changelog topic.
     #[doc(hidden)]
     pub fn without(text: &str, discarded: &[(&str, &str)], outdated: &OutdatedEntries) -> Option<String> {
         let original = OffsetMetadata::decode(text);

@@ -1,8 +1,8 @@
 //! The stored names of offset metadata entries. None may ever change.
 //!
-//! Kafka Streams commits the union of the entries of all partitions of a task with each of them, so names are fixed and
-//! data is in values. The exception is the checkpoint of an ordered topic, which Kafka Streams cannot read anyway: in a
-//! rolling upgrade, earlier releases must find it where they put it. The same holds for the names of clocks.
+//! Kafka Streams commits the union of the entries of all partitions of a task with each partition. Names are therefore
+//! fixed, and data goes into values. The exceptions are clocks and the checkpoint of an ordered topic (which Kafka
+//! Streams cannot read anyway): in a rolling upgrade, earlier releases must find them under the names that they use.
 
 use crate::dsl::fnv::hash64;
 
@@ -18,7 +18,7 @@ pub(super) const MOVE_PHASE: &str = "millstream-move";
 pub(super) const MOVE_LIMIT: &str = "millstream-move-limit";
 pub(super) const SEEN: &str = "millstream-seen";
 pub(super) const STAMPED: &str = "millstream-stamped";
-/// Followed by the checkpoint in base64. The value is its next offset to read.
+/// A prefix that is followed by the checkpoint in base64. The value is the checkpoint's next offset to read.
 pub(super) const MERGE: &str = "millstream-merge/";
 /// The value is `records << 16 | sub-topology`.
 pub(super) const HELD: &str = "#held";
@@ -32,9 +32,10 @@ pub(super) const STREAM_TIME: &str = "#time";
 /// Entries that only earlier releases write.
 pub(super) mod earlier {
     pub(in super::super) const SIGNATURE: &str = "millstream-commit";
-    /// Followed by a lineage in base64. The value is the leader epoch, or -1.
+    /// A prefix that is followed by a lineage in base64. The value is the leader epoch, or -1.
     pub(in super::super) const LINEAGE: &str = "millstream-logs/";
-    /// Followed by the name of a store whose changelog has records, or by `*` and the hashes of several in base64.
+    /// A prefix that is followed by the name of a store whose changelog has records, or by `*` and the hashes of
+    /// several such names in base64.
     pub(in super::super) const LOGGED: &str = "millstream-logged/";
 }
 
@@ -53,7 +54,7 @@ pub(super) enum ClockPart {
     Rows = b's',
 }
 
-/// Names a part of a clock, or a mark.
+/// Returns the entry name for a part of a clock, or for a mark.
 pub(super) fn hashed(letter: u8, hash: u32) -> String {
     format!("{SHORT}{}{hash:08x}", char::from(letter))
 }
@@ -76,7 +77,7 @@ pub(super) fn is_estimable(name: &str) -> bool {
     matches!(clock_part(name), Some((ClockPart::Newest, _)))
 }
 
-/// Names eight bytes of the [packed](super::packed) fields.
+/// Returns the entry name for a word: eight bytes of the [packed](super::packed) fields.
 pub(super) fn word(index: usize) -> String {
     format!("{SHORT}{index}")
 }

@@ -3,8 +3,8 @@
 //! The bytes are `checksum(4) flags(1)`, the sections that the flags announce, and zeros up to a multiple of eight.
 //! Hashes have four bytes, and numbers are zigzag varints. A later version may append sections.
 //!
-//! Kafka Streams commits the highest value of each name among the partitions of a task, with later offsets. The
-//! checksum also covers the partition time, so it reveals both, and the values are then ignored.
+//! Kafka Streams mixes the values of a task's partitions by taking the highest for each name, and recommits them with
+//! later offsets. The checksum also covers the partition time, so it detects both, and the values are then ignored.
 
 use super::{OffsetMetadata, take};
 use crate::dsl::fnv::hash32;
@@ -20,10 +20,10 @@ const OWN_COVERAGE: u8 = 4;
 const GAPS: u8 = 8;
 
 const CHECKSUM_BYTES: usize = 4;
-/// The logs of a lineage that are stored even if there is no room: its own, and two that reveal a lost offset.
+/// The number of logs that are stored even if there is no room: the partition's own, and two that reveal a lost offset.
 pub(super) const MIN_LOGS: usize = 3;
 
-/// Returns the values. The lineage is shortened if there would be more than `room`.
+/// Returns the packed words. The lineage is shortened if there would be more than `room` words.
 pub(super) fn write(metadata: &OffsetMetadata, room: usize) -> Vec<i64> {
     let mut bytes = vec![0; CHECKSUM_BYTES + 1];
     let mut flags = 0;
@@ -54,7 +54,7 @@ pub(super) fn checksum(metadata: &OffsetMetadata, bytes: &[u8]) -> u32 {
     hash32(&[&metadata.partition_time.unwrap_or(-1).to_be_bytes(), bytes].concat())
 }
 
-/// Returns the flags of what was written.
+/// Writes the lineage, and returns the flags of the sections written.
 fn put_lineage(lineage: &Lineage, max_bytes: usize, bytes: &mut Vec<u8>) -> u8 {
     let has_own_coverage = matches!(&lineage.logs[..], [own, next, ..] if *next == own.covering(next.offset));
     bytes.extend(lineage.cluster.to_be_bytes());
@@ -96,7 +96,7 @@ pub(super) fn put_number(number: i64, bytes: &mut Vec<u8>) {
     bytes.push(rest as u8);
 }
 
-/// Sets the packed fields, unless the values are not those of one commit.
+/// Sets the packed fields. Returns `None` if the words are malformed or do not come from a single commit.
 pub(super) fn read(words: impl Iterator<Item = i64>, metadata: &mut OffsetMetadata) -> Option<()> {
     let bytes: Vec<u8> = words.flat_map(i64::to_be_bytes).collect();
     let rest = &mut &bytes[..];

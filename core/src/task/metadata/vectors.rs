@@ -24,7 +24,7 @@ const MERGE: &str = "\
     QUJ0Q0ZJeEdBQUFBQVFBQUFBQUFBQUFCclZKNDJBQUFBQU1BQUFBQUFBQUFBZm9XM1g0QUFBQUZBQUFBQUFBQUFBRQAAAAAAAAAAAAAAYW1pbGxz\
     dHJlYW0tbWVyZ2UvQUFBQmk4L2x4Y0FBQUFBQUFBQUFHQUFBQUFBQUFBQUFBQUFBS2dBQUFBQUFBQUF0QUFBQmk4L2x4Y0FBQUFBQUFBQUFHQUFB\
     QUFBQUFBQUEAAAAAAAAALQAAAA9taWxsc3RyZWFtLXNlZW4AAAGLz+XFwAAAAAVzYWxlcwAAAYvP5cXA";
-/// The same from the last version before the packed fields.
+/// Like `MERGE`, but written by the last version without packed fields.
 const MERGE_WITH_DUE_TIME: &str = "\
     AgAAAYvP5cXAAAAACAAAAAQjZHVlAAABi8/lxcEAAAAII3BlbmRpbmcAAAAAAAAAAgAAAAojcjg1ZjlmZmU4AAABi8/lxcAAAAAZbWlsbHN0cmVh\
     bS1sb2dnZWQvKk5GSTN1ZwAAAAAAAAABAAAAi21pbGxzdHJlYW0tbG9ncy9xdURmK2dBQUFhS3pwMEJzQmVraWdRQUFBQVVBQUFBQUFBQUFMYXE5\
@@ -115,7 +115,7 @@ fn an_ordered_input_of_earlier_versions_is_read() {
     }
 }
 
-/// In a rolling upgrade, that release receives tasks that this version has committed.
+/// In a rolling upgrade, release 3e764761 receives tasks that this version has committed.
 #[test]
 fn release_3e764761_finds_every_entry_that_its_results_depend_on() {
     let entries = |text: &str| CommittedMetadata::decode(text).processors;

@@ -18,8 +18,8 @@ pub(in crate::task) struct Checkpoint {
     pub(super) floor: Stamp,
     /// The number of records below `read` that have not been processed.
     pub(super) held: u64,
-    /// The numbers of offsets without a record from the committed one to `released` and to `skip_below`, or more.
-    /// Earlier releases did not count them.
+    /// Upper bounds for the number of offsets without a record between the committed offset and `released`, and
+    /// between the committed offset and `skip_below`. `None` if an earlier release wrote the checkpoint.
     pub(in crate::task) gaps: Option<(i64, i64)>,
 }
 

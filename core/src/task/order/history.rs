@@ -12,19 +12,19 @@ use crate::{
     task::{Task, metadata::OffsetMetadata},
 };
 
-/// How far a task is past the cut-over. The numbers are stored.
+/// How far a task is past the cut-over. The numbers are stored in offset metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HistoryPhase {
-    /// It has processed all history, but its source partitions may still repeat some.
+    /// The task has processed all history, but its source partitions may still repeat some of it.
     Overlap = 1,
-    /// It no longer depends on `history_before`.
+    /// The task no longer depends on `history_before`.
     Done = 2,
 }
 
 impl HistoryPhase {
     pub(in crate::task) const ALL: [Self; 2] = [Self::Overlap, Self::Done];
 
-    /// Reads the phase from offset metadata. None: the task has not passed a cut-over.
+    /// Reads the phase from offset metadata. Returns `None` if the task has not passed a cut-over.
     pub fn of_offset(metadata: &str) -> Option<Self> {
         OffsetMetadata::decode(metadata).history_phase
     }
@@ -33,18 +33,18 @@ impl HistoryPhase {
 /// An index into the task's inputs, and the end offset of that partition when the task was opened.
 type Bounded = (usize, i64);
 
-/// The warm start of a task that is not done.
+/// The state of a warm start that has not finished.
 pub(super) struct WarmStart {
     cut_over: i64,
     /// The source partitions that have history.
     live: Vec<Bounded>,
-    /// The source partitions that still wait, each with its history if there is a partition for it.
+    /// The source partitions that still wait for their history, each with its history partition if there is one.
     waiting: Vec<(Bounded, Option<Bounded>)>,
 }
 
 impl Task {
-    /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the high
-    /// watermarks of both.
+    /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the
+    /// high watermarks of the source and history partitions.
     pub fn start_history(&mut self, topology: &Topology, ends: &BTreeMap<TopicPartition, i64>) {
         let plan = topology.history_plan();
         let (Some(order), Some(cut_over)) = (&mut self.order, plan.cut_over) else {
@@ -80,7 +80,7 @@ impl Task {
         self.take_over_from_history();
     }
 
-    /// Runs after the promises have been updated. Returns whether an input has taken over from its history.
+    /// Advances the warm start after the promises were updated. Returns whether an input took over from its history.
     pub(super) fn follow_history(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
         let Some(warm_start) = &order.warm_start else {
@@ -105,7 +105,8 @@ impl Task {
             order.warm_start = None;
         }
         if phase > self.history_phase {
-            // From now on the stamp does not matter. It is unknown after a restart, and stale for output without a record.
+            // Stop filtering output by stamp. The stamp is unknown after a restart, and stale for output without a
+            // record.
             self.graph.skip_output_before(None);
             self.history_phase = phase;
             (self.dirty, self.logs.wants_commit) = (true, true);
@@ -113,8 +114,8 @@ impl Task {
         false
     }
 
-    /// Ends each history that is committed to its end. Under at-least-once, a crash could otherwise repeat some of it
-    /// after the readers have passed the cut-over.
+    /// Switches each source partition from its history to its topic once the whole history is committed. Under
+    /// at-least-once, a crash after an earlier switch could repeat history after the readers have passed the cut-over.
     fn take_over_from_history(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
         let Some(warm_start) = &mut order.warm_start else {

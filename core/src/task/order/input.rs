@@ -45,7 +45,7 @@ impl InputOrder {
         merge.peek().map(|(stamp, _)| stamp.time())
     }
 
-    /// Adds its state to the metadata of the input's offset.
+    /// Adds the ordering state to the metadata of the input's offset.
     pub(in crate::task) fn describe(&self, metadata: &mut OffsetMetadata) {
         match self {
             Self::Unordered => return,

@@ -1,4 +1,4 @@
-//! Chooses the next record among inputs that wait for each other.
+//! Chooses the next record of a lane: a group of inputs that wait for each other and are processed in stamp order.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,17 +43,17 @@ pub(super) struct Lane {
     pub(super) number: usize,
     /// Indices of the task's inputs, in declaration order.
     pub(super) inputs: Vec<usize>,
-    /// Whether any of its operators is driven by the clock.
+    /// Whether any operator of the lane is driven by the clock.
     pub(super) has_due_work: bool,
     /// No record or due work that is still to be processed has a lower stamp.
     pub(super) promise: Stamp,
     /// The time that all inputs have reached through `close_when_idle`, or -1.
     pub(super) idle_time: i64,
-    /// The bound that records wait for, and since when.
+    /// The bound that buffered records are waiting for, and when the wait began.
     pub(super) blocked: Option<(Turn, Duration)>,
 }
 
-/// The first record that a lane has, and the first that it may still receive.
+/// The turn of a lane's first buffered record (`head`), and the earliest turn that a future record can have (`bound`).
 pub(super) struct Outlook {
     pub(super) head: Turn,
     pub(super) bound: Turn,

@@ -55,13 +55,13 @@ pub(in crate::task) struct Merge {
     current: Checkpoint,
     /// The offsets without a record, from the committed offset on.
     gaps: VecDeque<Range<i64>>,
-    /// Nothing is merged while the topic is searched for a lost checkpoint.
+    /// Set while the topic is searched for a lost checkpoint. Nothing is merged meanwhile.
     pub(super) search: Option<Search>,
     /// The number of processed records when the checkpoint was last written to the topic.
     pub(super) logged_at: u64,
     idle_time: Milestone,
     pub(super) seen: i64,
-    /// Records without a stamp since this was last reset.
+    /// The number of records without a stamp since this counter was last reset.
     pub(super) foreign: u64,
 }
 
@@ -183,7 +183,7 @@ impl Merge {
         self.hold(n, stamped.stamp, &record)
     }
 
-    /// Adds a record that comes from no topic, and gives it the next offset.
+    /// Adds a record that was not read from a topic, and gives it the next offset.
     #[inline]
     pub(super) fn append(&mut self, stamp: Stamp, writer: WriterId, mut record: RawRecord<'_>) -> io::Result<()> {
         record.offset = self.current.read;
@@ -225,7 +225,7 @@ impl Merge {
         self.update_bound();
     }
 
-    /// Passes offsets that have no record.
+    /// Advances the read position over offsets that have no record, and remembers the gap.
     #[cold]
     fn skip_to(&mut self, offset: i64) {
         if let Some(position) = self.position() {
@@ -235,7 +235,7 @@ impl Merge {
         self.current.read = offset;
     }
 
-    /// Counts the offsets without a record from the one to commit up to `end`.
+    /// Counts the offsets without a record between the offset to commit and `end`.
     fn gaps_below(&self, end: i64) -> i64 {
         let start = self.position().unwrap_or(0);
         let overlap = |gap: &Range<i64>| (gap.end.min(end) - gap.start.max(start)).max(0);

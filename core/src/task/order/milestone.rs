@@ -2,7 +2,7 @@
 
 pub(super) struct Milestone {
     pub(super) reached: i64,
-    /// The oldest time and offset that have not been reached. A busy partition may never reach the newest.
+    /// The oldest pair of time and offset that has not been reached. A busy partition may never reach the newest pair.
     pending: Option<(i64, i64)>,
 }
 

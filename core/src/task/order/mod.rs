@@ -1,4 +1,9 @@
 //! Ordered repartition: a task processes its inputs in stamp order and reports its progress to downstream readers.
+//!
+//! - A record's *stamp* is its position in the time order of all input.
+//! - A writer's *promise* is a stamp below which it will send nothing more. A *marker* record carries only a promise.
+//! - A *lane* is a group of inputs that wait for each other.
+//! - *Due work* is work that time triggers, such as emitting the result of a closed window.
 
 mod blocked;
 mod checkpoint;
@@ -45,7 +50,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// A consistent cut of the application's input.
+/// The time and the end offsets up to which the application's input is complete.
 #[derive(Debug, Default)]
 pub struct Horizon {
     /// Every source record up to this time is below the end offset of its partition. -1 if unknown.
@@ -55,7 +60,7 @@ pub struct Horizon {
     pub writers: BTreeMap<Arc<str>, Vec<i32>>,
 }
 
-/// The ordering state of a task, apart from that of its inputs.
+/// The ordering state of a task, excluding the state of its individual inputs.
 pub(super) struct TaskOrder {
     topology: Topology,
     lanes: Vec<Lane>,
@@ -63,7 +68,7 @@ pub(super) struct TaskOrder {
     collector: Rc<TaskCollector>,
     /// The highest time seen for which a commit has been requested.
     published: i64,
-    /// The wall-clock time, if `rewind_stream_time` is set.
+    /// The wall-clock time, if `rewind_stream_time` is set. Later stamps are not used to advance the clocks.
     distrusted_after: Option<i64>,
     warm_start: Option<history::WarmStart>,
 }
@@ -147,7 +152,7 @@ impl Task {
         }));
     }
 
-    // Inlined, it would slow down the loops of tasks without ordering.
+    // Inlining this would slow down the processing loops of tasks without ordering.
     #[inline(never)]
     pub(super) fn process_in_order(
         &mut self,
@@ -159,7 +164,7 @@ impl Task {
         // Lanes take turns at going first, so that a backlog in one does not starve the others.
         order.lanes.rotate_left(1);
         'lanes: for lane in &order.lanes {
-            // Due work is not counted: a task that is interleaved with others gets a batch only if it has a record.
+            // Due work is exempt from `max`, which is zero for an interleaved task that has no record.
             while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
                 let limit = lane

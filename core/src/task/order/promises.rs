@@ -95,7 +95,8 @@ impl Task {
         Ok(self.follow_history() || is_ready)
     }
 
-    /// Seeks back to the position of each input that was scanned ahead and has drained its buffer, or was searched.
+    /// Seeks back to the position of each input whose scan or checkpoint search has ended. A scan ends once the
+    /// input's buffer is drained.
     pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
         for n in 0..self.inputs.len() {
             let input = &mut self.inputs[n];
@@ -122,7 +123,7 @@ impl Task {
         Some(order.published)
     }
 
-    /// Sends a marker to all partitions for each promise that has risen. Returns whether there was one.
+    /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
     pub fn send_markers(&mut self) -> Result<bool> {
         // The rest of an interrupted emission still has the stamp of the last record.
         let Some(order) = self.order.as_ref().filter(|_| !self.graph.is_emitting()) else {

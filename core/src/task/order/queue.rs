@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub const CHUNK_BYTES: usize = 16 * 1024;
-/// Stamp, offset, timestamp and three lengths.
+/// The fixed size of an encoded record: its stamp, offset, timestamp and three lengths.
 const FIXED_BYTES: usize = 44;
 const NULL: u32 = u32::MAX;
 
@@ -125,7 +125,7 @@ impl Queue {
         })
     }
 
-    /// Removes the head, which takes `bytes`.
+    /// Removes the head record, whose encoded size is `bytes`.
     #[inline]
     pub(super) fn pop(&mut self, bytes: usize) -> io::Result<()> {
         self.at += bytes;

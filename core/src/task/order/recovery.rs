@@ -2,7 +2,8 @@
 //!
 //! `kafka-consumer-groups --reset-offsets` discards the metadata, and with it the knowledge of which later records were
 //! processed. A reader that has processed such records therefore also writes its checkpoint to its own partition: in a
-//! header of a marker from a writer that no merge waits for. A mirror keeps the metadata, but has other offsets.
+//! header of a marker from a writer that no merge waits for. A mirrored cluster keeps the metadata but has different
+//! offsets, so there the checkpoint is translated instead.
 
 use std::rc::Rc;
 
@@ -18,8 +19,9 @@ use crate::{
     task::{Task, TaskLogs, input::Input, metadata::take},
 };
 
-/// Its value is `cluster(4) read(8)` and the other fields of the checkpoint.
+/// The header that carries a checkpoint. Its value is `cluster(4) read(8)`, followed by the other fields.
 const HEADER: &str = "millstream-checkpoint";
+/// The writer ID of the markers in which a reader stores its checkpoint.
 const READER: WriterId = WriterId {
     number: u16::MAX,
     partition: u16::MAX,
@@ -111,7 +113,7 @@ impl Input {
 }
 
 impl Task {
-    /// Writes the checkpoints that the offsets alone do not imply. Returns whether there was one.
+    /// Writes the checkpoints that the offsets alone do not imply. Returns whether any was written.
     pub(in crate::task) fn log_checkpoints(&mut self) -> Result<bool> {
         let Some(order) = &self.order else { return Ok(false) };
         let mut has_written = false;

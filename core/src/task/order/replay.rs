@@ -63,12 +63,12 @@ impl SourceStamps {
     }
 }
 
-/// A stretch of the input.
+/// One round of a replay: the section of the input up to a stamp.
 #[derive(Debug, Default)]
 pub struct Round {
     /// No later record has a lower stamp.
     pub limit: u128,
-    /// The ascending times of its rows and of the next row. Wall-clock punctuations run at these times.
+    /// The ascending times of the round's rows and of the next row. Wall-clock punctuations run at these times.
     pub times: Vec<i64>,
     /// After the end of the input, the number of stages whose windows close.
     pub finished: u32,
@@ -88,7 +88,7 @@ pub struct ReplayTask {
     collector: Rc<dyn Collector>,
     inputs: Vec<Input>,
     lanes: Vec<Lane>,
-    /// The last time at which the wall clock was advanced in vain.
+    /// The last time to which the wall clock was advanced without running a punctuation.
     idle_tick: i64,
     /// The stamp of the record that has failed.
     pub failed_stamp: Option<u128>,
@@ -98,7 +98,7 @@ pub struct ReplayTask {
 type AfterStep<'a> = &'a dyn Fn(&ReplayTask) -> Result<()>;
 
 impl ReplayTask {
-    /// `collector` is that of the graph. The inputs of a lane must be in declaration order.
+    /// Creates a task. `collector` must be the graph's collector. The inputs of a lane must be in declaration order.
     pub fn new(
         name: Arc<str>,
         graph: TaskGraph,
@@ -141,7 +141,7 @@ impl ReplayTask {
         failure(error, &self.name)
     }
 
-    /// Buffers a record. Its writer is a number from the order plan and the partition of a task.
+    /// Buffers a record. `writer` holds the writer's number in the order plan, and the partition of its task.
     #[inline]
     pub fn receive(&mut self, input: usize, stamp: u128, writer: [u16; 2], record: RawRecord<'_>) -> Result<()> {
         let ([number, partition], InputOrder::Merge(merge)) = (writer, &mut self.inputs[input].order) else {
@@ -231,8 +231,8 @@ impl ReplayTask {
         Ok(true)
     }
 
-    /// Returns the stamp of the next wall-clock punctuation. It waits for the time of a row, of any partition, so that
-    /// a gap of years in the input does not run it millions of times.
+    /// Returns the stamp of the next wall-clock punctuation. A punctuation runs only at the time of a row, from any
+    /// partition, so that a gap of years in the input does not run it millions of times.
     #[inline]
     fn next_tick(&self, round: &Round) -> Option<u128> {
         let due = self.graph.next_wall_clock_punctuation()?;

@@ -1,4 +1,4 @@
-//! Stamps the records of a source partition, and decides what the partition can promise while it has none.
+//! Stamps the records of a source partition, and determines the partition's promise while no record is buffered.
 
 use super::{milestone::Milestone, stamp::Stamp};
 
@@ -22,16 +22,17 @@ pub(in crate::task) struct Source {
     /// All records up to this time have been processed.
     pub(super) complete: Milestone,
     pub(super) scan: Scan,
-    /// Records since the last warning that were older than `complete` by more than the slack, and the last offset.
+    /// The number of records since the last warning that were older than `complete` by more than the slack, and the
+    /// offset of the last one.
     pub(super) late: (u64, i64),
-    /// The longest time by which one of them was older.
+    /// The largest delay among the `late` records.
     pub(super) delay_ms: i64,
     /// Like `late`, for timestamps that are too far ahead.
     pub(super) implausible: (u64, i64),
 }
 
-/// The horizon follows the times that have been seen. A backlog that waits for an idle input would advance by only one buffer
-/// per `max_delay`, so it is scanned ahead for timestamps and then read again.
+/// The state of a scan ahead for timestamps, after which the partition is read again. The horizon follows the times
+/// seen, so without a scan a backlog that waits for an idle input would advance by only one buffer per `max_delay`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Scan {
     #[default]

@@ -65,7 +65,7 @@ impl Stamp {
     }
 }
 
-/// A writer of the topology's order plan in one task.
+/// Identifies a writer by its number in the topology's order plan and the partition of its task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct WriterId {
     pub(super) number: u16,

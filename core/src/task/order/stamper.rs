@@ -54,8 +54,8 @@ impl Stamper {
         }
     }
 
-    /// Returns the stamp and the lane for a record that an async operator holds. With the stamp of the last input, a series
-    /// of records from punctuations would block the promises of an idle task.
+    /// Returns the stamp and the lane for a record that an async operator holds. A new record is stamped no lower than
+    /// the promise. With the stamp of the last input, punctuation output would block the promises of an idle task.
     pub(in crate::task) fn save(&self, is_new: bool) -> (u128, usize) {
         let (lane, stamp) = self.current.get();
         let stamp = if is_new { stamp.max(self.promise.get()) } else { stamp };
@@ -66,7 +66,7 @@ impl Stamper {
         self.current.set((lane, Stamp(stamp)));
     }
 
-    /// Returns the value to write instead, if the topic is ordered.
+    /// Returns the value with its stamp appended, or `None` if the topic is not ordered.
     #[inline]
     pub(in crate::task) fn stamp(&self, topic: SinkTopic<'_>, value: Option<&[u8]>) -> Option<RefMut<'_, Vec<u8>>> {
         let SinkTopic::Static(SinkIndex(sink)) = topic else {

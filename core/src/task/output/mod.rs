@@ -67,7 +67,7 @@ pub struct Output {
     rejections: Rejections,
     limits: RefCell<SizeLimits>,
     counts: Arc<KnownCounts>,
-    /// By the full name of each repartition topic whose reader waits for this thread's records.
+    /// The records not yet read back, by the full name of each repartition topic whose reader waits for them.
     pub written: FxHashMap<String, std::rc::Rc<super::interleave::Written>>,
     /// The wall clock at the start of the current round.
     pub wall_ms: Cell<i64>,
@@ -197,7 +197,7 @@ impl Output {
             .insert((topic.handle, partition), (task, store));
     }
 
-    /// [`send`](Self::send) for a record that has not been [admitted](Self::admit) yet.
+    /// Like [`send`](Self::send), but for a record that has not been [admitted](Self::admit) yet.
     pub(super) fn send_to_sink(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         let is_large = record.payload_bytes() > Admission::UNCHECKED_BYTES;
         if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.admit(topic, record)? {
@@ -287,7 +287,7 @@ impl Output {
         }
     }
 
-    /// Buffer space is freed only when delivery reports are polled.
+    /// Waits for buffer space. It polls delivery reports first, because only that frees space.
     #[cold]
     fn wait_for_space(&self) -> Result<()> {
         self.noting(self.with(|p| p.serve()))?;
@@ -359,8 +359,8 @@ impl Output {
         !self.released.borrow().is_empty() || !matches!(self.with(|p| p.poll_flush()), Ok(Step::Done(())))
     }
 
-    /// Returns whether tasks may release held changelog records outside a commit. It does so at most every 250 ms, because
-    /// waiting for acknowledgements cuts batches short.
+    /// Returns whether tasks may release held changelog records outside a commit. It returns true at most every 250 ms,
+    /// because waiting for acknowledgements cuts batches short.
     pub fn accepts_changes(&self, now: Duration) -> bool {
         let is_due = now >= self.next_release.get() && self.released.borrow().is_empty() && self.rejections.is_empty();
         if is_due {

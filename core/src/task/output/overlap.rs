@@ -11,7 +11,7 @@ use crate::{
     task::held_changes::HeldRecords,
 };
 
-/// The maximum number of 1 ms waits for the commit by a record that needs the producer.
+/// The maximum number of 1 ms waits for the commit when a record cannot be held.
 const LONGEST_WAIT: u32 = 10_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -19,7 +19,7 @@ enum Phase {
     #[default]
     Off,
     Holding,
-    /// A record has waited for the commit. The next transaction is open, although the commit is not settled yet.
+    /// A record has waited for the commit. The next transaction is open, but the thread has yet to handle the outcome.
     Released,
     /// The producer was replaced, and records were lost with it.
     Lost,
@@ -62,14 +62,16 @@ impl Overlap {
 }
 
 impl Output {
-    /// Starts to hold records, up to a limit, instead of sending them. The arguments are those of the commit in flight.
+    /// Starts holding records, up to a limit, instead of sending them. Takes the offsets and the identity of the commit
+    /// in flight.
     pub fn begin_overlap(&self, (offsets, identity): (&[OffsetToCommit], &GroupIdentity), limit_bytes: usize) {
         self.overlap.phase.set(Phase::Holding);
         self.overlap.limit_bytes.set(limit_bytes);
         self.overlap.commit.set(Some((offsets.to_vec(), identity.clone())));
     }
 
-    /// Returns whether records may be held: rejected ones must be recognised while their input is processed.
+    /// Returns whether records may be held. They may not after a rejection, because a rejected record must be
+    /// recognised while its input is being reprocessed.
     pub fn can_overlap(&self) -> bool {
         self.rejections.is_empty()
     }
@@ -94,11 +96,11 @@ impl Output {
         self.overlap.phase.take();
     }
 
-    /// Returns false if the record has to be sent instead.
+    /// Holds a record. Returns false if it has to be sent instead.
     pub(super) fn hold(&self, record: &ProducerRecord<'_>) -> Result<bool> {
         let bytes = record.payload_bytes();
         if bytes > Admission::UNCHECKED_BYTES {
-            // The production handler needs the rejection now.
+            // An oversized record must be rejected now, so that the production handler sees it.
             self.with(|producer| producer.measure(record, usize::MAX))?;
         }
         if self.held_bytes() + bytes > self.overlap.limit_bytes.get() {

@@ -16,7 +16,7 @@ pub(super) fn tasks(lists: &TaskLists) -> Tasks {
     lists.active.iter().map(|task| task.partition as u8).collect()
 }
 
-/// `unique` distinguishes otherwise equal subscriptions.
+/// Encodes a subscription. `unique` distinguishes otherwise equal ones.
 pub(super) fn subscription(unique: u8, generation: i32, owned: &TaskLists) -> Vec<u8> {
     let mut bytes = vec![unique];
     bytes.extend(generation.to_be_bytes());
@@ -43,7 +43,7 @@ pub(super) fn assign(group: &JoinedGroup, partitions: u8) -> Vec<(String, Vec<u8
             *newest = claim.max(*newest);
         }
     }
-    // The larger shares go to those who own more.
+    // The members that own the most tasks get the larger shares.
     let owned = |id: &str| owners.values().filter(|(_, owner)| *owner == id).count();
     let mut members: Vec<_> = group.members.iter().map(|m| m.member_id.as_str()).collect();
     members.sort_by_key(|id| (usize::MAX - owned(id), *id));

@@ -36,7 +36,7 @@ pub(super) struct Actor {
     pub(super) join_failed: bool,
     pub(super) unique: u8,
     pub(super) frozen_until_ms: i64,
-    /// The broker that it believes to be the coordinator.
+    /// The broker that this process believes to be the coordinator.
     pub(super) broker: u32,
     pub(super) end: Option<Result<()>>,
     pub(super) log: Vec<(i64, ClassicAction)>,

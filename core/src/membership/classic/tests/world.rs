@@ -60,7 +60,7 @@ pub(super) struct World {
     seed: u64,
     pub(super) now_ms: i64,
     pub(super) coordinator: Coordinator,
-    /// By number. A restarted process gets a new one.
+    /// The processes, by number. A restarted process gets a new number.
     pub(super) actors: BTreeMap<usize, Actor>,
     pub(super) random: Random,
     pub(super) faults: Faults,
