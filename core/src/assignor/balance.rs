@@ -72,7 +72,7 @@ pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BT
     // Make all assignments to assignees with state before any to assignees without.
     for reach in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
         let mut exhausted = BTreeSet::new();
-        unassigned.retain(|item| !matching.settle(item, reach, &mut exhausted));
+        unassigned.retain(|item| !matching.try_assign(item, reach, &mut exhausted));
     }
     let mut given = BTreeMap::new();
     for (at, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
@@ -91,7 +91,7 @@ struct Assignee {
     quota: usize,
     tasks: BTreeSet<TaskId>,
     /// The number of tasks per sub-topology. These tend to cost the same, so expensive ones should be spread out.
-    alike: BTreeMap<u32, usize>,
+    per_subtopology: BTreeMap<u32, usize>,
 }
 
 impl Assignee {
@@ -106,22 +106,22 @@ impl Assignee {
         self.quota.saturating_sub(self.tasks.len())
     }
 
-    fn alike(&self, task: TaskId) -> Load {
+    fn per_subtopology(&self, task: TaskId) -> Load {
         Load {
-            tasks: self.alike.get(&task.subtopology).copied().unwrap_or(0),
+            tasks: self.per_subtopology.get(&task.subtopology).copied().unwrap_or(0),
             ..self.load
         }
     }
 
     fn insert(&mut self, task: TaskId) {
         if self.tasks.insert(task) {
-            *self.alike.entry(task.subtopology).or_insert(0) += 1;
+            *self.per_subtopology.entry(task.subtopology).or_insert(0) += 1;
         }
     }
 
     fn remove(&mut self, task: TaskId) {
         if self.tasks.remove(&task) {
-            self.alike
+            self.per_subtopology
                 .entry(task.subtopology)
                 .and_modify(|count| *count = count.saturating_sub(1));
         }
@@ -136,7 +136,7 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
         ready: 0,
         quota: 0,
         tasks: BTreeSet::new(),
-        alike: BTreeMap::new(),
+        per_subtopology: BTreeMap::new(),
     };
     let mut assignees: Vec<Assignee> = loads.iter().map(assignee).collect();
     for item in items {
@@ -181,9 +181,9 @@ impl<'a> Matching<'a> {
         let mut seen = BTreeMap::new();
         let mut in_turn = Vec::new();
         for item in items {
-            let alike = seen.entry((item.owner, item.task.subtopology)).or_insert(0);
-            in_turn.push((item.owner.is_some().then_some(*alike), item));
-            *alike += 1;
+            let per_subtopology = seen.entry((item.owner, item.task.subtopology)).or_insert(0);
+            in_turn.push((item.owner.is_some().then_some(*per_subtopology), item));
+            *per_subtopology += 1;
         }
         // An owner first loses tasks of the sub-topology of which it has most.
         in_turn.sort_by_key(|(number, item)| (*number, item.task));
@@ -199,13 +199,13 @@ impl<'a> Matching<'a> {
 
     /// Searches breadth-first for an assignee whose readiness is `reach` or better, for the task itself or for one that
     /// it displaces. `exhausted` holds the assignees from which earlier searches could move no task.
-    fn settle(&mut self, item: &Item, reach: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
+    fn try_assign(&mut self, item: &Item, reach: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
         let mut seen = exhausted.clone();
-        let mut pushed_by = BTreeMap::new();
+        let mut displaced_by = BTreeMap::new();
         let mut queue = VecDeque::from([item]);
         while let Some(next) = queue.pop_front() {
             if let Some(assignee) = self.best_with_room(next, reach) {
-                self.augment(next.task, assignee, &pushed_by);
+                self.augment(next.task, assignee, &displaced_by);
                 return true;
             }
             for (at, assignee) in self.assignees.iter().enumerate() {
@@ -216,7 +216,7 @@ impl<'a> Matching<'a> {
                 if may_push && seen.insert(at) {
                     let others = assignee.tasks.iter().filter_map(|task| self.items.get(task).copied());
                     for other in others.filter(|other| ready || other.owner == Some(at)) {
-                        pushed_by.insert(other.task, (next.task, at));
+                        displaced_by.insert(other.task, (next.task, at));
                         queue.push_back(other);
                     }
                 }
@@ -239,7 +239,7 @@ impl<'a> Matching<'a> {
             };
             (
                 item.readiness(*at),
-                assignee.alike(item.task).with_next(),
+                assignee.per_subtopology(item.task).with_next(),
                 Reverse(room.with_next()),
             )
         })
@@ -247,10 +247,10 @@ impl<'a> Matching<'a> {
     }
 
     /// Applies an augmenting path: the task moves to `assignee`, the task that displaced it takes its slot, and so on.
-    fn augment(&mut self, task: TaskId, assignee: usize, pushed_by: &BTreeMap<TaskId, (TaskId, usize)>) {
+    fn augment(&mut self, task: TaskId, assignee: usize, displaced_by: &BTreeMap<TaskId, (TaskId, usize)>) {
         let mut step = Some((task, assignee));
         while let Some((task, to)) = step {
-            step = pushed_by.get(&task).copied();
+            step = displaced_by.get(&task).copied();
             if let Some(from) = step.and_then(|(_, from)| self.assignees.get_mut(from)) {
                 from.remove(task);
             }

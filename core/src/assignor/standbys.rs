@@ -81,7 +81,7 @@ impl Layout<'_> {
                 let state = replicas.progress(*at).filter(|progress| progress.on_disk);
                 let lag = state.map_or(i64::MAX, |state| state.lag);
                 let together = together.get(&(target, *at)).copied().unwrap_or(0);
-                (alike(process, &tags), lag, load.with_next(), together)
+                (shared_tags(process, &tags), lag, load.with_next(), together)
             });
             let next = next.map(|(at, _)| at);
             if let Some(next) = next {
@@ -108,7 +108,7 @@ impl Layout<'_> {
                 else {
                     break;
                 };
-                if self.relieve(busiest, acceptable_lag) {
+                if self.move_standby_from(busiest, acceptable_lag) {
                     any = true;
                 } else {
                     stuck.insert(busiest);
@@ -121,7 +121,7 @@ impl Layout<'_> {
     }
 
     /// Moves one standby from process `from` to a less loaded process. Returns whether there was such a move.
-    fn relieve(&mut self, from: usize, acceptable_lag: i64) -> bool {
+    fn move_standby_from(&mut self, from: usize, acceptable_lag: i64) -> bool {
         let processes = self.group.processes.iter().zip(&self.loads).enumerate();
         let Some((_, (process, load))) = processes.clone().nth(from) else {
             return false;
@@ -140,9 +140,9 @@ impl Layout<'_> {
             .filter(|(_, replicas)| replicas.standbys.contains(&from))
         {
             let tags = replicas.tags(self.group, Some(from));
-            let as_now = alike(process, &tags);
+            let as_now = shared_tags(process, &tags);
             for (to, (process, load)) in lighter.iter().filter(|(to, _)| !replicas.has(*to)) {
-                if alike(process, &tags) <= as_now {
+                if shared_tags(process, &tags) <= as_now {
                     let readiness = replicas
                         .progress(*to)
                         .map(|progress| progress.readiness(acceptable_lag));
@@ -241,7 +241,7 @@ impl Replicas<'_> {
 }
 
 /// Counts the tags of `process` whose value another replica shares.
-fn alike(process: &Process, others: &[&[Option<String>]]) -> usize {
+fn shared_tags(process: &Process, others: &[&[Option<String>]]) -> usize {
     let tags = process.tags.iter().enumerate();
     tags.filter(|(at, value)| others.iter().any(|other| other.get(*at) == Some(*value)))
         .count()

@@ -42,12 +42,12 @@ pub(super) fn assign_members(
     for (at, process) in group.processes.iter().enumerate() {
         let running = running.get(at).map_or(&[][..], Vec::as_slice);
         let standby_tasks = standby_tasks.get(at).map_or(&[][..], Vec::as_slice);
-        of_process(at, process, running, standby_tasks, sticky, &mut member_tasks);
+        assign_within_process(at, process, running, standby_tasks, sticky, &mut member_tasks);
     }
     member_tasks
 }
 
-fn of_process(
+fn assign_within_process(
     at: usize,
     process: &Process,
     running: &[&Task<'_>],

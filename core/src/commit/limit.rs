@@ -8,11 +8,11 @@
 use std::{collections::VecDeque, time::Duration};
 
 /// A limited transaction takes about the transaction timeout divided by this.
-const SHARE: u64 = 5;
+const LIMIT_DIVISOR: u64 = 5;
 /// A commit is slow if it takes longer than the transaction timeout divided by this.
-const SLOW_SHARE: u32 = 8;
+const SLOW_COMMIT_DIVISOR: u32 = 8;
 /// The limit expires after this many transaction timeouts without a slow commit.
-const LASTS_TIMEOUTS: u32 = 30;
+const EXPIRY_TIMEOUTS: u32 = 30;
 
 /// The size of a transaction, in records. Input counts too, because record caches defer its output until the commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,7 +99,7 @@ impl TransactionLimit {
             Size::default()
         };
         self.update(
-            duration > self.timeout / SLOW_SHARE && transaction.size.sent > 0,
+            duration > self.timeout / SLOW_COMMIT_DIVISOR && transaction.size.sent > 0,
             safe,
             now,
         );
@@ -125,12 +125,12 @@ impl TransactionLimit {
             );
         }
         let ends = match is_slow {
-            true => Some(now.saturating_add(self.timeout.saturating_mul(LASTS_TIMEOUTS))),
+            true => Some(now.saturating_add(self.timeout.saturating_mul(EXPIRY_TIMEOUTS))),
             false => self.limit.map(|(_, ends)| ends).filter(|ends| now < *ends),
         };
         let share = |count: fn(&Size) -> u64| {
             let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
-            (total / SHARE).max(count(&safe)).max(1)
+            (total / LIMIT_DIVISOR).max(count(&safe)).max(1)
         };
         let size = || Size {
             processed: share(|size| size.processed),

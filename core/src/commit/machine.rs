@@ -258,13 +258,13 @@ impl CommitMachine {
         if matches!(at, At::ReadBack) || (at == At::Offsets && matches!(self.after, After::Migrated(_))) {
             // The error does not involve the producer, so keep it.
             self.enter(State::Idle);
-            return Some(CommitStep::Done(self.settled()));
+            return Some(CommitStep::Done(self.take_outcome()));
         }
         self.enter(State::Renew);
         None
     }
 
-    fn settled(&mut self) -> Outcome {
+    fn take_outcome(&mut self) -> Outcome {
         match std::mem::replace(&mut self.after, After::Ready) {
             After::Ready => Outcome::Ready,
             After::Committed => Outcome::Committed,
@@ -366,7 +366,7 @@ impl CommitMachine {
     fn renew(&mut self, io: &mut dyn CommitIo) -> Progress {
         match io.renew_producer() {
             Ok(()) if self.settings.exactly_once => Progress::Next(State::Init),
-            Ok(()) => Progress::Finish(self.settled()),
+            Ok(()) => Progress::Finish(self.take_outcome()),
             Err(e) => Progress::Error(At::Init, e),
         }
     }
@@ -375,14 +375,14 @@ impl CommitMachine {
         match io.poll_init_transactions() {
             Ok(Step::Pending) => Progress::Wait,
             Ok(Step::Done(())) if matches!(self.after, After::ReadBack(_)) => Progress::Next(State::SendReadBack),
-            Ok(Step::Done(())) => Progress::Finish(self.settled()),
+            Ok(Step::Done(())) => Progress::Finish(self.take_outcome()),
             Err(e) => Progress::Error(At::Init, e),
         }
     }
 
     fn send_read_back(&mut self, io: &mut dyn CommitIo) -> Progress {
         if self.attempt.offsets().is_empty() {
-            return Progress::Finish(self.settled());
+            return Progress::Finish(self.take_outcome());
         }
         let id = io.send(GroupRequest::FetchOffsets {
             // No identity: the result is needed even if this member has been fenced.
@@ -402,9 +402,9 @@ impl CommitMachine {
                     self.after = After::Ready;
                     return Progress::Finish(Outcome::Committed);
                 }
-                Progress::Finish(self.settled())
+                Progress::Finish(self.take_outcome())
             }
-            Some(Ok(_)) => Progress::Finish(self.settled()),
+            Some(Ok(_)) => Progress::Finish(self.take_outcome()),
             Some(Err(e)) => Progress::Error(At::ReadBack, e),
         }
     }

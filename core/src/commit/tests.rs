@@ -271,7 +271,7 @@ fn exactly_once_unsettled_commit_replaces_the_producer() {
 }
 
 #[test]
-fn exactly_once_unknown_outcome_with_the_offsets_there_was_committed() {
+fn exactly_once_unknown_outcome_with_matching_offsets_was_committed() {
     let mut s = script()
         .on_commit([Err(error(ErrorClass::Unknown, -185))])
         .on_request([Ok(GroupResponse::FetchOffsets(vec![offset(0, 10), offset(1, 20)]))]);

@@ -15,7 +15,7 @@ pub struct Changes {
 
 /// Returns the differences, or `None` if the topologies are equivalent.
 pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<Changes> {
-    let (mut old, new) = (comparable(old), comparable(new));
+    let (mut old, new) = (normalized(old), normalized(new));
     forget_derived(&mut old, &new);
     if old == new {
         return None;
@@ -112,7 +112,7 @@ pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) 
 }
 
 /// Normalizes a description, because coordinators preserve the order of lists and omit copartition groups.
-fn comparable(topology: &TopologyDescription) -> TopologyDescription {
+fn normalized(topology: &TopologyDescription) -> TopologyDescription {
     let mut topology = topology.clone();
     for s in &mut topology.subtopologies {
         s.copartition_groups.clear();

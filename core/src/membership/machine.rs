@@ -110,7 +110,7 @@ impl Membership {
         }
         self.reconcile(&mut actions);
         self.start_audit(now_ms, &mut actions);
-        self.beat(now_ms, &mut actions);
+        self.send_heartbeat(now_ms, &mut actions);
         actions
     }
 
@@ -240,11 +240,11 @@ impl Membership {
             self.status = status.clone();
             actions.push(Action::Status(status));
         }
-        self.plan_after_success(now_ms);
+        self.schedule_next_heartbeat(now_ms);
     }
 
     /// Schedules the next heartbeat, sooner if the group is unsettled.
-    fn plan_after_success(&mut self, now_ms: i64) {
+    fn schedule_next_heartbeat(&mut self, now_ms: i64) {
         // An assignment that requires no action can be acknowledged at the normal interval.
         let unsettled = !self.status.is_empty() || !self.had_tasks || self.owned != self.target || self.uncertain;
         let since = self.unsettled_since_ms.take().unwrap_or(now_ms);
@@ -373,7 +373,7 @@ impl Membership {
         }
     }
 
-    fn beat(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
+    fn send_heartbeat(&mut self, now_ms: i64, actions: &mut Vec<Action>) {
         if self.audit.is_in_flight() {
             // The description must not be older than the last heartbeat response.
             return;

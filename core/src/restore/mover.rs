@@ -36,7 +36,7 @@ pub struct MovingStore {
     keys: StoreKeys,
     rows: Rekeying,
     changelog: ChangelogWriter,
-    own: i32,
+    own_partition: i32,
     /// The partition count that decides where a row belongs.
     partitions: i32,
     sent: u64,
@@ -53,7 +53,7 @@ impl MovingStore {
         Self {
             keys,
             rows,
-            own: changelog.partition,
+            own_partition: changelog.partition,
             changelog: ChangelogWriter::new(output, changelog),
             partitions,
             sent: 0,
@@ -62,18 +62,21 @@ impl MovingStore {
 
     /// Copies or deletes the rows of the next page that belong to another partition. Returns false if no rows were
     /// left.
-    fn send_page(&mut self, deletes: bool) -> std::result::Result<bool, Failure> {
+    fn send_page(&mut self, is_deleting: bool) -> std::result::Result<bool, Failure> {
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for row in page.iter().filter(|row| unstaged(&row.key).is_none()) {
-            if self.keys.is_shared && !deletes {
-                let mut others = (0..self.partitions).filter(|partition| *partition != self.own);
+            if self.keys.is_shared && !is_deleting {
+                let mut others = (0..self.partitions).filter(|partition| *partition != self.own_partition);
                 others.try_for_each(|partition| self.rows.log_copy(row, None, self.changelog.to(partition)))?;
             }
             let bytes = self.keys.partition_key(&row.key)?;
             match bytes.map(|bytes| partition_of(&bytes, self.partitions)) {
-                Some(to) if to != self.own && deletes => self.rows.log_removal(row, self.changelog.to(self.own))?,
-                Some(to) if to != self.own => {
-                    self.rows.log_copy(row, Some(self.own), self.changelog.to(to))?;
+                Some(to) if to != self.own_partition && is_deleting => {
+                    self.rows.log_removal(row, self.changelog.to(self.own_partition))?
+                }
+                Some(to) if to != self.own_partition => {
+                    self.rows
+                        .log_copy(row, Some(self.own_partition), self.changelog.to(to))?;
                     self.sent += 1;
                 }
                 _ => {}
@@ -116,7 +119,7 @@ pub struct Mover {
     /// The index of the store that is being sent.
     next: usize,
     /// Whether all copies are committed, so that the originals may be deleted.
-    deletes: bool,
+    is_deleting: bool,
     /// The clocks to which the task was last advanced.
     aligned_to: Option<Vec<[i64; 2]>>,
     /// The step to take once the pending commit has succeeded.
@@ -128,7 +131,7 @@ impl Mover {
         Self {
             stores,
             next: 0,
-            deletes: false,
+            is_deleting: false,
             aligned_to: None,
             after_commit: None,
         }
@@ -201,7 +204,7 @@ impl Mover {
             return Ok(MoveStep::Wait);
         }
         for store in &self.stores {
-            let logged = store.rows.log_reload(store.changelog.to(store.own));
+            let logged = store.rows.log_reload(store.changelog.to(store.own_partition));
             logged.map_err(|error| Failure::from(error).in_store(&store.keys))?;
         }
         Ok(self.enter(task, Some(MovePhase::Send), MoveStep::Reopen))
@@ -210,9 +213,9 @@ impl Mover {
     fn send(&mut self, task: &mut Task) -> Result<MoveStep> {
         task.require_commit();
         if let Some(store) = self.stores.get_mut(self.next) {
-            let has_more = store.send_page(self.deletes);
+            let has_more = store.send_page(self.is_deleting);
             if !has_more.map_err(|failure| failure.in_store(&store.keys))? {
-                if !self.deletes {
+                if !self.is_deleting {
                     let (name, rows) = (&*store.keys.spec.name, store.sent);
                     tracing::info!(
                         task = &**task.name(),
@@ -226,7 +229,7 @@ impl Mover {
             }
             return Ok(MoveStep::Again);
         }
-        if std::mem::replace(&mut self.deletes, true) {
+        if std::mem::replace(&mut self.is_deleting, true) {
             return Ok(self.enter(task, Some(MovePhase::Sent), MoveStep::Again));
         }
         (self.next, self.after_commit) = (0, Some(MoveStep::Again));

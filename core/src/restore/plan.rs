@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn state_whose_changelog_has_moved_on_is_wiped() {
+    fn checkpoint_outside_the_log_wipes_the_store() {
         let p = StorePlan::of(Some(9), BOUNDS, None);
         assert_eq!((p.wipe, p.start), (true, StartOffset::Earliest));
         // A recreated source topic is empty.

@@ -130,17 +130,17 @@ impl TaskCollector {
     ) -> Result<T, CollectorError> {
         match topic {
             SinkTopic::Static(index) => match self.sinks.get(index.0 as usize) {
-                Some(target) => f(target).map_err(wrap),
+                Some(target) => f(target).map_err(collector_error),
                 None => Err(CollectorError(
                     format!("the task has no sink number {}", index.0).into(),
                 )),
             },
-            SinkTopic::Dynamic(name) => f(&self.named_target(name)).map_err(wrap),
+            SinkTopic::Dynamic(name) => f(&self.named_target(name)).map_err(collector_error),
         }
     }
 }
 
-fn wrap(error: ClusterError) -> CollectorError {
+fn collector_error(error: ClusterError) -> CollectorError {
     match error.class {
         ErrorClass::Refused => CollectorError::refused(error),
         _ => CollectorError(Box::new(error)),

@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// A snapshot of a task, taken together with its offsets for a commit.
-pub(super) struct Part {
+pub(super) struct CommitSnapshot {
     was_dirty: bool,
     /// The source positions, if the database has to record them.
     sources: Option<Vec<LogPosition>>,
@@ -19,13 +19,13 @@ pub(super) struct Part {
 
 impl Task {
     /// Takes the snapshot. Any later work belongs to the next commit.
-    fn take_part(&mut self) -> Part {
+    fn take_snapshot(&mut self) -> CommitSnapshot {
         let mut has_offsets = false;
         for input in self.inputs.iter_mut().filter(|input| input.attempted.is_some()) {
             (input.recommit, has_offsets) = (false, true);
         }
         let progress = self.inputs.iter().map(Input::progress);
-        Part {
+        CommitSnapshot {
             progress: progress.map(|input| (input.processed, input.newest_ms)).collect(),
             sources: (self.logs.has_stores && (self.dirty || has_offsets)).then(|| self.source_positions()),
             was_dirty: std::mem::take(&mut self.dirty),
@@ -53,17 +53,17 @@ impl Task {
     /// Lets the task process records while its commit is in flight. If the commit fails, the task must be closed.
     pub fn stage(&mut self) -> Result<()> {
         if self.dirty {
-            self.graph.state().stage().map_err(|e| self.unwritten(e))?;
+            self.graph.state().stage().map_err(|e| self.write_error(e))?;
         }
-        self.staged = Some(self.take_part());
+        self.staged = Some(self.take_snapshot());
         Ok(())
     }
 
     /// Returns the progress that the current commit includes.
     pub fn committing_progress(&self) -> impl Iterator<Item = InputProgress<'_>> {
         self.progress().enumerate().map(|(n, mut input)| {
-            if let Some(part) = &self.staged {
-                (input.processed, input.newest_ms) = part.progress[n];
+            if let Some(snapshot) = &self.staged {
+                (input.processed, input.newest_ms) = snapshot.progress[n];
             }
             input
         })
@@ -72,12 +72,12 @@ impl Task {
     /// Writes a successful commit's changes to the database, together with their changelog positions.
     pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
         let is_staged = self.staged.is_some() && !is_injected(Mutant::LaterWritesCommitted);
-        let part = self.staged.take().unwrap_or_else(|| self.take_part());
+        let snapshot = self.staged.take().unwrap_or_else(|| self.take_snapshot());
         positions.retain(|_| !self.moving.shares_changelogs);
         self.advance_changelogs(&positions)?;
-        self.committed_work = part.was_dirty;
+        self.committed_work = snapshot.was_dirty;
         let state = self.graph.state();
-        if let Some(sources) = &part.sources {
+        if let Some(sources) = &snapshot.sources {
             state.note(Lineage::NOTE, &self.lineage_at(sources).to_bytes());
         }
         for input in &mut self.inputs {
@@ -91,12 +91,12 @@ impl Task {
                 positions.push((*store, *offset));
             }
         }
-        if part.was_dirty || part.sources.is_some() || !positions.is_empty() {
+        if snapshot.was_dirty || snapshot.sources.is_some() || !positions.is_empty() {
             let written = match is_staged {
                 true => state.commit_staged(&positions),
                 false => state.commit(&positions),
             };
-            written.map_err(|e| self.unwritten(e))?;
+            written.map_err(|e| self.write_error(e))?;
         }
         fail_point("commit.applied");
         Ok(())
@@ -104,10 +104,10 @@ impl Task {
 
     /// Writes rows without their changelog offsets. Used only as an injected bug.
     pub fn write_state_early(&mut self) -> Result<()> {
-        self.graph.state().commit(&[]).map_err(|e| self.unwritten(e))
+        self.graph.state().commit(&[]).map_err(|e| self.write_error(e))
     }
 
-    fn unwritten(&self, error: StateError) -> Error {
+    fn write_error(&self, error: StateError) -> Error {
         Error::new(ErrorKind::State, "the state cannot be written")
             .task(self.name.clone())
             .caused_by(error)

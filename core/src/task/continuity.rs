@@ -64,10 +64,10 @@ impl SourceLog {
     pub fn accept_recreation(&self, partition: &TopicPartition) -> Result<()> {
         if self.kind == SourceKind::Repartition {
             let message = "the repartition topic was deleted and recreated, and any unprocessed records in it are lost";
-            return Err(self.stop(partition, message));
+            return Err(self.resume_error(partition, message));
         }
         if self.policy == Some(OffsetReset::None) {
-            return Err(self.stop(partition, "the source topic was deleted and recreated"));
+            return Err(self.resume_error(partition, "the source topic was deleted and recreated"));
         }
         let message = "the source topic was recreated; reading it from its beginning";
         repeats::warn(
@@ -77,7 +77,7 @@ impl SourceLog {
         Ok(())
     }
 
-    fn stop(&self, partition: &TopicPartition, message: &str) -> Error {
+    fn resume_error(&self, partition: &TopicPartition, message: &str) -> Error {
         let error = match self.policy {
             Some(OffsetReset::None) => Error::new(
                 ErrorKind::Configuration,
@@ -283,7 +283,7 @@ impl Task {
         let message =
             format!("the log was truncated at offset {end} after it had been processed up to offset {position}");
         if input.log.policy == Some(OffsetReset::None) {
-            return Err(input.log.stop(&input.partition, &message));
+            return Err(input.log.resume_error(&input.partition, &message));
         }
         warn(&input.partition, &message, end);
         // The epoch below `end` is at most this one, which is enough to detect a further truncation.
@@ -307,7 +307,7 @@ impl Task {
         let Some((first, end)) = bounds else {
             let message = format!("offset {position} does not exist (OFFSET_OUT_OF_RANGE)");
             if has_state && log.policy != Some(OffsetReset::Latest) {
-                return Err(log.stop(&input.partition, &message));
+                return Err(log.resume_error(&input.partition, &message));
             }
             let TopicPartition { topic, partition } = &input.partition;
             repeats::warn(
@@ -352,7 +352,7 @@ impl Task {
                 true => "; a source with offset_reset(OffsetReset::Earliest) accepts such gaps",
                 false => "",
             };
-            return Err(log.stop(&input.partition, &format!("{message}{hint}")));
+            return Err(log.resume_error(&input.partition, &format!("{message}{hint}")));
         };
         warn(&input.partition, &message, next);
         if next < position {

@@ -15,7 +15,7 @@ use std::{
 #[derive(Debug, Default)]
 pub struct KnownCounts {
     /// Incremented when a topic gains partitions.
-    edition: AtomicU32,
+    counts_version: AtomicU32,
     counts: Mutex<BTreeMap<Arc<str>, i32>>,
 }
 
@@ -25,8 +25,8 @@ impl KnownCounts {
     }
 
     #[inline]
-    pub(super) fn edition(&self) -> u32 {
-        self.edition.load(Relaxed)
+    pub(super) fn counts_version(&self) -> u32 {
+        self.counts_version.load(Relaxed)
     }
 
     /// Records the count that a producer now uses.
@@ -51,7 +51,7 @@ impl KnownCounts {
             }
         }
         if grown {
-            self.edition.fetch_add(1, Relaxed);
+            self.counts_version.fetch_add(1, Relaxed);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Task;
 
 /// How often a paused task rechecks its database.
-const RETRY: Duration = Duration::from_millis(5);
+const RECHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Task {
     /// Pauses or resumes the task. Call before each round.
@@ -21,6 +21,6 @@ impl Task {
 
     /// Returns when a paused task must be checked again.
     pub fn paused_until(&self, now: Duration) -> Option<Duration> {
-        self.paused_since.map(|_| now + RETRY)
+        self.paused_since.map(|_| now + RECHECK_INTERVAL)
     }
 }

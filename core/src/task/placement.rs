@@ -10,23 +10,23 @@ use crate::{
 };
 
 /// The number of keyed records sampled to identify a topic's partitioner.
-const ENOUGH: u32 = 50;
+const SAMPLE_SIZE: u32 = 50;
 /// The number of misplaced records tolerated in the sample, such as manually written ones.
-const FEW: u32 = 2;
+const MAX_MISPLACED: u32 = 2;
 
 /// Counts how many sampled records of a source are in the expected partition.
 #[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    by_the_rule: u32,
+struct Sample {
+    as_expected: u32,
     elsewhere: u32,
 }
 
-impl Seen {
-    fn is_enough(self) -> bool {
-        self.by_the_rule + self.elsewhere >= ENOUGH
+impl Sample {
+    fn is_complete(self) -> bool {
+        self.as_expected + self.elsewhere >= SAMPLE_SIZE
     }
-    fn is_by_the_rule(self) -> bool {
-        self.elsewhere <= FEW
+    fn uses_default_partitioner(self) -> bool {
+        self.elsewhere <= MAX_MISPLACED
     }
 }
 
@@ -37,7 +37,7 @@ pub struct Placement {
     partitions: i32,
     /// Groups of joined sources, by their index in the sub-topology.
     groups: Vec<Vec<usize>>,
-    seen: Vec<Seen>,
+    seen: Vec<Sample>,
     /// The same check for keys re-encoded by the application, because equal keys hash differently in different
     /// encodings.
     reencoded: Option<Box<Self>>,
@@ -53,13 +53,13 @@ impl Placement {
             partition,
             partitions,
             groups: groups.clone(),
-            seen: vec![Seen::default(); if is_needed { sources } else { 0 }],
+            seen: vec![Sample::default(); if is_needed { sources } else { 0 }],
             reencoded,
         };
         with(Some(Box::new(with(None))))
     }
 
-    /// Like [`look`](Self::look), but checks both the partitioner and the key encoding of the producers.
+    /// Like [`check_partitioner`](Self::check_partitioner), but checks both the partitioner and the key encoding of the producers.
     pub(super) fn check(
         &mut self,
         graph: &TaskGraph,
@@ -70,25 +70,25 @@ impl Placement {
             let key = record.key?;
             Some(graph.reencoded_key(source, &record).unwrap_or_else(|| key.to_vec()))
         });
-        self.look(source, records)
+        self.check_partitioner(source, records)
             .or_else(|| self.reencoded.as_mut()?.count(source, keys))
     }
 
     /// Returns two joined sources of which only the first uses the default partitioner. A mismatch is reported once.
-    fn look(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
+    fn check_partitioner(&mut self, source: SourceIndex, records: &dyn RecordBatch) -> Option<(usize, usize)> {
         self.count(source, (0..records.len()).filter_map(|n| records.get(n).key))
     }
 
     fn count(&mut self, source: SourceIndex, keys: impl Iterator<Item = impl AsRef<[u8]>>) -> Option<(usize, usize)> {
         let source = source.0 as usize;
-        let seen = self.seen.get_mut(source).filter(|seen| !seen.is_enough())?;
+        let seen = self.seen.get_mut(source).filter(|seen| !seen.is_complete())?;
         for key in keys {
             if partition_of(key.as_ref(), self.partitions) == self.partition {
-                seen.by_the_rule += 1;
+                seen.as_expected += 1;
             } else {
                 seen.elsewhere += 1;
             }
-            if seen.is_enough() {
+            if seen.is_complete() {
                 break;
             }
         }
@@ -101,9 +101,13 @@ impl Placement {
 
     fn misplaced(&self) -> Option<(usize, usize)> {
         self.groups.iter().find_map(|group| {
-            let known = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_enough());
-            let by_the_rule = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_by_the_rule());
-            let (right, wrong): (Vec<&usize>, Vec<&usize>) = group.iter().filter(known).partition(by_the_rule);
+            let known = |source: &&usize| self.seen.get(**source).is_some_and(|seen| seen.is_complete());
+            let as_expected = |source: &&usize| {
+                self.seen
+                    .get(**source)
+                    .is_some_and(|seen| seen.uses_default_partitioner())
+            };
+            let (right, wrong): (Vec<&usize>, Vec<&usize>) = group.iter().filter(known).partition(as_expected);
             Some((**right.first()?, **wrong.first()?))
         })
     }
@@ -143,23 +147,29 @@ mod tests {
     #[test]
     fn partitioner_mismatch_is_reported_once() {
         let mut placement = Placement::new(1, 4, &[vec![0, 2], vec![1]]);
-        assert_eq!(placement.look(SourceIndex(0), &keys(|partition| partition == 1)), None);
         assert_eq!(
-            placement.look(SourceIndex(1), &keys(|_| true)),
+            placement.check_partitioner(SourceIndex(0), &keys(|partition| partition == 1)),
+            None
+        );
+        assert_eq!(
+            placement.check_partitioner(SourceIndex(1), &keys(|_| true)),
             None,
             "joined with nothing"
         );
-        assert_eq!(placement.look(SourceIndex(2), &keys(|_| true)), Some((0, 2)));
-        assert_eq!(placement.look(SourceIndex(2), &keys(|_| true)), None);
+        assert_eq!(
+            placement.check_partitioner(SourceIndex(2), &keys(|_| true)),
+            Some((0, 2))
+        );
+        assert_eq!(placement.check_partitioner(SourceIndex(2), &keys(|_| true)), None);
     }
 
     #[test]
     fn any_common_partitioner_is_accepted() {
-        for by_the_rule in [true, false] {
+        for as_expected in [true, false] {
             let mut placement = Placement::new(1, 4, &[vec![0, 1]]);
             for source in [0, 1] {
-                let keys = keys(|partition| (partition == 1) == by_the_rule);
-                assert_eq!(placement.look(SourceIndex(source), &keys), None);
+                let keys = keys(|partition| (partition == 1) == as_expected);
+                assert_eq!(placement.check_partitioner(SourceIndex(source), &keys), None);
             }
         }
     }

@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, RefusedRecord, TopicPartition};
 
 /// The maximum number of remembered records. Further ones are rejected and remembered in a later attempt.
-const MOST: usize = 10_000;
+const MAX_RECORDS: usize = 10_000;
 /// The maximum number of consecutive attempts in which only new records are rejected. Beyond it, the output is assumed
 /// to differ on every attempt, so retrying would never end.
 const MAX_UNMATCHED: u32 = 5;
@@ -30,7 +30,7 @@ pub(super) struct Rejections {
 struct Known {
     records: FxHashMap<Key, Refused>,
     /// Whether a remembered record has recurred since the last rejection.
-    met: bool,
+    has_recurred: bool,
     unmatched: u32,
 }
 
@@ -42,7 +42,7 @@ struct Refused {
 /// The result of looking up a record.
 pub(super) enum Verdict {
     /// The record has not been rejected.
-    Fine,
+    NotRejected,
     /// The record was in a rejected batch and must be sent alone.
     Suspect,
     /// The record itself was rejected.
@@ -60,15 +60,15 @@ impl Rejections {
             return false;
         }
         let known = &mut *self.known.borrow_mut();
-        known.unmatched = if known.met || known.records.is_empty() {
+        known.unmatched = if known.has_recurred || known.records.is_empty() {
             0
         } else {
             known.unmatched + 1
         };
-        known.met = false;
+        known.has_recurred = false;
         for record in refused {
             let key = (record.partition.topic, record.print);
-            if known.records.len() < MOST || known.records.contains_key(&key) {
+            if known.records.len() < MAX_RECORDS || known.records.contains_key(&key) {
                 let (message, certain) = (record.message, record.certain);
                 known.records.insert(key, Refused { message, certain });
             }
@@ -79,9 +79,9 @@ impl Rejections {
     pub(super) fn look_up(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Verdict {
         let known = &mut *self.known.borrow_mut();
         let Some(refused) = known.records.get(&key(topic, record)) else {
-            return Verdict::Fine;
+            return Verdict::NotRejected;
         };
-        known.met = true;
+        known.has_recurred = true;
         if !refused.certain {
             return Verdict::Suspect;
         }
@@ -90,7 +90,7 @@ impl Rejections {
     }
 
     /// Clears a suspect record that the broker accepted when it was sent alone.
-    pub(super) fn acquit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) {
+    pub(super) fn clear_suspect(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) {
         self.known.borrow_mut().records.remove(&key(topic, record));
     }
 
@@ -125,12 +125,18 @@ mod tests {
         let rejections = Rejections::default();
         assert!(rejections.learn(vec![refused(b"large")]));
         let topic = "out".into();
-        assert!(matches!(rejections.look_up(&topic, &record(b"small")), Verdict::Fine));
+        assert!(matches!(
+            rejections.look_up(&topic, &record(b"small")),
+            Verdict::NotRejected
+        ));
         assert!(
             matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Refused(e) if e.message == "too large")
         );
         rejections.forget();
-        assert!(matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Fine));
+        assert!(matches!(
+            rejections.look_up(&topic, &record(b"large")),
+            Verdict::NotRejected
+        ));
     }
 
     #[test]
@@ -139,8 +145,11 @@ mod tests {
         assert!(rejections.learn(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
         let topic = "out".into();
         assert!(matches!(rejections.look_up(&topic, &record(b"a")), Verdict::Suspect));
-        rejections.acquit(&topic, &record(b"a"));
-        assert!(matches!(rejections.look_up(&topic, &record(b"a")), Verdict::Fine));
+        rejections.clear_suspect(&topic, &record(b"a"));
+        assert!(matches!(
+            rejections.look_up(&topic, &record(b"a")),
+            Verdict::NotRejected
+        ));
         assert!(rejections.learn(vec![refused(b"b")]));
         assert!(matches!(rejections.look_up(&topic, &record(b"b")), Verdict::Refused(_)));
     }

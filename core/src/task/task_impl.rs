@@ -82,7 +82,7 @@ pub struct Task {
     /// Whether the task has written clocks or checkpoints of the last commit that the next commit must flush.
     pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
-    pub(super) staged: Option<super::committing::Part>,
+    pub(super) staged: Option<super::committing::CommitSnapshot>,
     dropped_seen: DroppedRecords,
     pub(super) placement: Placement,
 }

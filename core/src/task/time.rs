@@ -43,7 +43,7 @@ pub fn next_due_time(metadata: &str) -> Option<i64> {
 }
 
 /// The end offsets that the source partitions had at a wall-clock time.
-struct Ends {
+struct EndOffsets {
     wall_ms: i64,
     offsets: Vec<i64>,
 }
@@ -56,7 +56,7 @@ pub struct TaskTime {
     sources: Vec<i64>,
     /// Indices of the inputs that other applications write.
     external: Vec<usize>,
-    ends: Option<Ends>,
+    ends: Option<EndOffsets>,
     /// When the end offsets may be looked up again.
     pub look_at: Duration,
     /// The pending output that was committed with the offsets of all inputs.
@@ -197,7 +197,7 @@ impl Task {
 
     /// Stores the high watermarks of the partitions from `ends_wanted`, which were looked up after `wall_ms`.
     pub fn found_ends(&mut self, wall_ms: i64, offsets: Vec<i64>) {
-        self.time.ends = Some(Ends { wall_ms, offsets });
+        self.time.ends = Some(EndOffsets { wall_ms, offsets });
     }
 
     /// Records that all records of an ordered source before the time `promise` have been processed.
@@ -209,7 +209,7 @@ impl Task {
 
     /// Emits due results while `has_time` returns true, and closes all windows of the first `finished` stages.
     pub fn advance_time(&mut self, wall_ms: i64, finished: u32, mut has_time: impl FnMut() -> bool) -> Result<()> {
-        self.pass_ends();
+        self.advance_idle_time();
         let latest = wall_ms.saturating_sub(self.time.delay_ms.unwrap_or(0));
         let times: Vec<i64> = self.time.sources.iter().map(|time| latest.min(*time)).collect();
         let worked = self.graph().advance_time(&times, finished, &mut has_time);
@@ -226,7 +226,7 @@ impl Task {
     }
 
     /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
-    fn pass_ends(&mut self) {
+    fn advance_idle_time(&mut self) {
         let Some(ends) = &self.time.ends else { return };
         let inputs = || self.time.external.iter().map(|n| &self.inputs[*n]);
         if inputs()

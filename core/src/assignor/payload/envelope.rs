@@ -21,7 +21,7 @@ type Result<T> = std::result::Result<T, PayloadError>;
 const VERSION: i16 = 3;
 
 /// A decoded subscription envelope.
-pub(super) struct Joining<'a> {
+pub(super) struct SubscriptionEnvelope<'a> {
     pub(super) topics: Vec<String>,
     pub(super) user_data: &'a [u8],
     pub(super) owned: Vec<TopicPartition>,
@@ -43,7 +43,7 @@ pub(super) fn write_subscription(subscription: &Subscription, user_data: Vec<u8>
         .with_user_data(Some(Bytes::from(user_data)))
         .with_owned_partitions(owned.collect())
         .with_generation_id(subscription.generation);
-    written(&envelope)
+    encode_envelope(&envelope)
 }
 
 pub(super) fn write_assignment(partitions: &[TopicPartition], user_data: Vec<u8>) -> Result<Vec<u8>> {
@@ -55,10 +55,10 @@ pub(super) fn write_assignment(partitions: &[TopicPartition], user_data: Vec<u8>
     let envelope = ConsumerProtocolAssignment::default()
         .with_assigned_partitions(assigned.collect())
         .with_user_data(Some(Bytes::from(user_data)));
-    written(&envelope)
+    encode_envelope(&envelope)
 }
 
-fn written(envelope: &impl Encodable) -> Result<Vec<u8>> {
+fn encode_envelope(envelope: &impl Encodable) -> Result<Vec<u8>> {
     let mut bytes = BytesMut::new();
     bytes.put_i16(VERSION);
     // Encoding fails only if a length overflows.
@@ -79,7 +79,7 @@ fn by_topic(partitions: &[TopicPartition]) -> Vec<(TopicName, Vec<i32>)> {
         .collect()
 }
 
-pub(super) fn read_subscription(bytes: &[u8]) -> Result<Joining<'_>> {
+pub(super) fn read_subscription(bytes: &[u8]) -> Result<SubscriptionEnvelope<'_>> {
     let mut reader = Reader::new(bytes);
     let version = read_version(&mut reader)?;
     let topics = reader.list(|r| r.short_text().map(str::to_owned))?;
@@ -90,7 +90,7 @@ pub(super) fn read_subscription(bytes: &[u8]) -> Result<Joining<'_>> {
         Vec::new()
     };
     let generation = if version >= 2 { reader.i32()? } else { -1 };
-    Ok(Joining {
+    Ok(SubscriptionEnvelope {
         topics,
         user_data,
         owned,

@@ -9,7 +9,7 @@ use super::{
 use crate::cluster::{QueryEndpoint, TaskId, TopicPartition};
 
 /// The prefix of Millstream's extension to the format.
-const STATUS: [u8; 4] = *b"mill";
+const STATUS_PREFIX: [u8; 4] = *b"mill";
 
 type Result<T> = std::result::Result<T, PayloadError>;
 
@@ -47,7 +47,7 @@ impl Instructions {
         writer.i32(self.error);
         writer.put(&self.join_again_ms.unwrap_or(NEVER).to_be_bytes());
         if let Some((code, text)) = &self.status {
-            writer.put(&STATUS);
+            writer.put(&STATUS_PREFIX);
             writer.put(&code.to_be_bytes());
             writer.long_text(text)?;
         }
@@ -103,7 +103,7 @@ fn read_task(reader: &mut Reader<'_>) -> Result<TaskId> {
 
 /// Fails if the payload has no status.
 fn read_status(reader: &mut Reader<'_>) -> Result<(i8, String)> {
-    if reader.slice(STATUS.len())? != STATUS {
+    if reader.slice(STATUS_PREFIX.len())? != STATUS_PREFIX {
         return Err(PayloadError::Short);
     }
     Ok((reader.i8()?, reader.long_text()?.to_owned()))

@@ -53,7 +53,7 @@ fn second_member_gets_its_half_after_revocation() {
     assert_eq!(active(&plan.instructions["001-0"]), [task(0, 0), task(0, 1)]);
     assert_eq!(active(&plan.instructions["002-0"]), []);
     assert_eq!(plan.instructions["001-0"].join_again_ms, Some(0));
-    world.follow(&plan);
+    world.apply_plan(&plan);
     let plan = world.plan();
     assert_eq!(active(&plan.instructions["001-0"]), [task(0, 0), task(0, 1)]);
     assert_eq!(active(&plan.instructions["002-0"]), [task(0, 2), task(0, 3)]);

@@ -87,8 +87,8 @@ fn apply(world: &mut World, change: Change) {
             let (id, before) = world.threads.iter().nth(thread.index(world.threads.len())).unwrap();
             let (id, before) = (id.clone(), before.clone());
             let plan = world.plan();
-            rules::always(world, &plan);
-            world.follow(&plan);
+            rules::check_plan(world, &plan);
+            world.apply_plan(&plan);
             world.threads.insert(id, before);
         }
         Change::Kill(_) | Change::Miss(_) => {}
@@ -157,7 +157,7 @@ proptest! {
                 world.catch_up();
                 let before = (world.places(), world.standbys());
                 let rounds = world.settle();
-                rules::settled(&world);
+                rules::check_settled(&world);
                 let moved = world.places().iter().filter(|(task, place)| before.0.get(task) != Some(place)).count();
                 let copied = world.standbys().difference(&before.1).copied().collect::<BTreeSet<_>>().len();
                 prop_assert!(rounds <= (moved + copied).div_ceil(world.settings.warmups) + 2, "{rounds} rounds for {moved} + {copied}");

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// Checks the invariants that every plan must satisfy.
-pub(super) fn always(world: &World, plan: &Plan) {
+pub(super) fn check_plan(world: &World, plan: &Plan) {
     assert!(plan.unreadable.is_empty());
     assert_eq!(
         plan.instructions.keys().collect::<Vec<_>>(),
@@ -89,7 +89,7 @@ pub(super) fn order_does_not_matter(world: &World) {
 }
 
 /// Checks that a settled group is balanced, has all its standby replicas, and stays unchanged in another rebalance.
-pub(super) fn settled(world: &World) {
+pub(super) fn check_settled(world: &World) {
     let even = |what: &str, counts: Vec<usize>| {
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
         assert!(most - least <= 1, "{what} of threads: {counts:?}");

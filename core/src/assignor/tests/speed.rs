@@ -21,7 +21,7 @@ fn assigns_a_thousand_tasks_to_fifty_members_quickly() {
         let start = cpu_time();
         let plan = plan(&joined, &world.tasks, &world.settings, NOW_MS);
         slowest = slowest.max(cpu_time() - start);
-        world.follow(&plan);
+        world.apply_plan(&plan);
         world.catch_up();
     };
     // All processes start together, one joins later, then a fifth of them fail.

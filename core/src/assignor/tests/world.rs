@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Applies the assignments. Returns whether a member rejoins immediately.
-    pub(super) fn follow(&mut self, plan: &Plan) -> bool {
+    pub(super) fn apply_plan(&mut self, plan: &Plan) -> bool {
         self.generation += 1;
         let mut again = false;
         for (id, assignment) in &plan.instructions {
@@ -193,8 +193,8 @@ impl World {
     pub(super) fn rebalance(&mut self) -> (usize, Plan) {
         for number in 1..10 {
             let plan = self.plan();
-            rules::always(self, &plan);
-            if !self.follow(&plan) {
+            rules::check_plan(self, &plan);
+            if !self.apply_plan(&plan) {
                 return (number, plan);
             }
         }

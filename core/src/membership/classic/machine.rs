@@ -94,7 +94,7 @@ pub struct ClassicMembership {
     /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
     /// Whether the group is waiting for a claimed task, so that the member must rejoin once it is revoked.
-    pub(super) hands_over: bool,
+    pub(super) handover_pending: bool,
     /// Whether to rejoin as soon as no action is pending.
     pub(super) rejoin_requested: bool,
     pub(super) join_again_ms: i64,
@@ -109,7 +109,7 @@ pub struct ClassicMembership {
     /// The last two times that the member was fenced.
     pub(super) fenced_ms: [i64; 2],
     /// The number of consecutive assignments that omitted this member.
-    pub(super) left_out: u32,
+    pub(super) omissions: u32,
     /// The last time that the coordinator is known to have renewed the session.
     pub(super) session_renewed_ms: i64,
     /// When the member was first rejected because the group has members of another protocol.
@@ -144,7 +144,7 @@ impl ClassicMembership {
             outdated_join_ms: None,
             overtaken: None,
             claimed: TaskLists::default(),
-            hands_over: false,
+            handover_pending: false,
             rejoin_requested: false,
             join_again_ms: i64::MAX,
             in_flight: None,
@@ -152,7 +152,7 @@ impl ClassicMembership {
             failures: 0,
             in_doubt_until_ms: i64::MIN,
             fenced_ms: [i64::MIN; 2],
-            left_out: 0,
+            omissions: 0,
             session_renewed_ms: i64::MIN,
             rejected_since_ms: None,
             leaving: false,
@@ -197,7 +197,7 @@ impl ClassicMembership {
         };
         match plan {
             // After a coordinator change a generation number can repeat, with additional members that may own tasks.
-            Ok(assignments) if !is_for(&assignments, &planning.group) => {}
+            Ok(assignments) if !covers_all_members(&assignments, &planning.group) => {}
             Ok(assignments) => {
                 self.assignments = assignments;
                 self.planning = None;
@@ -265,7 +265,7 @@ impl ClassicMembership {
         self.phase == Phase::Stable
             && self.pending == Pending::Nothing
             && self.owned == self.target
-            && !self.hands_over
+            && !self.handover_pending
             && !self.leaving
     }
 
@@ -297,7 +297,7 @@ impl ClassicMembership {
     }
 }
 
-fn is_for(assignments: &[(String, Vec<u8>)], group: &JoinedGroup) -> bool {
+fn covers_all_members(assignments: &[(String, Vec<u8>)], group: &JoinedGroup) -> bool {
     let named = |id: &String| assignments.iter().any(|(member_id, _)| member_id == id);
     assignments.len() == group.members.len() && group.members.iter().all(|member| named(&member.member_id))
 }

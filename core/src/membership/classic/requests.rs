@@ -82,7 +82,7 @@ impl ClassicMembership {
             Pending::Assign(lists) => tasks::plus(&self.owned, lists),
             _ => self.owned.clone(),
         };
-        self.hands_over = false;
+        self.handover_pending = false;
         self.rejoin_requested = false;
         self.join_again_ms = i64::MAX;
         ClassicAction::Join {
@@ -137,7 +137,7 @@ impl ClassicMembership {
         };
         if self.leaving {
             i64::MAX
-        } else if self.hands_over && is_revoked() {
+        } else if self.handover_pending && is_revoked() {
             // The join also claims the tasks that are being opened.
             i64::MIN
         } else if self.pending != Pending::Nothing {

@@ -12,7 +12,7 @@ use crate::{
 /// Being fenced three times within this many session timeouts means that another process shares the state directory.
 const FENCED_SESSIONS: i64 = 3;
 /// Extra time for slow members of another protocol to leave. Killed members expire after one session timeout.
-const OTHERS_LEAVE_MS: i64 = 15_000;
+const OTHER_PROTOCOL_GRACE_MS: i64 = 15_000;
 /// How long a failed leave is retried, since the tasks would otherwise idle until the session expires. Also how long a
 /// leaving member may delay a rebalance.
 const LEAVE_TIMEOUT_MS: i64 = 3_000;
@@ -81,15 +81,15 @@ impl ClassicMembership {
         self.rejected_since_ms = None;
         let Some(assigned) = assigned else {
             // Without an assignment the member keeps its tasks. Back off, because the leader may omit it repeatedly.
-            let wait_ms = match self.left_out {
+            let wait_ms = match self.omissions {
                 0 => 0,
                 times => Timing::default().retry_ms(times),
             };
-            self.left_out += 1;
+            self.omissions += 1;
             self.join_or_stay(now_ms, now_ms + wait_ms);
             return;
         };
-        self.left_out = 0;
+        self.omissions = 0;
         self.phase = Phase::Stable;
         self.next_ms = now_ms + self.config.beat_interval_ms;
         self.target = tasks::normalized(assigned.tasks);
@@ -97,7 +97,7 @@ impl ClassicMembership {
         self.join_again_ms = assigned.join_again_ms.unwrap_or(i64::MAX);
         // Compare with the claimed tasks, not the owned ones: the group does not know of revocations since the join.
         // Standbys need no handover.
-        self.hands_over = !tasks::minus(&self.claimed, &self.target).active.is_empty();
+        self.handover_pending = !tasks::minus(&self.claimed, &self.target).active.is_empty();
         if self.overtaken.is_some() {
             // The tasks have had another owner, whose work a commit would undo. The next `Assign` reopens those that
             // are still assigned.
@@ -181,7 +181,7 @@ impl ClassicMembership {
         self.retry(now_ms, request, &error);
         self.phase = Phase::Joining;
         let since_ms = *self.rejected_since_ms.get_or_insert(now_ms);
-        if now_ms >= since_ms + i64::from(self.config.session_timeout_ms) + OTHERS_LEAVE_MS {
+        if now_ms >= since_ms + i64::from(self.config.session_timeout_ms) + OTHER_PROTOCOL_GRACE_MS {
             error.class = ErrorClass::Fatal;
             error.message = format!(
                 "the group {} has members that are not of this kind (another version of the application, Kafka Streams in Java, a \

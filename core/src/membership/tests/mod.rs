@@ -334,7 +334,7 @@ fn a_group_that_vanished_is_joined_again_but_a_foreign_one_is_fatal() {
 }
 
 #[test]
-fn a_failed_join_is_repeated_with_growing_waits() {
+fn failed_join_is_retried_with_backoff() {
     let mut a = Script::new("a");
     a.step(None)
         .fail(ErrorClass::Retry, -185)
@@ -410,7 +410,7 @@ fn failed_leave_still_ends_the_membership() {
 }
 
 #[test]
-fn a_member_fenced_while_it_leaves_is_out() {
+fn member_fenced_while_leaving_loses_its_tasks_and_finishes() {
     let mut a = Script::settled(&[0]);
     a.wake().leave().fail(ErrorClass::Migrated, 110);
     let t = a.now_ms;

@@ -122,7 +122,7 @@ prop_compose! {
 }
 
 /// Returns what Kafka Streams commits after it has read these texts: the highest value of each name.
-fn taken_over(texts: &[String]) -> CommittedMetadata {
+fn merged_by_kafka_streams(texts: &[String]) -> CommittedMetadata {
     let mut union = BTreeMap::new();
     for (name, value) in texts.iter().flat_map(|text| CommittedMetadata::decode(text).processors) {
         let known = union.entry(name).or_insert(value);
@@ -176,11 +176,11 @@ proptest! {
     fn values_that_kafka_streams_has_mixed_are_ignored(lineages in vec(lineage(), 2..200)) {
         let encode = |lineage| OffsetMetadata { lineage: Some(lineage), ..OffsetMetadata::default() }.encode();
         let texts: Vec<String> = lineages.into_iter().map(encode).collect();
-        let mixed = taken_over(&texts).encode();
+        let mixed = merged_by_kafka_streams(&texts).encode();
         prop_assert!(mixed.len() <= TARGET_LENGTH);
         let found = OffsetMetadata::decode(&mixed).lineage;
         prop_assert!(found.is_none() || texts.iter().any(|text| OffsetMetadata::decode(text).lineage == found));
-        let later = CommittedMetadata { partition_time: 1, ..taken_over(&texts[..1]) };
+        let later = CommittedMetadata { partition_time: 1, ..merged_by_kafka_streams(&texts[..1]) };
         prop_assert_eq!(OffsetMetadata::from_envelope(later).lineage, None);
     }
 

@@ -31,15 +31,15 @@ impl HistoryPhase {
 }
 
 /// An index into the task's inputs, and the end offset of that partition when the task was opened.
-type Bounded = (usize, i64);
+type InputWithEnd = (usize, i64);
 
 /// The state of a warm start that has not finished.
 pub(super) struct WarmStart {
     cut_over: i64,
     /// The source partitions that have history.
-    live: Vec<Bounded>,
+    live: Vec<InputWithEnd>,
     /// The source partitions that still wait for their history, each with its history partition if there is one.
-    waiting: Vec<(Bounded, Option<Bounded>)>,
+    waiting: Vec<(InputWithEnd, Option<InputWithEnd>)>,
 }
 
 impl Task {
@@ -51,12 +51,12 @@ impl Task {
             return;
         };
         let bounded = |n: usize| Some((n, *ends.get(&self.inputs[n].partition)?));
-        let (live, histories): (Vec<Bounded>, Vec<Bounded>) = (0..self.inputs.len())
+        let (live, histories): (Vec<InputWithEnd>, Vec<InputWithEnd>) = (0..self.inputs.len())
             .filter_map(bounded)
             .partition(|(n, _)| plan.topics.contains(&self.inputs[*n].partition.topic));
         let mut waiting = Vec::new();
         for &(n, end) in &live {
-            let is_own = |(other, _): &Bounded| self.inputs[*other].source == self.inputs[n].source;
+            let is_own = |(other, _): &InputWithEnd| self.inputs[*other].source == self.inputs[n].source;
             let history = histories.iter().copied().find(is_own);
             let lane = order.lanes.iter_mut().find(|lane| lane.inputs.contains(&n));
             if let Some((lane, (history, _))) = lane.zip(history) {
@@ -96,7 +96,7 @@ impl Task {
             .then(|| order.collector.stamper.current.get().1);
         let mut stamps = order.lanes.iter().map(|lane| lane.promise).chain(held).chain(emitting);
         let has_passed = stamps.all(|stamp| stamp.time() >= warm_start.cut_over);
-        let is_past_overlap = |(n, end): &Bounded| self.inputs[*n].position >= Some(*end);
+        let is_past_overlap = |(n, end): &InputWithEnd| self.inputs[*n].position >= Some(*end);
         let phase = has_passed.then(|| match warm_start.live.iter().all(is_past_overlap) {
             true => HistoryPhase::Done,
             false => HistoryPhase::Overlap,

@@ -62,7 +62,7 @@ pub(in crate::task) struct Merge {
     idle_time: Milestone,
     pub(super) seen: i64,
     /// The number of records without a stamp since this counter was last reset.
-    pub(super) foreign: u64,
+    pub(super) unstamped_records: u64,
 }
 
 impl Merge {
@@ -86,7 +86,7 @@ impl Merge {
             logged_at: 0,
             idle_time: Milestone::default(),
             seen: -1,
-            foreign: 0,
+            unstamped_records: 0,
         };
         // The record that raised the stamps of this writer may be below the committed offset.
         let (stamp, id, _) = restored.released;
@@ -165,7 +165,7 @@ impl Merge {
         }
         self.current.read = record.offset + 1;
         let Some(stamped) = record.value.and_then(Stamped::read) else {
-            self.foreign += 1;
+            self.unstamped_records += 1;
             return self.add_overdue(Stamp::default(), &record);
         };
         let n = self.writer(stamped.writer);

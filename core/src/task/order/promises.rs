@@ -16,13 +16,13 @@ use crate::{
     task::{Task, failure::failure, input::Input, task_name},
 };
 
-const LATE: &str = "records were written after newer records of other partitions had been processed, and are processed out of \
+const LATE_WARNING: &str = "records were written after newer records of other partitions had been processed, and are processed out of \
     order, possibly after their windows have closed; write all input in timestamp order, load history before starting the application, or raise EventTime::max_delay \
     by delay_ms, which then is also the wait for an idle partition; if another partition had a timestamp from the future, set \
     Consumed::max_ahead instead";
-const IMPLAUSIBLE: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
+const IMPLAUSIBLE_WARNING: &str = "timestamps are more than a day ahead of the clock and are ignored for ordering; check that they are \
     in milliseconds, or reject them with Consumed::max_ahead";
-const FOREIGN: &str =
+const UNSTAMPED_WARNING: &str =
     "another producer wrote to an ordered repartition topic; its records are processed in arrival order";
 
 impl Task {
@@ -229,10 +229,20 @@ impl Input {
         match &mut self.order {
             InputOrder::Unordered => {}
             InputOrder::Source(source) => {
-                warn(&mut source.late.0, Some(source.late.1), Some(source.delay_ms), LATE);
-                warn(&mut source.implausible.0, Some(source.implausible.1), None, IMPLAUSIBLE);
+                warn(
+                    &mut source.late.0,
+                    Some(source.late.1),
+                    Some(source.delay_ms),
+                    LATE_WARNING,
+                );
+                warn(
+                    &mut source.implausible.0,
+                    Some(source.implausible.1),
+                    None,
+                    IMPLAUSIBLE_WARNING,
+                );
             }
-            InputOrder::Merge(merge) => warn(&mut merge.foreign, None, None, FOREIGN),
+            InputOrder::Merge(merge) => warn(&mut merge.unstamped_records, None, None, UNSTAMPED_WARNING),
         }
     }
 }

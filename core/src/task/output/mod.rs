@@ -27,7 +27,7 @@ use crate::{
 use super::rejections::{Rejections, Verdict};
 
 /// The maximum number of 1 ms waits for the response to a record that is sent alone.
-const LONGEST_WAIT_ALONE: u32 = 120_000;
+const MAX_ACK_WAITS: u32 = 120_000;
 
 /// Creates a producer for the thread, always with the same transactional ID.
 pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
@@ -37,7 +37,7 @@ pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
 pub(super) struct Resolved {
     generation: u32,
     /// The version of [`KnownCounts`] that `partitions` reflects.
-    edition: u32,
+    counts_version: u32,
     pub(super) handle: TopicHandle,
     pub(super) partitions: i32,
 }
@@ -144,31 +144,38 @@ impl Output {
 
     #[inline]
     pub(super) fn resolve(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
-        let current = (self.generation.get(), self.counts.edition());
+        let current = (self.generation.get(), self.counts.counts_version());
         match cache.get() {
-            Some(resolved) if (resolved.generation, resolved.edition) == current => Ok(resolved),
+            Some(resolved) if (resolved.generation, resolved.counts_version) == current => Ok(resolved),
             _ => self.resolve_again(cache, name),
         }
     }
 
     #[cold]
     fn resolve_again(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
-        let (generation, edition) = (self.generation.get(), self.counts.edition());
+        let (generation, counts_version) = (self.generation.get(), self.counts.counts_version());
         if let Some(resolved) = cache.get().filter(|r| r.generation == generation) {
-            return Ok(self.ask_again(cache, name, Resolved { edition, ..resolved }));
+            return Ok(self.refresh_partition_count(
+                cache,
+                name,
+                Resolved {
+                    counts_version,
+                    ..resolved
+                },
+            ));
         }
         let found = self.with(|p| {
             let handle = p.topic(name)?;
             Ok(Resolved {
                 generation,
-                edition,
+                counts_version,
                 handle,
                 partitions: p.partition_count(handle)?,
             })
         });
         // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
         // everything since the last commit.
-        let resolved = self.noting(found.map_err(|e| match e.class {
+        let resolved = self.track_error(found.map_err(|e| match e.class {
             ErrorClass::Retry | ErrorClass::Unknown => e.of_class(ErrorClass::AbortTransaction),
             _ => e,
         }))?;
@@ -180,7 +187,7 @@ impl Output {
 
     /// Refreshes the partition count after some topic has grown. On failure, the old count is kept until the next
     /// refresh.
-    fn ask_again(&self, cache: &Cell<Option<Resolved>>, name: &str, mut resolved: Resolved) -> Resolved {
+    fn refresh_partition_count(&self, cache: &Cell<Option<Resolved>>, name: &str, mut resolved: Resolved) -> Resolved {
         match self.with(|p| p.partition_count_now(resolved.handle)) {
             Ok(partitions) => resolved.partitions = partitions,
             Err(error) => tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later"),
@@ -241,13 +248,13 @@ impl Output {
     #[cold]
     fn send_after_rejection(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         match self.rejections.look_up(topic, record) {
-            Verdict::Fine => self.queue(record),
+            Verdict::NotRejected => self.queue(record),
             Verdict::Refused(error) => Err(error),
             Verdict::Suspect => {
                 self.drain()?;
                 self.queue(record)?;
                 self.drain()?;
-                self.rejections.acquit(topic, record);
+                self.rejections.clear_suspect(topic, record);
                 Ok(())
             }
         }
@@ -255,13 +262,13 @@ impl Output {
 
     /// Waits until all records are acknowledged.
     fn drain(&self) -> Result<()> {
-        for _ in 0..LONGEST_WAIT_ALONE {
-            if let Step::Done(()) = self.noting(self.with(|p| p.poll_flush()))? {
+        for _ in 0..MAX_ACK_WAITS {
+            if let Step::Done(()) = self.track_error(self.with(|p| p.poll_flush()))? {
                 return Ok(());
             }
             self.wait()?;
         }
-        self.noting(Err(stopped(
+        self.track_error(Err(abort_error(
             "no acknowledgement for a record that was sent individually",
         )))
     }
@@ -270,7 +277,7 @@ impl Output {
         if (self.wait_for_room.borrow_mut())() {
             return Ok(());
         }
-        self.noting(Err(stopped("the thread stops while it waits for the producer")))
+        self.track_error(Err(abort_error("the thread stops while it waits for the producer")))
     }
 
     #[inline(always)]
@@ -282,7 +289,7 @@ impl Output {
                     return Ok(());
                 }
                 Ok(Sent::Full) => self.wait_for_space()?,
-                Err(error) => return self.noting(Err(error)),
+                Err(error) => return self.track_error(Err(error)),
             }
         }
     }
@@ -290,17 +297,17 @@ impl Output {
     /// Waits for buffer space. It polls delivery reports first, because only that frees space.
     #[cold]
     fn wait_for_space(&self) -> Result<()> {
-        self.noting(self.with(|p| p.serve()))?;
+        self.track_error(self.with(|p| p.serve()))?;
         self.wait()
     }
 
     /// Records the first fatal producer error, which is the cause of any later failure.
-    fn noting<T>(&self, result: Result<T>) -> Result<T> {
-        result.map_err(|error| self.note(error))
+    fn track_error<T>(&self, result: Result<T>) -> Result<T> {
+        result.map_err(|error| self.record_error(error))
     }
 
     #[cold]
-    fn note(&self, mut error: ClusterError) -> ClusterError {
+    fn record_error(&self, mut error: ClusterError) -> ClusterError {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Refused) {
             return error;
         }
@@ -331,7 +338,7 @@ impl Output {
 
     #[cold]
     fn begin(&self) -> Result<()> {
-        self.noting(self.with(|p| p.begin_transaction()))?;
+        self.track_error(self.with(|p| p.begin_transaction()))?;
         self.in_transaction.set(true);
         Ok(())
     }
@@ -371,7 +378,9 @@ impl Output {
 
     /// Sends the released changelog records of the next rank, if all earlier records are acknowledged.
     pub fn send_released(&self) -> Result<()> {
-        if !self.released.borrow().is_empty() && matches!(self.noting(self.with(|p| p.poll_flush()))?, Step::Done(())) {
+        if !self.released.borrow().is_empty()
+            && matches!(self.track_error(self.with(|p| p.poll_flush()))?, Step::Done(()))
+        {
             super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))?;
         }
         Ok(())
@@ -379,7 +388,7 @@ impl Output {
 
     /// Polls delivery reports, and fails if a record could not be delivered.
     pub fn serve(&self) -> Result<()> {
-        match self.noting(self.with(|p| p.serve())) {
+        match self.track_error(self.with(|p| p.serve())) {
             Err(e) if e.class == ErrorClass::Retry => Ok(()),
             other => other,
         }
@@ -393,7 +402,7 @@ impl Output {
         if let Some(error) = self.error() {
             return Err(error);
         }
-        let step = self.noting(self.with(|p| p.poll_flush()))?;
+        let step = self.track_error(self.with(|p| p.poll_flush()))?;
         if matches!(step, Step::Done(())) && !self.exactly_once {
             if super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))? {
                 return self.poll_flush();
@@ -408,7 +417,7 @@ impl Output {
         if let Some(awaited) = self.overlap.take_outcome() {
             return awaited.map(Step::Done);
         }
-        let step = self.noting(self.with(|p| p.poll_commit(offsets, identity)))?;
+        let step = self.track_error(self.with(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
             self.rejections.forget();
             self.limits.borrow_mut().committed();
@@ -498,10 +507,10 @@ impl Output {
     }
 }
 
-fn stopped(why: &str) -> ClusterError {
+fn abort_error(why: &str) -> ClusterError {
     ClusterError::new(ErrorClass::AbortTransaction, 0, why.to_owned())
 }
 
 fn no_producer() -> ClusterError {
-    stopped("the producer could not be created")
+    abort_error("the producer could not be created")
 }

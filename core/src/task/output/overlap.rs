@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use super::{Output, stopped};
+use super::{Output, abort_error};
 use crate::{
     cluster::{ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
     mutants::{Mutant, is_injected},
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The maximum number of 1 ms waits for the commit when a record cannot be held.
-const LONGEST_WAIT: u32 = 10_000;
+const MAX_COMMIT_WAITS: u32 = 10_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
@@ -86,7 +86,9 @@ impl Output {
             Phase::Off | Phase::Released => Ok(()),
             Phase::Holding => self.release(),
             Phase::Lost if is_injected(Mutant::HeldOutputForgotten) => Ok(()),
-            Phase::Lost => Err(stopped("the producer was replaced while a transaction was committed")),
+            Phase::Lost => Err(abort_error(
+                "the producer was replaced while a transaction was committed",
+            )),
         }
     }
 
@@ -116,11 +118,15 @@ impl Output {
         if !self.overlap.is_holding() {
             return Ok(());
         }
-        let failed = || self.noting(Err(stopped("the commit of the previous transaction did not complete")));
+        let failed = || {
+            self.track_error(Err(abort_error(
+                "the commit of the previous transaction did not complete",
+            )))
+        };
         let Some((offsets, identity)) = self.overlap.commit.take() else {
             return failed();
         };
-        for _ in 0..LONGEST_WAIT {
+        for _ in 0..MAX_COMMIT_WAITS {
             match self.poll_commit(&offsets, &identity) {
                 Ok(Step::Pending) => self.wait()?,
                 Ok(Step::Done(())) => {
@@ -150,7 +156,7 @@ impl Output {
         records.clear();
         self.overlap.records.replace(records);
         // Processing has passed these records, so a handler can see a rejection only when their input is processed again.
-        self.noting(sent.map_err(|error| match error.class {
+        self.track_error(sent.map_err(|error| match error.class {
             ErrorClass::Refused | ErrorClass::Retry => error.of_class(ErrorClass::AbortTransaction),
             _ => error,
         }))

@@ -45,7 +45,7 @@ pub(super) struct Coordinator {
     stored: Group,
     /// The deadline of the current phase.
     until_ms: i64,
-    away_until_ms: i64,
+    loading_until_ms: i64,
     /// Changes when another broker becomes the coordinator.
     pub(super) broker: u32,
     ids: u32,
@@ -74,7 +74,7 @@ impl Coordinator {
             stored: group.clone(),
             group,
             until_ms: i64::MAX,
-            away_until_ms: 0,
+            loading_until_ms: 0,
             broker: 0,
             ids: 0,
             skips_assignment: true,
@@ -100,8 +100,8 @@ impl Coordinator {
     }
 
     /// Moves the group to another broker, which loads the persisted state after `for_ms`.
-    pub(super) fn move_away(&mut self, now_ms: i64, for_ms: i64) {
-        self.away_until_ms = now_ms + for_ms;
+    pub(super) fn fail_over(&mut self, now_ms: i64, for_ms: i64) {
+        self.loading_until_ms = now_ms + for_ms;
         self.broker += 1;
         for member in self.group.members.values() {
             let waiting = member.join.iter().chain(&member.sync);
@@ -110,7 +110,7 @@ impl Coordinator {
         self.group = self.stored.clone();
         for member in self.group.members.values_mut() {
             (member.join, member.sync, member.synced) = (None, None, true);
-            member.expires_ms = self.away_until_ms + member.session_ms;
+            member.expires_ms = self.loading_until_ms + member.session_ms;
         }
         self.until_ms = i64::MAX;
     }
@@ -140,7 +140,7 @@ impl Coordinator {
     }
 
     pub(super) fn handle(&mut self, now_ms: i64, token: Token, request: ClassicRequest) {
-        if now_ms < self.away_until_ms {
+        if now_ms < self.loading_until_ms {
             self.responses.push((token, Err(error_of(16))));
             return;
         }
@@ -206,12 +206,12 @@ impl Coordinator {
         member.session_ms = join.session_timeout_ms.into();
         member.rebalance_ms = join.rebalance_timeout_ms.into();
         member.expires_ms = now_ms + member.session_ms;
-        let at_rest = match self.group.state {
+        let skips_rebalance = match self.group.state {
             State::Stable => former.is_some() || (same && !leads),
             State::Completing => same,
             _ => false,
         };
-        if at_rest {
+        if skips_rebalance {
             if self.group.state == State::Stable {
                 self.stored = self.group.clone();
             }

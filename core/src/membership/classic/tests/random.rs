@@ -2,11 +2,11 @@
 use super::world::{Faults, REBALANCE_MS, SESSION_MS, World};
 
 /// Allows for a few rebalances, each of which ends within its timeout, and for a slow driver.
-const SETTLES_MS: i64 = 3 * (REBALANCE_MS as i64 + SESSION_MS as i64) + 20_000;
+const SETTLE_TIMEOUT_MS: i64 = 3 * (REBALANCE_MS as i64 + SESSION_MS as i64) + 20_000;
 
-const RESTS_MS: i64 = REBALANCE_MS as i64 + SESSION_MS as i64;
+const QUIET_PERIOD_MS: i64 = REBALANCE_MS as i64 + SESSION_MS as i64;
 
-fn disturb(world: &mut World, round: i32, stopped: &mut Vec<(i64, String)>) {
+fn inject_fault(world: &mut World, round: i32, stopped: &mut Vec<(i64, String)>) {
     let running = world.running();
     if running.len() < 2 {
         world.start(&format!("new-{round}"));
@@ -26,7 +26,7 @@ fn disturb(world: &mut World, round: i32, stopped: &mut Vec<(i64, String)>) {
         }
         4 => {
             let for_ms = world.random.below(3_000);
-            world.coordinator.move_away(world.now_ms, for_ms);
+            world.coordinator.fail_over(world.now_ms, for_ms);
         }
         5 => world.actors.get_mut(&victim).unwrap().machine.join_again(),
         _ => {
@@ -35,7 +35,7 @@ fn disturb(world: &mut World, round: i32, stopped: &mut Vec<(i64, String)>) {
     }
 }
 
-fn live(seed: u64) {
+fn run_seed(seed: u64) {
     let mut world = World::new(seed, 7);
     world.coordinator.skips_assignment = seed.is_multiple_of(2);
     world.faults = Faults {
@@ -51,7 +51,7 @@ fn live(seed: u64) {
     }
     let mut stopped = Vec::new();
     for round in 0..12 {
-        disturb(&mut world, round, &mut stopped);
+        inject_fault(&mut world, round, &mut stopped);
         let wait_ms = world.random.below([50, 1_000, 10_000][seed as usize % 3]);
         world.run(wait_ms);
         let now_ms = world.now_ms;
@@ -62,19 +62,19 @@ fn live(seed: u64) {
     world.faults = Faults::default();
     world.start("last");
     assert!(
-        world.run_until(SETTLES_MS, World::is_settled),
+        world.run_until(SETTLE_TIMEOUT_MS, World::is_settled),
         "does not settle: {}",
         world.show()
     );
     // By then every dead or frozen member has been detected.
-    world.run(RESTS_MS);
+    world.run(QUIET_PERIOD_MS);
     assert!(
-        world.run_until(SETTLES_MS, World::is_settled),
+        world.run_until(SETTLE_TIMEOUT_MS, World::is_settled),
         "does not settle again: {}",
         world.show()
     );
     let generation = world.coordinator.generation();
-    world.run(RESTS_MS);
+    world.run(QUIET_PERIOD_MS);
     assert!(
         world.is_settled() && world.coordinator.generation() == generation,
         "never rests: {}",
@@ -91,6 +91,6 @@ fn no_task_has_two_owners_and_each_has_one_in_the_end() {
     let seeds = std::env::var("CLASSIC_SEEDS").ok();
     let (from, to) = seeds.as_deref().and_then(|s| s.split_once("..")).unwrap_or(("0", "36"));
     for seed in from.parse().unwrap()..to.parse().unwrap() {
-        live(seed);
+        run_seed(seed);
     }
 }

@@ -18,12 +18,12 @@ fn group(ids: &[&str]) -> (World, Vec<usize>) {
     (world, numbers)
 }
 
-fn settles(world: &mut World, within_ms: i64) {
+fn assert_settles(world: &mut World, within_ms: i64) {
     assert!(world.run_until(within_ms, World::is_settled), "{}", world.show());
 }
 
 /// Runs until the coordinator enters this state.
-fn comes_to(world: &mut World, state: State) {
+fn run_until_state(world: &mut World, state: State) {
     let there = world.run_until(SOON_MS, |world| world.coordinator.state() == state);
     assert!(there, "not {state:?}: {}", world.show());
 }
@@ -47,7 +47,7 @@ fn tasks_of_a_killed_member_run_elsewhere_after_its_session() {
     let (mut world, members) = group(&["a", "b", "c"]);
     let generation = world.coordinator.generation();
     world.kill(members[0]);
-    settles(&mut world, i64::from(SESSION_MS) + SOON_MS);
+    assert_settles(&mut world, i64::from(SESSION_MS) + SOON_MS);
     assert_eq!(world.coordinator.generation(), generation + 1);
 }
 
@@ -57,10 +57,10 @@ fn group_survives_leader_failure_in_every_state() {
         let (mut world, members) = group(&["a", "b", "c"]);
         world.faults.plan_ms = 200;
         world.start("d");
-        comes_to(&mut world, State::Preparing);
-        comes_to(&mut world, dies_in);
+        run_until_state(&mut world, State::Preparing);
+        run_until_state(&mut world, dies_in);
         world.kill(members[0]);
-        settles(&mut world, i64::from(REBALANCE_MS + SESSION_MS) + SOON_MS);
+        assert_settles(&mut world, i64::from(REBALANCE_MS + SESSION_MS) + SOON_MS);
     }
 }
 
@@ -108,7 +108,7 @@ fn restart_during_revocation_completes_the_handover() {
     assert!(world.run_until(SOON_MS, |world| world.did(members[0], "REVOKE")));
     world.kill(members[0]);
     world.start("a");
-    settles(&mut world, 2 * SOON_MS);
+    assert_settles(&mut world, 2 * SOON_MS);
 }
 
 #[test]
@@ -133,10 +133,10 @@ fn the_coordinator_may_move_at_any_time() {
         let (mut world, members) = group(&["a", "b"]);
         world.faults.plan_ms = 200;
         world.start("c");
-        comes_to(&mut world, State::Preparing);
-        comes_to(&mut world, moves_in);
-        world.coordinator.move_away(world.now_ms, 1_000);
-        settles(&mut world, i64::from(SESSION_MS) + SOON_MS);
+        run_until_state(&mut world, State::Preparing);
+        run_until_state(&mut world, moves_in);
+        world.coordinator.fail_over(world.now_ms, 1_000);
+        assert_settles(&mut world, i64::from(SESSION_MS) + SOON_MS);
         for member in members {
             assert!(!world.did(member, "LOST"), "processing stalls: {}", world.show());
         }
@@ -149,7 +149,7 @@ fn a_leader_that_plans_for_longer_than_a_session_stays() {
     world.faults.plan_ms = 9_900;
     for id in ["b", "c", "d"] {
         world.start(id);
-        settles(&mut world, 60_000);
+        assert_settles(&mut world, 60_000);
     }
     assert!(world.actors[&members[0]].machine.is_leader(), "{}", world.show());
     assert!(!world.did(members[0], "LOST"), "{}", world.show());
@@ -164,6 +164,6 @@ fn revocation_may_outlast_the_rebalance_timeout() {
     world.run(1);
     world.faults.driver_ms = 0;
     world.start("c");
-    settles(&mut world, 4 * i64::from(REBALANCE_MS));
+    assert_settles(&mut world, 4 * i64::from(REBALANCE_MS));
     assert!(world.actors[&members[1]].end.is_some(), "{}", world.show());
 }

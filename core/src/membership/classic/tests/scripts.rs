@@ -116,7 +116,7 @@ fn fatal() -> ClusterError {
 }
 
 #[test]
-fn the_first_member_is_named_joins_leads_and_has_all_tasks() {
+fn first_member_becomes_leader_and_gets_all_tasks() {
     let mut a = Script::new();
     a.respond(Response::Named("a-1".into())).joined(1, "a-1");
     a.check(&["join new -1 []", "join a-1 -1 []", "PLAN 1 for 1"]);
@@ -293,7 +293,7 @@ fn failed_plan_is_retried_then_causes_a_rejoin() {
 
 /// A generation number can repeat after the coordinator has moved.
 #[test]
-fn a_plan_for_other_members_does_not_count() {
+fn plan_for_other_members_is_ignored() {
     let mut a = Script::new();
     a.joined(3, "a-1");
     a.log.clear();

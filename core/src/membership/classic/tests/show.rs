@@ -5,7 +5,7 @@ use crate::{
     membership::classic::ClassicAction,
 };
 
-fn who(identity: &ClassicIdentity) -> String {
+fn show_identity(identity: &ClassicIdentity) -> String {
     match identity.member_id.trim_start_matches('0') {
         "" => format!("new {}", identity.generation),
         id => format!("{} {}", id.replace("0000", ""), identity.generation),
@@ -24,11 +24,11 @@ fn list(lists: &TaskLists) -> String {
 
 pub(super) fn show(action: &ClassicAction) -> String {
     match action {
-        ClassicAction::Join { identity, owned } => format!("join {} {}", who(identity), list(owned)),
-        ClassicAction::Sync(sync) if sync.assignments.is_empty() => format!("sync {}", who(&sync.identity)),
-        ClassicAction::Sync(sync) => format!("sync {} with {}", who(&sync.identity), sync.assignments.len()),
-        ClassicAction::Beat(identity) => format!("beat {}", who(identity)),
-        ClassicAction::Leave(identity) => format!("leave {}", who(identity)),
+        ClassicAction::Join { identity, owned } => format!("join {} {}", show_identity(identity), list(owned)),
+        ClassicAction::Sync(sync) if sync.assignments.is_empty() => format!("sync {}", show_identity(&sync.identity)),
+        ClassicAction::Sync(sync) => format!("sync {} with {}", show_identity(&sync.identity), sync.assignments.len()),
+        ClassicAction::Beat(identity) => format!("beat {}", show_identity(identity)),
+        ClassicAction::Leave(identity) => format!("leave {}", show_identity(identity)),
         ClassicAction::Plan(group) => format!("PLAN {} for {}", group.generation, group.members.len()),
         ClassicAction::Revoke(lists) => format!("REVOKE {}", list(lists)),
         ClassicAction::Assign(lists) => format!("ASSIGN {}", list(lists)),

@@ -167,7 +167,7 @@ impl World {
                 && entry.key().0 <= self.now_ms
             {
                 let (number, event) = entry.remove();
-                self.happen(number, event);
+                self.handle_event(number, event);
             }
         }
     }
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, number: usize, event: Event) {
+    fn handle_event(&mut self, number: usize, event: Event) {
         if let Event::Request(token, request) = event {
             let coordinator = &mut self.coordinator;
             match self.actors.get_mut(&number) {
