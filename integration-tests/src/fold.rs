@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Values of each key in the order of its partition.
+/// The values of each key, in offset order.
 pub type PerKey = BTreeMap<String, Vec<i64>>;
 
 /// One difference between the fold and the committed output of a key.
@@ -70,7 +70,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// The running count of each key: 1, 2, 3 ... for as many records as the input holds.
+/// Returns the running counts of each key: 1, 2, 3 and so on, one for each input record.
 pub fn running_counts<'a>(input_keys: impl IntoIterator<Item = &'a str>) -> PerKey {
     let mut folds = PerKey::new();
     for key in input_keys {

@@ -73,7 +73,7 @@ impl Replay {
         // The time of the original processing is lost; the record's own timestamp is the closest to it.
         graph.replay_at(record.timestamp.max(0));
         let extract = |partition_time| match graph.extract_timestamp(SOURCE, &record, partition_time) {
-            // Processing stops at such a record, so an operator must have skipped its offset manually.
+            // Processing stops at such a record, so its offset must have been skipped manually.
             Err(error) if error.kind == ProcessErrorKind::InvalidTimestamp => Ok(-1),
             extracted => extracted,
         };

@@ -15,9 +15,9 @@ type Value = Vec<u8>;
 /// The expected output, and how to compare it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shape {
-    /// Each partition, element by element.
+    /// The records of each partition, compared in order.
     Partitions(BTreeMap<i32, Vec<(Key, Option<Value>)>>),
-    /// Each key's values, element by element.
+    /// The values of each key, compared in order.
     Keys(BTreeMap<Key, Vec<Value>>),
     /// Each key's values as a multiset.
     Sets(BTreeMap<Key, Vec<Value>>),
@@ -34,7 +34,7 @@ pub enum Shape {
     Contains {
         /// The values of each key.
         values: BTreeMap<Key, Vec<Value>>,
-        /// Whether they come in this order.
+        /// Whether the values must first occur in this order.
         ordered: bool,
     },
     /// At-least-once: a lower bound for the last count of each key.
@@ -67,7 +67,7 @@ pub struct Expected {
     pub stores: BTreeMap<&'static str, BTreeMap<Key, Value>>,
 }
 
-/// The fold of an application over its input.
+/// Computes the expected output and state of an application from its input.
 pub fn fold(application: Application, exactly_once: bool, inputs: &Inputs<'_>) -> Expected {
     let (shape, stores) = match application {
         Application::Relay => (relay(inputs, exactly_once), BTreeMap::new()),

@@ -12,7 +12,7 @@ pub use topologies::{SESSION_GAP_MS, TABLE_KEYS, rekeyed, topology, window_of};
 
 use serde::{Deserialize, Serialize};
 
-/// Topic every application writes.
+/// The output topic of every application.
 pub const OUTPUT: &str = "out";
 
 /// An application under test.
@@ -35,15 +35,15 @@ pub enum Application {
     SessionCount,
     /// Parses numbers from text. The handler skips records that cannot be deserialized.
     Numbers,
-    /// Records of `in` with the row of `table` for their key, if there is one.
+    /// Left-joins the records of `in` with the row of `table` for their key.
     StreamTableJoin,
     /// A join with a versioned table, which uses the row that was valid at the record's timestamp.
     VersionedJoin,
     /// A join with a global table. Every instance has all rows, but some may have newer versions than others.
     GlobalTableJoin,
-    /// Rows of `left` and `right` with the same key; both tables have deletions.
+    /// Joins the rows of `left` and `right` by key. Both tables have deletions.
     TableJoin,
-    /// Records of `left` and `right` with the same key and at most five seconds between them.
+    /// Joins records of `left` and `right` that have the same key and are at most five seconds apart.
     StreamJoin,
 }
 

@@ -1,4 +1,4 @@
-//! The topologies, written as any user would.
+//! The topologies of the test applications, built with the public DSL.
 
 use std::time::Duration;
 
@@ -120,7 +120,7 @@ fn named_session(session: &Windowed<String>, count: &Option<i64>) -> (String, i6
     (format!("{}@{start}-{end}", session.key), count.unwrap_or_default())
 }
 
-/// A number as text.
+/// A serde that writes a number as decimal text.
 pub(crate) struct Number;
 
 impl Serde<i64> for Number {

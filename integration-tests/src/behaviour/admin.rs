@@ -1,4 +1,4 @@
-//! Administration of topics and groups.
+//! Tests the administration of topics and groups.
 use std::{slice, sync::Arc};
 
 use millstream::cluster::{
@@ -12,7 +12,7 @@ use super::{
     member::{Member, reading, settle, tasks},
 };
 
-/// Brokers parse this: version 0 of the consumer protocol, no topics, no user data.
+/// A subscription that brokers can parse: version 0 of the consumer protocol, no topics, no user data.
 const SUBSCRIPTION: [u8; 10] = [0, 0, 0, 0, 0, 0, 255, 255, 255, 255];
 
 /// A topic is listed with its partitions until it is deleted.
@@ -69,7 +69,7 @@ pub fn a_producer_refreshes_a_partition_count(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// Operators see a member's tasks, and members see which endpoint hosts which partitions.
+/// The admin client lists a member's tasks, and members learn which endpoint hosts which partitions.
 pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("in"), 2)])?;
     let mut groups = cluster.group_admin("behaviour")?.ok_or("no group admin")?;
@@ -104,7 +104,7 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
     Ok(())
 }
 
-/// JoinGroup, SyncGroup, Heartbeat and LeaveGroup of the only member.
+/// The only member of a classic group completes `JoinGroup`, `SyncGroup`, `Heartbeat` and `LeaveGroup`.
 pub fn a_classic_member_gets_the_leaders_assignment(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let mut member = cluster.classic_member("behaviour", &names.group(), Arc::new(Wakes::default()))?;
     let mut call = |request: ClassicRequest| {

@@ -16,7 +16,7 @@ use millstream::{
     dsl::engine::RawHeaders,
 };
 
-/// Long enough for a loaded machine; a scenario that works never waits this long.
+/// The timeout of every wait. It is long enough for a loaded machine, and a passing scenario never reaches it.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 /// Counts wake-ups.
@@ -118,7 +118,7 @@ pub(super) fn producer(cluster: &dyn Cluster) -> Result<Box<dyn Producer>> {
     cluster.producer(&config, Arc::new(Wakes::default()))
 }
 
-/// A transactional producer that has been initialised.
+/// Creates and initialises a transactional producer.
 pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig {
         client_id: "behaviour".into(),
@@ -180,7 +180,7 @@ pub(super) fn consumer_waking(
     cluster.consumer(&config, waker)
 }
 
-/// A record as it was read, owned.
+/// An owned copy of a consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) offset: i64,

@@ -94,7 +94,7 @@ impl Member {
         self.beat_with(owned)
     }
 
-    /// A heartbeat that acknowledges nothing.
+    /// Sends a heartbeat that acknowledges nothing.
     pub(super) fn beat_silently(&mut self) -> Result<HeartbeatResponse> {
         self.beat_with(None)
     }
@@ -189,7 +189,7 @@ pub(super) fn settle(members: &mut [&mut Member], counts: &[usize]) -> Result<()
     Ok(())
 }
 
-/// One stateless subtopology that reads the topics.
+/// Returns a topology with one stateless sub-topology that reads the topics.
 pub(super) fn reading(topics: &[String]) -> TopologyDescription {
     let mut source_topics = topics.to_vec();
     source_topics.sort();
@@ -202,7 +202,7 @@ pub(super) fn reading(topics: &[String]) -> TopologyDescription {
     }
 }
 
-/// Tasks of subtopology 0.
+/// Returns the tasks of sub-topology 0 for these partitions.
 pub(super) fn tasks(partitions: impl IntoIterator<Item = i32>) -> Vec<TaskId> {
     let task = |partition| TaskId {
         subtopology: 0,

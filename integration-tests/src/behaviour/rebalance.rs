@@ -151,7 +151,7 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     };
     assert_eq!(believed(&mut member)?, (epoch, tasks(0..4)));
 
-    // Tasks to revoke.
+    // First, the member misses a revocation.
     let mut other = Member::new(cluster, names, "b", &topology)?;
     assert_eq!(other.described()?, None, "not a member yet");
     other.join()?;
@@ -167,7 +167,7 @@ pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, na
     );
     settle(&mut [&mut member, &mut other], &[2, 2])?;
 
-    // Tasks to acquire.
+    // Then it misses an assignment of more tasks.
     other.leave()?;
     late = late_beats(cluster, names, &topology, &member, 4, &mut || Ok(()))?;
     let response = member.beat_with(Some(member.owned.clone()))?;

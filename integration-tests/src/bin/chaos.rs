@@ -28,7 +28,7 @@ struct Mutation {
     /// The recovery bound, which can be short because the scenario is expected to fail.
     within: Duration,
     librdkafka: bool,
-    /// The number of runs of which one must detect the bug.
+    /// The maximum number of runs. At least one must detect the bug.
     attempts: u32,
 }
 
@@ -45,7 +45,7 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
     }
 }
 
-/// Ordered by scenario, so that each set of faults runs only once without a bug as a control.
+/// The mutations, ordered by scenario so that the control run (without a bug) of each set of faults is needed once.
 #[cfg(feature = "mutants")]
 const MUTATIONS: [Mutation; 15] = [
     mutation("OffsetTooHigh", "R01", 0, 3),

@@ -72,7 +72,8 @@ async fn main() -> Result<(), BoxError> {
     .await
 }
 
-/// Some timeouts are shorter than the commit interval, so retries also meet attempts that are in flight.
+/// Sends a request until it has an outcome. Some timeouts are shorter than the commit interval, so retries also arrive
+/// while an earlier attempt is in flight.
 async fn call(client: &Requester<i64, i64, String>, n: i64) -> Result<String, RequestError> {
     let mut timeout = millis(if n % 2 == 0 { 20 } else { 1_000 });
     loop {

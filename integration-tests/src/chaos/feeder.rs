@@ -17,13 +17,13 @@ pub(super) const KEYS: usize = 48;
 /// Records per round, each with a different key.
 const PER_TURN: usize = 16;
 const BETWEEN_TURNS: Duration = Duration::from_millis(40);
-/// Longer than any fault, because an expired record would leave a gap in its key's sequence.
+/// The delivery timeout. It outlasts any fault, because an expired record would leave a gap in its key's sequence.
 const DELIVERY_LIMIT_MS: &str = "600000";
 const FLUSH_LIMIT: Duration = Duration::from_secs(60);
 /// A transactional feeder aborts one round in this many.
 const ABORT_EVERY: u64 = 3;
 
-/// Name of a key.
+/// Returns the key with this index.
 pub(super) fn key(index: usize) -> String {
     format!("k{index:02}")
 }
@@ -155,7 +155,7 @@ fn feed(
     Ok(())
 }
 
-/// Aborted transactions carry values that would invalidate every count if they were read.
+/// Writes one transaction. Aborted transactions carry values that would invalidate every count if they were read.
 fn in_transaction(
     producer: &BaseProducer<Deliveries>,
     topic: &str,

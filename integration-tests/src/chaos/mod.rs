@@ -34,7 +34,7 @@ pub const RECOVERY_BOUND: Duration = Duration::from_secs(60);
 /// unless it is an `ApplicationFailure`.
 pub type Attempt<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// An error that ends a scenario because the application misbehaves, and not the harness.
+/// An error that ends a scenario and is caused by the application, not by the harness.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct ApplicationFailure(String);

@@ -68,7 +68,7 @@ impl Outcome {
         self.violations.push(sentence.into());
     }
 
-    /// Fails the scenario without blaming the application.
+    /// Fails the scenario with an error of the harness, which does not count as the detection of a bug.
     pub(super) fn harness_error(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
         self.harness_errors.push(sentence.clone());
@@ -85,7 +85,8 @@ impl Outcome {
         }
     }
 
-    /// Returns the first violation that a checker found or the application caused. Only such a one detects an injected bug.
+    /// Returns the first violation that is not a harness error. Only such a violation counts as detecting an injected
+    /// bug.
     pub fn detection(&self) -> Option<&String> {
         self.violations.iter().find(|v| !self.harness_errors.contains(v))
     }

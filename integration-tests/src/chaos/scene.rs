@@ -22,10 +22,10 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 /// The interval at which broker logs are checked while waiting for results.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Further restarts would not fix a broker whose coordinator keeps failing.
+/// The limit on restarts during one wait. More would not fix a broker whose coordinator keeps failing.
 const MAX_BROKER_RESTARTS: u32 = 3;
 const BROKER_RESTARTED: &str = "a broker that had given up a group it coordinates was restarted";
-/// The limit on injections that repeat a fault which has missed the path that it tests.
+/// The maximum number of extra injections for faults that have missed the code path that they test.
 const MAX_REPEATS: u64 = 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) const TRANSACTION_TIMEOUT_MS: u64 = 6_000;
@@ -38,11 +38,11 @@ const COUNT_ONLY: [&str; 4] = ["R05", "R06", "R35", "R38"];
 pub struct SceneOptions {
     /// The initial number of instances.
     pub instances: usize,
-    /// The input comes in transactions, of which some are aborted.
+    /// Whether the input is written in transactions, some of which are aborted.
     pub transactional_input: bool,
-    /// More arguments of the application.
+    /// Additional arguments for the application.
     pub arguments: Vec<String>,
-    /// Memory of persistent stores.
+    /// The memory budget of persistent stores.
     pub state_memory_bytes: usize,
 }
 
@@ -63,7 +63,7 @@ pub struct Scene {
     pub(super) id: String,
     options: SceneOptions,
     environment: Vec<(String, String)>,
-    /// Arguments that precede those of the options, which scenarios can change.
+    /// The fixed arguments. They precede `options.arguments`, which scenarios can change.
     arguments: Vec<String>,
     access: Access,
     app: PathBuf,
@@ -281,7 +281,7 @@ impl Scene {
             .ok_or_else(|| format!("the application has no topic of kind {role}").into())
     }
 
-    /// The transactional id of an instance's only thread.
+    /// Returns the transactional ID of an instance's only stream thread.
     pub(super) fn transactional_id(&self, index: usize) -> Attempt<String> {
         let file = self
             .state_dir(index)
@@ -401,7 +401,7 @@ impl Scene {
         Ok(())
     }
 
-    /// Records of each key fed so far.
+    /// Returns the number of records sent so far for each key.
     pub(super) fn sent(&self) -> Vec<u64> {
         self.feeder.as_ref().map(Feeder::sent).unwrap_or_default()
     }
@@ -415,7 +415,7 @@ impl Scene {
         Err(ApplicationFailure(format!("no results: {}", self.checker.seen().missing(&wanted))).into())
     }
 
-    /// Restarts and returns the instances that exited without being killed.
+    /// Removes the instances that exited without being killed, and returns their indices and errors.
     fn ended_by_themselves(&mut self) -> Vec<(usize, String)> {
         let mut ended = Vec::new();
         for (index, slot) in self.instances.iter_mut().enumerate() {

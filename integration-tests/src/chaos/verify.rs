@@ -14,7 +14,7 @@ use crate::kafka::{ObservedRecord, Observer};
 /// The expected end state.
 pub(super) struct Expectation<'a> {
     pub(super) application_id: &'a str,
-    /// Acknowledged records of each key.
+    /// The number of acknowledged records of each key.
     pub(super) sent: &'a [u64],
     /// The number of committed results of each key that the output checker saw during the run.
     pub(super) seen: &'a [u64],
@@ -22,7 +22,7 @@ pub(super) struct Expectation<'a> {
     pub(super) history: &'a Recorder,
 }
 
-/// Commits come ten times a second; markers are written a little later.
+/// The time allowed for the last commit and its markers. Commits happen ten times a second, and markers follow shortly.
 const AT_REST: Duration = Duration::from_secs(10);
 
 /// Returns the number of results compared, and adds violations to the outcome.
@@ -148,7 +148,7 @@ fn changelogs(observer: &Observer, id: &str, fold: &PerKey, outcome: &mut Outcom
 fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt {
     let id = expected.application_id;
     let mut topics = internal(observer, id, "-repartition")?;
-    // An ordered topic receives markers without input, so it is never at rest.
+    // An ordered topic receives markers even without input, so its end offset never stops moving.
     topics.retain(|topic| !topic.starts_with(&format!("{id}-ordered-")));
     topics.push(format!("{id}-in"));
     for topic in topics {

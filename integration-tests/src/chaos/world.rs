@@ -168,7 +168,7 @@ impl World {
         std::thread::sleep(Duration::from_millis(pause));
     }
 
-    /// The broker, counted from 0, that leads a partition.
+    /// Returns the zero-based index of the broker that leads a partition.
     pub(super) fn leader(&self, topic: &str, partition: i32) -> Attempt<usize> {
         let leader = within(LEADER_LIMIT, || {
             let leaders = self.observer.leaders(topic).unwrap_or_default();
@@ -178,12 +178,12 @@ impl World {
         leader.ok_or_else(|| format!("{topic}-{partition} has no leader").into())
     }
 
-    /// The broker that coordinates a group.
+    /// Returns the broker that coordinates a group.
     pub(super) fn group_coordinator(&self, group: &str) -> Attempt<usize> {
         self.leader("__consumer_offsets", coordinator_partition(group))
     }
 
-    /// The broker that coordinates the transactions of an id.
+    /// Returns the broker that coordinates a transactional ID.
     pub(super) fn transaction_coordinator(&self, id: &str) -> Attempt<usize> {
         self.leader("__transaction_state", coordinator_partition(id))
     }

@@ -101,7 +101,7 @@ fn sequence(place: &str, expected: &[Vec<u8>], found: &[Vec<u8>], report: &mut R
     }
 }
 
-/// Key and value, which may be missing.
+/// A key and an optional value.
 type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
 fn partitions(expected: &BTreeMap<i32, Vec<KeyValue>>, output: &[&Record], report: &mut Report) {
@@ -148,7 +148,7 @@ fn last(expected: &BTreeMap<Vec<u8>, Option<Vec<u8>>>, output: &[&Record], repor
     }
 }
 
-/// The elements of a key, and the versions of the row they may be joined with.
+/// The expected values of a key, and the versions of the table row that they may be joined with.
 type Versions = (Vec<Vec<u8>>, Vec<Vec<u8>>);
 
 fn versions(expected: &BTreeMap<Vec<u8>, Versions>, ordered: bool, found: &PerKey, report: &mut Report) {

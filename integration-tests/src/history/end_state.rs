@@ -157,8 +157,8 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
     is_fold(&complete, expected, history.about.application, report);
 }
 
-/// Under at-least-once, two instances may briefly own a task, and neither reads the other's changelog writes. A row may
-/// then be older than the changelog.
+/// Returns whether the last write of `key` came from another producer than the last record. Under at-least-once, two
+/// instances may briefly own a task without reading each other's writes, so a row may be older than the changelog.
 fn another_wrote_last(below: &[Change<'_>], key: &[u8]) -> bool {
     let owner = below.last().and_then(|last| last.writer);
     let last = below.iter().rev().find(|change| change.key.0 == key);
@@ -198,7 +198,7 @@ fn is_fold(
     }
 }
 
-/// Describes the first unexpected row, ignoring the keys that `any_will_do` accepts.
+/// Describes the first unexpected row, skipping the keys for which `any_will_do` returns true.
 fn difference(found: &Rows, expected: &Rows, any_will_do: impl Fn(&[u8]) -> bool) -> Option<String> {
     let show = |value: Option<&Vec<u8>>| value.map_or("nothing".to_owned(), |v| Bytes(v.clone()).text());
     let keys = expected.keys().chain(found.keys());

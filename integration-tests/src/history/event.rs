@@ -130,7 +130,7 @@ pub enum Event {
         offset: i64,
         /// Key.
         key: Bytes,
-        /// Value; `None` deletes.
+        /// The value, or `None` for a tombstone.
         value: Option<Bytes>,
         /// The writer's producer ID, if known.
         #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -18,7 +18,7 @@ pub enum Invariant {
     Offsets,
     /// No transaction stays open.
     NothingOpen,
-    /// Recovery within its bound.
+    /// Recovery stays within its bound.
     Recovery,
     /// Replaced producers commit nothing.
     Fencing,
@@ -110,7 +110,7 @@ impl Report {
         &self.compared
     }
 
-    /// Records of the output compared with the fold.
+    /// Returns the number of output records that were compared with the fold.
     pub fn compared_records(&self) -> u64 {
         self.outputs
     }

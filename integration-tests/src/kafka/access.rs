@@ -30,7 +30,9 @@ impl Access {
         }
     }
 
-    /// `files` holds the files that the properties refer to, and lives as long as any clone of the result.
+    /// Returns the settings for secured brokers. `files` holds the files that the properties refer to, and lives as
+    /// long
+    /// as any clone of the result.
     pub(super) fn secured(bootstrap: &str, properties: Vec<(String, String)>, files: Arc<TempDir>) -> Result<Self> {
         let lines = properties.iter().map(|(name, value)| format!("{name}={value}\n"));
         let settings = files.path().join(SETTINGS);
@@ -42,7 +44,7 @@ impl Access {
         })
     }
 
-    /// `host:port,...`
+    /// Returns the bootstrap servers, as `host:port,...`.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }

@@ -77,7 +77,7 @@ impl ContainerCluster {
         self.broker(index)?.stop().context(|| "stopping a container".to_owned())
     }
 
-    /// A zero stop timeout makes the container runtime send SIGKILL.
+    /// Kills a broker. A stop timeout of zero makes the container runtime send SIGKILL.
     pub(crate) fn kill_broker(&mut self, index: usize) -> Result<()> {
         self.broker(index)?
             .stop_with_timeout(Some(0))

@@ -1,7 +1,7 @@
 //! A real Kafka cluster for tests, with or without a container runtime.
 //!
 //! [`KafkaServer::start`] takes the first of these that applies:
-//! 1. `MILLSTREAM_TEST_BOOTSTRAP`: a cluster that is already running; it may be filled and emptied freely;
+//! 1. `MILLSTREAM_TEST_BOOTSTRAP`: a running cluster, in which tests may freely create and delete data;
 //! 2. containers (cargo feature `containers`); a container that does not start is an error;
 //! 3. JVM brokers on loopback, from the jars of Maven Central.
 //!

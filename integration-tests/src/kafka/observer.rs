@@ -20,13 +20,13 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// A record to produce.
 #[derive(Clone, Debug, Default)]
 pub struct NewRecord {
-    /// `None`: chosen by murmur2 of the key, as Java does.
+    /// The partition. If `None`, it is chosen by the murmur2 hash of the key, as in the Java client.
     pub partition: Option<i32>,
     /// Key.
     pub key: Option<Vec<u8>>,
     /// Value; `None` is a tombstone.
     pub value: Option<Vec<u8>>,
-    /// Milliseconds since the epoch; `None`: now.
+    /// The timestamp in milliseconds since the epoch, or `None` for the current time.
     pub timestamp_ms: Option<i64>,
     /// Headers in order.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
@@ -65,7 +65,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Connects lazily.
+    /// Creates a client, which connects on first use.
     pub fn new(bootstrap: &str) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -206,7 +206,7 @@ impl Observer {
         })
     }
 
-    /// Node id (from 1) of each partition's leader; -1 where there is none.
+    /// Returns the node ID (starting at 1) of each partition's leader, or -1 if it has none.
     pub fn leaders(&self, name: &str) -> Result<Vec<i32>> {
         let metadata = self.metadata(Some(name), || format!("asking for topic {name}"))?;
         let topics = metadata
@@ -216,8 +216,8 @@ impl Observer {
         Ok(topics.flat_map(|t| t.partitions().iter().map(|p| p.leader())).collect())
     }
 
-    /// Returns whether every partition, including those of Kafka's internal topics, has `replicas` in-sync replicas, or
-    /// all of them if it has fewer.
+    /// Returns whether at least `replicas` brokers are alive, and all replicas of every partition are in sync,
+    /// including those of Kafka's internal topics.
     pub fn all_in_sync(&self, replicas: usize) -> Result<bool> {
         let metadata = self.metadata(None, || "listing topics".to_owned())?;
         let mut partitions = metadata.topics().iter().flat_map(|t| t.partitions());
@@ -280,7 +280,7 @@ impl Observer {
         Ok(names)
     }
 
-    /// Number of partitions of a topic; 0 if there is no such topic.
+    /// Returns the number of partitions of a topic, or 0 if the topic does not exist.
     pub fn partitions(&self, name: &str) -> Result<i32> {
         Ok(i32::try_from(self.leaders(name)?.len()).unwrap_or(i32::MAX))
     }

@@ -151,7 +151,7 @@ impl Observer {
         Ok(consumer)
     }
 
-    /// First offset and high watermark of each partition.
+    /// Returns the log start offset and the high watermark of each partition.
     pub fn watermarks(&self, topic: &str) -> Result<Vec<(i64, i64)>> {
         let consumer = self.consumer(false, "observer")?;
         let each = 0..self.partitions(topic)?;
@@ -176,7 +176,7 @@ impl Observer {
         Ok(held.map(|(_, partition)| partition).collect())
     }
 
-    /// Committed offset and metadata of each partition for a group; `None` where there is none.
+    /// Returns a group's committed offset and metadata for each partition, or `None` where it has none.
     pub fn committed(&self, group: &str, topic: &str) -> Result<Vec<Option<(i64, String)>>> {
         let consumer = self.consumer(false, group)?;
         let mut list = TopicPartitionList::new();

@@ -35,7 +35,8 @@ pub enum Shown {
     OtherHost,
 }
 
-/// Files and ports for [`Self::secure`]; the files live as long as it does, or its [access](Self::access). Cheap to clone.
+/// The certificate files and ports for [`Self::secure`]. The files live as long as this value or its
+/// [access](Self::access). It is cheap to clone.
 #[derive(Clone)]
 pub struct Security(Arc<Inner>);
 
@@ -132,7 +133,7 @@ impl Security {
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// `host:port,...` of the listeners with TLS and SASL.
+    /// Returns the addresses of the listeners with TLS and SASL, as `host:port,...`.
     pub fn bootstrap(&self) -> &str {
         &self.0.bootstrap
     }
@@ -164,7 +165,7 @@ impl Security {
         .into()
     }
 
-    /// A PEM file with key and certificate.
+    /// Writes a PEM file with a key and a certificate of this kind, and returns its path.
     ///
     /// # Errors
     /// When it cannot be generated or written.
@@ -245,7 +246,7 @@ fn authority(name: &str) -> Result<CertifiedIssuer<'static, KeyPair>> {
     CertifiedIssuer::self_signed(wanted, key).map_err(unmade)
 }
 
-/// Key and certificate, as PEM.
+/// Generates a key and a certificate in PEM format.
 fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, shown: Shown) -> Result<String> {
     let host = if shown == Shown::OtherHost {
         "elsewhere.example"

@@ -7,7 +7,7 @@ use millstream_test_broker::{HarnessError, JvmCluster, Result, ServerConfig, Sig
 
 use super::{Access, Security, observer::Observer};
 
-/// Names a running cluster that tests may fill and empty.
+/// The environment variable that names a running cluster, in which tests may create and delete data.
 const BOOTSTRAP_VARIABLE: &str = "MILLSTREAM_TEST_BOOTSTRAP";
 const READY_LIMIT: Duration = Duration::from_secs(60);
 

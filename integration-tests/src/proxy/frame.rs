@@ -34,10 +34,10 @@ pub mod api {
     pub const STREAMS_GROUP_DESCRIBE: i16 = 89;
 }
 
-/// An upper bound for the frames in these tests.
+/// The maximum size of a frame in these tests.
 const LARGEST: usize = 128 << 20;
 
-/// Everything after the length.
+/// The bytes of a frame after its length prefix.
 pub(super) type Frame = Vec<u8>;
 
 /// Reads one frame. EOF is an error.
@@ -101,7 +101,7 @@ fn i16_at(frame: &[u8], at: usize) -> Option<i16> {
     Some(i16::from_be_bytes(frame.get(at..at + 2)?.try_into().ok()?))
 }
 
-/// The correlation id of a response is its first field, that of a request its third.
+/// Reads a correlation ID. It is the first field of a response and the third field of a request.
 pub(super) fn correlation_at(frame: &[u8], at: usize) -> Option<i32> {
     Some(i32::from_be_bytes(frame.get(at..at + 4)?.try_into().ok()?))
 }

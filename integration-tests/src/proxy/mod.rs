@@ -99,7 +99,7 @@ impl Proxy {
         })
     }
 
-    /// `host:port,...` for applications.
+    /// Returns the bootstrap servers for applications, as `host:port,...`.
     pub fn bootstrap(&self) -> String {
         let one = |r: &Route| format!("127.0.0.1:{}", r.listen);
         self.routes.iter().map(one).collect::<Vec<_>>().join(",")
@@ -127,7 +127,7 @@ impl Proxy {
         }
     }
 
-    /// Requests of an API seen so far.
+    /// Returns the number of requests of an API that the proxy has seen.
     pub fn seen(&self, api_key: i16) -> u64 {
         self.shared.spy(|spy| spy.seen(api_key))
     }

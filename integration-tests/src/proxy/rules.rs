@@ -103,7 +103,7 @@ impl Rule {
         self
     }
 
-    /// Spares the clients of the start-up checks, which read the manifest before anything else.
+    /// Excludes the clients of the start-up checks, which read the manifest before anything else.
     #[must_use]
     pub fn after_start_up(mut self) -> Self {
         self.spares_start_up = true;

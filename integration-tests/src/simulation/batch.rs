@@ -76,7 +76,7 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Tally) -> Result<Rep
 }
 
 impl Tally {
-    /// Events that must happen in a large batch, but did not.
+    /// Returns the events that must occur in a large batch, but did not.
     pub fn never_happened(&self) -> Vec<&'static str> {
         let happened = |what: &&&str| self.happened.get(**what).is_some_and(|n| *n > 0);
         let expected: &[&str] = if self.is_lifecycle() {
@@ -91,17 +91,17 @@ impl Tally {
         expected.iter().filter(|what| !happened(what)).copied().collect()
     }
 
-    /// Invariants for which nothing was compared.
+    /// Returns the invariants for which nothing was compared.
     pub fn never_checked(&self) -> Vec<Invariant> {
         if self.is_lifecycle() || self.is_operators() || self.is_combinations() {
-            // These have a model of their own, whose checks are counted as events.
+            // These suites have their own models, whose checks are counted as events.
             return Vec::new();
         }
         let checked = |i: &&Invariant| self.checked.get(*i).is_some_and(|n| *n > 0);
         Invariant::ALL.iter().filter(|i| !checked(i)).copied().collect()
     }
 
-    /// Median and longest recovery, in milliseconds of simulated time.
+    /// Returns the median and the longest recovery time, in milliseconds of simulated time.
     pub fn recovery_ms(&self) -> (u64, u64) {
         let mut sorted = self.recoveries_ms.clone();
         sorted.sort_unstable();
@@ -123,7 +123,7 @@ impl Tally {
         self.scenarios.contains_key(LIFECYCLE)
     }
 
-    /// Adds a simulation that checks its own results, and counts them as the event `checked`.
+    /// Adds a simulation that checks its own results. `checked` names the event that counts the compared results.
     fn add_checked(&mut self, seed: u64, name: &str, checked: &str, run: Result<Result<Run, Failure>, String>) -> bool {
         *self.scenarios.entry(name.to_owned()).or_default() += 1;
         match run.and_then(|run| run.map_err(|failure| failure.to_string())) {

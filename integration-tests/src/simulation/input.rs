@@ -10,7 +10,7 @@ const APART_MS: i64 = 700;
 /// Key, value, and time in milliseconds since the epoch.
 pub(super) type Fed = (String, Option<String>, i64);
 
-/// The records of a topic.
+/// Generates the records of a topic.
 pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<Fed> {
     (0..records)
         .map(|n| {
@@ -21,12 +21,13 @@ pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<Fed
         .collect()
 }
 
-/// Consecutive records have different keys, and so do simultaneous records of different topics.
+/// Hashes a record's number, so that consecutive records, and simultaneous ones of different topics, get different
+/// keys.
 fn scattered(n: u64, topic: &str) -> u64 {
     (n + topic.len() as u64).wrapping_mul(2_654_435_761) >> 7
 }
 
-/// Records out of order, by up to half a minute.
+/// Returns how far record `n` is out of order: up to half a minute, in milliseconds.
 fn late(application: Application, n: u64) -> i64 {
     match application {
         Application::WindowedCount | Application::SessionCount if n.is_multiple_of(5) => {

@@ -6,7 +6,7 @@ use millstream::testing::{Observation, Observed, SeenRecord};
 
 use crate::history::{About, Bytes, Event, History, Record, Writer};
 
-/// The history of a simulation.
+/// Returns the history of a simulation.
 pub fn history(about: &About, observed: &[Observed], happened: &BTreeMap<&'static str, u64>) -> History {
     let mut history = History::new(about.clone());
     for Observed { at_ms, what } in observed {

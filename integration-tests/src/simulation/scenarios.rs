@@ -56,7 +56,7 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(2);
 /// Seeds from this one on use classic groups. Their other settings repeat those of the seeds from 0 on.
 pub const CLASSIC_SEEDS: u64 = 1 << 40;
 
-/// The scenario of a seed.
+/// Returns the scenario of a seed.
 ///
 /// # Errors
 /// Fails if the topology is invalid.
@@ -159,7 +159,7 @@ fn changes(seed: u64) -> bool {
     matches!(seed % CLASSIC_SEEDS % 10, 5 | 7 | 9)
 }
 
-/// Streams groups take these settings from the cluster.
+/// Applies the settings of a classic group. Streams groups take these settings from the cluster.
 pub(super) fn in_group(config: StreamsConfig, protocol: GroupProtocol, standbys: usize) -> StreamsConfig {
     match protocol {
         GroupProtocol::Classic => config

@@ -164,7 +164,7 @@ impl Task {
         // Lanes take turns at going first, so that a backlog in one does not starve the others.
         order.lanes.rotate_left(1);
         'lanes: for lane in &order.lanes {
-            // Due work is exempt from `max`, which is zero for an interleaved task that has no record.
+            // Due work does not count towards `max`, because an interleaved task gets a batch only if it has a record.
             while done < max || lane.has_due_work {
                 let outlook = lane.outlook(&mut self.inputs, &self.graph, &self.name)?;
                 let limit = lane

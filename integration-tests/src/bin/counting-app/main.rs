@@ -173,7 +173,7 @@ fn handlers(args: &Args) -> Handlers {
     handlers
 }
 
-/// Read from the environment, so that it can differ for a single start of an instance.
+/// Returns the restore batch size. It comes from the environment, so that it can differ for one start of an instance.
 fn restore_batch() -> usize {
     let set = std::env::var("COUNTING_RESTORE_BATCH");
     set.ok().and_then(|n| n.parse().ok()).unwrap_or(1_000)

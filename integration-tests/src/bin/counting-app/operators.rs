@@ -5,7 +5,7 @@ use millstream::prelude::*;
 
 type Numbers = KStream<String, i64>;
 
-/// No record has this sequence number.
+/// A sequence number that no record has. An operator emits it when it finds its state wrong.
 const WRONG: i64 = -1;
 
 pub(crate) fn chain(values: &KStream<String, String>) -> KStream<String, String> {
@@ -26,7 +26,8 @@ fn checked(number: i64, expected: i64) -> i64 {
     if number == expected { number } else { WRONG }
 }
 
-/// Each record repeats its predecessor, which usually belongs to an earlier transaction.
+/// Sends each number together with its predecessor, which usually belongs to an earlier transaction. Deduplication must
+/// drop the repeat.
 fn deduplicate(numbers: &Numbers) -> Numbers {
     let repeated = numbers.flat_map_values(|number| [(number - 1).max(0), *number]);
     repeated.deduplicate_with(|key, number| format!("{key} {number}"), days(1), "once")

@@ -4,11 +4,11 @@ use std::{path::PathBuf, time::Duration};
 use millstream::prelude::*;
 use serde::{Deserialize, Serialize};
 
-/// Keyed by card.
+/// A card payment. The record key is the card.
 #[derive(Clone, Serialize, Deserialize)]
 struct Payment {
     id: i64,
-    /// Starts with the country, as in `DE/shop-3`.
+    /// The merchant's name, which starts with the country, as in `DE/shop-3`.
     merchant: String,
     cents: i64,
     declined: bool,
@@ -121,7 +121,7 @@ fn timeouts(payments: &Payments) -> Rows {
     summarize(&by_country.group_by_key(), TimeWindows::of(minutes(5)), "timeouts")
 }
 
-/// Sums, per merchant, the payments without a confirmation within two minutes. Confirmed ones count with no amount.
+/// Sums, per merchant, the payments without a confirmation within two minutes. Confirmed ones count with amount 0.
 fn unconfirmed(payments: &Payments, confirmations: &KStream<String, String>, grace: Duration) -> Rows {
     let outstanding = |payment: &Payment, confirmation: Option<&String>| Payment {
         cents: confirmation.map_or(payment.cents, |_| 0),

@@ -78,7 +78,7 @@ fn hard_kill(s: &mut Execution<'_>) -> Attempt {
         Ok(())
     })?;
     s.close(scene)?;
-    // The ratio of a few kills is a matter of chance.
+    // With only a few kills, the share that hits a transaction is a matter of chance.
     if s.count >= 20 && open * 10 < s.outcome.injected * 3 {
         let sentence = format!("only {open} kills hit an open transaction: the row proves little");
         s.outcome.harness_error(sentence);
@@ -163,8 +163,8 @@ fn complaints(log: &std::path::Path) -> usize {
         .count()
 }
 
-/// Longer than the pause before shutdown, so that only the final commit can cover the last records, and shorter than
-/// the transaction timeout.
+/// A commit interval that is longer than the delay before shutdown, so that only the final commit can cover the last
+/// records, and shorter than the transaction timeout.
 const SELDOM: &str = "4000";
 
 fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
@@ -274,7 +274,7 @@ fn storm(s: &mut Execution<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// Threads and open descriptors of a process.
+/// Returns the numbers of threads and open file descriptors of a process.
 fn resources(pid: u32) -> Attempt<(usize, usize)> {
     let count = |what: &str| -> Attempt<usize> { Ok(std::fs::read_dir(format!("/proc/{pid}/{what}"))?.count()) };
     Ok((count("task")?, count("fd")?))

@@ -104,7 +104,7 @@ fn group_coordinator_goes(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
-/// Cycles through the roles. The last turn picks an arbitrary broker, which also covers the controller.
+/// Freezes the broker of each role in turn. The last round picks an arbitrary broker, which also covers the controller.
 fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
     s.usual(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);

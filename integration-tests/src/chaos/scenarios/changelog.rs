@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Scenario] = &[Scenario {
 }];
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// The application rechecks a changelog that appears too short for 10 s.
+/// The time allowed for an instance to fail. It first rechecks a changelog that appears too short for 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// An active instance commits, and a throttled restoration advances, within this time.
 const STILL_AT_WORK: Duration = Duration::from_secs(5);
@@ -92,7 +92,7 @@ fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     restart(scene, 1)
 }
 
-/// Offset of the last record of each partition.
+/// Returns the offset of the last record of each partition.
 fn last_of_each(s: &Execution<'_>, topic: &str, view: View) -> Attempt<BTreeMap<i32, i64>> {
     let all = s.world.observer.read_all(topic, view)?;
     Ok(all.iter().map(|r| (r.partition, r.offset)).collect())

@@ -198,7 +198,8 @@ fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// Batches have at most ten records here, so the crash leaves most of the changelog unread.
+/// Crashes an instance after it has restored `batch` batches. They have at most ten records each, so most of the
+/// changelog stays unread.
 fn dies_restoring(s: &mut Execution<'_>, scene: &mut Scene, batch: u64) -> Attempt {
     s.outcome.variant("dies after a batch");
     // The remaining instance gets every task.
@@ -226,7 +227,7 @@ pub(super) fn task_dirs(scene: &Scene, index: usize) -> Attempt<Vec<PathBuf>> {
     Ok(dirs)
 }
 
-/// Files below a directory whose name contains the text.
+/// Returns the files under a directory whose names contain `text`.
 pub(super) fn files_of(dir: &Path, text: &str) -> Attempt<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(dir)? {

@@ -46,7 +46,7 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
     Ok(())
 }
 
-/// Returns whether the instance has terminated, which requires an error. Kills it if it is still running.
+/// Returns whether the instance has terminated, in which case it must have reported an error. Otherwise kills it.
 fn aftermath(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let mut process = scene.take(0)?;
     if !process.has_ended() {
@@ -70,7 +70,8 @@ fn fsync_fails(s: &mut Execution<'_>, scene: &mut Scene, early: bool) -> Attempt
     aftermath(s, scene)
 }
 
-/// The tracer detaches into the background, so the process ID is the application's.
+/// Returns a command that makes `fsync` fail from the `nth` call on. The tracer detaches into the background, so the
+/// process ID is the application's.
 fn strace(nth: u64, report: &Path) -> Vec<String> {
     let inject = format!("inject=fsync,fdatasync:error=EIO:when={nth}+");
     let report = report.display().to_string();

@@ -1,8 +1,8 @@
 //! Local state written by another version.
 //!
 //! The scenario simulates other versions by rewriting the metadata stored with the rows, one instance at a time. State
-//! in another format must be restored instead of read, and an unknown store kind is an error. `state/tests/formats.rs`
-//! tests that the current format stays readable byte for byte.
+//! in another format must be restored instead of read, and an unknown store kind is an error.
+//! `state/tests/on_disk/formats.rs` tests that the current format stays readable byte for byte.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Scenario] = &[Scenario {
     run: other_versions,
 }];
 
-/// The current format version, as in `state/src/layout.rs`.
+/// The current format version, as in `state/src/database/layout.rs`.
 const PRESENT: u32 = 1;
 const MARKS: &str = "millstream-marks";
 const LAYOUT: &[u8] = b"\0layout counts";

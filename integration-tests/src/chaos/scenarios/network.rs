@@ -71,7 +71,7 @@ pub(super) const ROWS: &[Scenario] = &[
 ];
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
-/// The client's commit timeout is 30 s.
+/// The time allowed for the client to abandon a commit. Its commit timeout is 30 s.
 const GIVEN_UP: Duration = Duration::from_secs(60);
 
 /// Longer than the transaction timeout.
@@ -172,7 +172,8 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// The commit has reached the coordinator, so its repartitioned records arrive and are counted while the instance still waits.
+/// Delays or drops a commit response. The commit has reached the coordinator, so its repartitioned records arrive and
+/// are counted while the instance still waits.
 fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,

@@ -107,7 +107,7 @@ fn purged(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-/// GROUP_, TOPIC_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
+/// The API, authorization error code and resource name of each ACL.
 const ACLS: [(i16, i16, &str); 3] = [
     (api::STREAMS_GROUP_HEARTBEAT, 30, "the group"),
     (api::PRODUCE, 29, "topics"),

@@ -195,7 +195,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
     s.close(scene)
 }
 
-/// Kafka encodes a missing timestamp as -1.
+/// Invalid timestamps. Kafka encodes a missing timestamp as -1.
 const TIMES: [i64; 3] = [-1, -2, i64::MIN / 4];
 
 /// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor rather than an

@@ -39,7 +39,8 @@ pub(super) struct Case<'a> {
 }
 
 impl Case<'_> {
-    /// Also returns the number of results that were compared. The error starts with the trace if one is kept.
+    /// Runs the case, and returns the run and the number of compared results. An error starts with the trace if one is
+    /// kept.
     pub(super) fn run(&self, adjust: Adjust<'_>, keeps_trace: bool) -> Result<(Run, u64), String> {
         let mut draw = Draw::new(self.seed ^ (self.arrival as u64 + 1) << 32);
         let origin = if self.plan.warm_start.is_some() {
@@ -69,10 +70,11 @@ impl Case<'_> {
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
         };
-        // A simulation does not wait for the wall clock. A long wait is expensive, so it is used only to confirm a failure:
-        // the second attempt repeats the first up to its end.
+        // A simulation ends without waiting for wall-clock work. A long final wait is expensive, so it is used only to
+        // confirm a failure, in a second attempt that is identical to the first up to that wait.
         let wait_ms = pick(&mut draw, &[0, 0, 0, 0, 0, 0, 0, 500]);
-        // A task ranks its lists again by the wall clock, and so it repeats those that were unconfirmed at a move.
+        // A task recomputes its top-N lists on a wall-clock schedule, which repeats those that were unconfirmed at a
+        // move.
         let may_rank_again = (self.plan.change.is_some() && self.plan.promise == Promise::Backfill)
             || (self.plan.grows_to.is_some() && !self.plan.exactly_once);
         let outcome = attempt(millis(if may_rank_again { 500 } else { wait_ms })).or_else(|(trace, violation)| {
@@ -135,7 +137,7 @@ impl Case<'_> {
         let plan = self.plan;
         let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
-        // The faults must outlast a load and its takeover.
+        // The faults must outlast the loading of the history and the switch to the live topic.
         let lasting_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };
         let (config, versions) = (in_group(self.config("app", draw), protocol, standbys), self.versions());
         let config = |version: &Plan| config.clone().processing_guarantee(guarantee(version));

@@ -14,11 +14,11 @@ const DISORDER: i64 = 70;
 
 #[derive(Clone, Debug)]
 pub(super) enum Edit {
-    /// A setting of a node, with input for which both values give the same results.
+    /// A changed setting of a node, with input for which the old and the new value give the same results.
     Setting(usize, Op),
     /// A setting that changes the results.
     Meaning(usize, Op),
-    /// Operators beside the path to the output.
+    /// Additional operators that are not on the path to the output.
     Branch(Vec<Node>),
     /// A stateless operator after each source, which changes all generated names.
     Stateless,
@@ -110,7 +110,8 @@ fn setting(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
     (!shifts_clocks || tolerates_transition(plan, n)).then_some(Edit::Setting(n, op))
 }
 
-/// Without ordering, a grace period must cover what upstream operators hold, in every version.
+/// Returns whether each grace period covers the time for which upstream operators hold results after the edit. Without
+/// ordering, that must be true in every version.
 fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
     plan.nodes.iter().zip(&edited.nodes).all(|(old, new)| {
         let is_in_order = new.inputs.iter().all(|n| edited.nodes[*n].defined == Defined::Sequence);
@@ -122,8 +123,9 @@ fn covers_holds(plan: &Plan, edited: &Plan) -> bool {
     })
 }
 
-/// Tasks adopt another hold at different event times, so a repartition topic can interleave their results differently.
-/// Start-up prevents that only if an operator with a clock follows.
+/// Returns whether results stay defined while the hold of node `n` changes. Tasks adopt the new hold at different event
+/// times, so a repartition topic can interleave their results differently. Start-up prevents that only if an operator
+/// with a clock follows.
 fn tolerates_transition(plan: &Plan, n: usize) -> bool {
     let (mut downstream, mut repartitioned) = (vec![n], Vec::new());
     for (index, node) in plan.nodes.iter().enumerate() {
@@ -139,7 +141,7 @@ fn tolerates_transition(plan: &Plan, n: usize) -> bool {
     plan.partitions == 1 || repartitioned.is_empty() || repartitioned.iter().any(|n| has_clock(plan.nodes[*n].op))
 }
 
-/// Such a change is accepted only while the store is empty.
+/// Changes the size or the emit strategy of a window. Such a change is accepted only while the store is empty.
 fn window(draw: &mut Draw, plan: &mut Plan) -> Option<Edit> {
     let changes_emit = draw.below(3) == 0;
     let (n, op) = any_node(draw, plan, |mut op| {
@@ -189,7 +191,7 @@ impl Change {
         Some(plan)
     }
 
-    /// Returns whether the manual defines the results wherever the deployments fall.
+    /// Returns whether the documentation defines the results, regardless of when the deployments happen.
     pub(super) fn is_defined(&self, plan: &Plan, results: &Results) -> bool {
         let Some(edited) = self.apply(plan) else { return false };
         let agrees = |other: Results| match self.edit {

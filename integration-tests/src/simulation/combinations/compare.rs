@@ -33,7 +33,7 @@ pub(super) fn compare(plan: &Plan, results: &Results, run: &Run, origin: i64) ->
             continue;
         }
         let [mut found, expected] = [found, expected].map(|records| sequences(records, defined, closing_key));
-        // The repeated input need not give the intermediate rows that a crashed run has emitted, nor their tombstones.
+        // Reprocessing need not reproduce the intermediate rows that a crashed run has emitted, nor their tombstones.
         let varies = plan.caches || plan.nodes.iter().any(|node| matches!(node.op, Op::ForeignKey { .. }));
         if plan.promise == Promise::Convergence && varies {
             found.retain(|key, _| expected.contains_key(key));
@@ -88,8 +88,8 @@ fn closing_key(plan: &Plan, node: usize, topic: &str) -> i64 {
     written_key(plan, node, topic, Key::plain(CLOSING_KEY))
 }
 
-/// Without ordering, one side of a join can run so far ahead that all closing records of the other side are late. Nothing then
-/// advances the time downstream, so an operator there keeps its results.
+/// Returns whether some results can never be emitted. Without ordering, one side of a join can run so far ahead that
+/// all closing records of the other side are late. Nothing then advances the time of the operators downstream.
 fn has_unclosed_results(plan: &Plan, run: &Run) -> bool {
     let is_closing = |record: &&SeenRecord| number(record.key.as_deref()) >= CLOSING_KEY;
     let starves = |n: usize| {

@@ -1,4 +1,4 @@
-//! Counts which operator has followed which.
+//! Counts which pairs of consecutive operators the random topologies have covered.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -3,21 +3,21 @@
 use super::plan::{CLOSING_KEY, Key};
 
 const PRIME: i64 = 1_000_003;
-/// Foreign keys are below this.
+/// The number of distinct foreign keys.
 const FOREIGN_KEYS: i64 = 4;
 /// The length of a list store.
 pub(super) const LIST_LENGTH: usize = 3;
-/// Stands for a tombstone in an output topic that takes every update.
+/// The value that represents a tombstone in an output topic that receives every update.
 pub(super) const DELETED: i64 = -1;
 
 /// How a node combines values. A missing value counts as zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Algebra {
-    /// Sensitive to order.
+    /// A hash that is sensitive to the order of the values.
     Mix,
-    /// For input whose order is not defined.
+    /// A sum, for input whose order is not defined.
     Sum,
-    /// Values are sets of input IDs. A repeated record can change them, so only keys decide where a record goes.
+    /// A union of sets of input IDs. A repeated record can change a set, so only keys decide where a record goes.
     Union,
 }
 
@@ -37,7 +37,8 @@ impl Algebra {
         }
     }
 
-    /// Makes a value depend on something that at-least-once processing does not preserve.
+    /// Mixes `detail` into a value. `Union` ignores it, because at-least-once processing does not preserve such
+    /// details.
     pub(super) fn tag(self, value: i64, detail: i64) -> i64 {
         match self {
             Self::Union => value,
@@ -47,7 +48,8 @@ impl Algebra {
 
     /// Tags a value with rolling features.
     pub(super) fn tag_features(self, value: i64, exact: [Option<i64>; 4], floats: [Option<f64>; 3]) -> i64 {
-        // The offset keeps simple fractions away from a step, where a rounding error would show.
+        // The offset keeps simple fractions away from integer boundaries, where a rounding error would change the
+        // result.
         let rounded = floats.map(|x| x.map(|x| (x * 16.0 + std::f64::consts::FRAC_1_PI) as i64));
         let features = exact.into_iter().chain(rounded);
         features.fold(value, |value, feature| self.tag(value, feature.unwrap_or(-1)))
@@ -104,9 +106,9 @@ pub(super) fn map_field(value: i64) -> i64 {
 pub(super) struct Timers {
     pub(super) delay: i64,
     pub(super) ttl: Option<i64>,
-    /// Records have output too, not only timers.
+    /// Whether records also produce output, not only timers.
     pub(super) echoes: bool,
-    /// Some timers are already due when they are set.
+    /// Whether some timers are already due when they are set.
     pub(super) sets_past: bool,
     /// The number of further timers that some records set.
     pub(super) burst: i64,
@@ -118,7 +120,7 @@ pub(super) enum Event {
     Timer(i64),
 }
 
-/// Names of timers and their delays; `None` cancels.
+/// Timer names and their delays. `None` cancels the timer.
 type TimerChanges = Vec<(i64, Option<i64>)>;
 
 impl Timers {

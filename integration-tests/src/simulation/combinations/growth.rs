@@ -1,4 +1,4 @@
-//! Moves a plan to more partitions while its input arrives. The model knows no move: it keeps the old count.
+//! Moves a plan to more partitions while its input arrives. The model ignores the move and keeps the old count.
 
 use super::super::scenarios::{Draw, pick};
 use super::compare::modelled;
@@ -30,7 +30,7 @@ pub(super) fn plan(draw: &mut Draw) -> (Plan, Results) {
     }
 }
 
-/// Whether the operator has a store in every topology.
+/// Returns whether the operator has a store in every topology.
 fn has_rows(op: Op) -> bool {
     use Op::*;
     match op {
@@ -52,7 +52,8 @@ impl Plan {
         plan
     }
 
-    /// Returns the plan that follows the remedy, if the violation is the rejection of a count that is not a multiple.
+    /// If the violation rejects a partition count for not being a multiple of the old one, returns a plan that doubles
+    /// the count instead.
     pub(super) fn with_multiple(&self, violation: &str) -> Option<Self> {
         let is_advised = self.grows_to? % self.partitions != 0 && violation.contains("choose a multiple");
         is_advised.then(|| Self {

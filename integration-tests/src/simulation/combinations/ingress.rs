@@ -1,6 +1,6 @@
 //! Feeds the streams of a plan through requests, an error handler, a versioned global table or sources.
 //!
-//! The input is distorted in a way that only these features undo, so the model's results stay the same.
+//! The input is distorted in a way that only these features reverse, so the model's results stay the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -83,7 +83,7 @@ fn version_times(plan: &Plan) -> Vec<i64> {
     times.filter(|_| plan.ingress.rules).collect()
 }
 
-/// Returns what is written for the record with this number.
+/// Returns the records to write for the input record with this number.
 fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
     let ingress = plan.ingress;
     let mask = version_times(plan).partition_point(|time| *time <= record.time) as i64;
@@ -99,7 +99,7 @@ fn distort(plan: &Plan, number: usize, record: &Input) -> Vec<Written> {
     [attempt()].into_iter().chain(unreadable).chain(retry).collect()
 }
 
-/// Adds the topics and the rules. An unreadable version follows each one, and must leave it in force.
+/// Adds the topics and the rules. Each rule version is followed by an unreadable one, which must not replace it.
 pub(super) fn prepare(mut simulator: Simulator, plan: &Plan, origin: i64) -> Simulator {
     if plan.ingress == Ingress::default() {
         return simulator;
@@ -134,7 +134,7 @@ pub(super) fn feed(
     simulator
 }
 
-/// Each attempt must have a reply, and each unreadable record a dead letter. Only at-least-once may repeat them.
+/// Checks that each attempt has a reply, and each unreadable record a dead letter. Only at-least-once may repeat them.
 pub(super) fn check(plan: &Plan, run: &Run) -> Result<(), String> {
     let mut surplus: BTreeMap<(&str, Vec<u8>), i64> = BTreeMap::new();
     for (number, (.., record)) in super::model::stamped(plan).iter().enumerate() {

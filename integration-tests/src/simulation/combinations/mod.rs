@@ -1,4 +1,4 @@
-//! Random combinations of all operators, under faults, against one model of the whole topology.
+//! Runs random combinations of all operators under faults, and compares them with a model of the whole topology.
 
 mod build;
 mod case;
@@ -40,7 +40,8 @@ const CHANGE_SEEDS: Range<u64> = FIRST_SEED + 5 * SEEDS_PER_MODE / 2..FIRST_SEED
 /// The upper half of the at-least-once seeds.
 const MOVE_SEEDS: Range<u64> = FIRST_SEED + 3 * SEEDS_PER_MODE / 2..FIRST_SEED + 2 * SEEDS_PER_MODE;
 
-/// Only events that every mode has: without fencing, no session may expire while its instance runs.
+/// The events that a large batch must contain. They must occur in every mode, which excludes session expiry: without
+/// fencing, no session may expire while its instance runs.
 pub(super) const MUST_HAPPEN: [&str; 2] = ["record restored", "all instances killed"];
 
 /// What is simulated and checked. Each mode has its own range of seeds.
@@ -56,7 +57,8 @@ pub enum Mode {
     Backfill,
     /// A warm start at a random time: the results are those of one uninterrupted run.
     History,
-    /// Strict order without caches: a replay has the rows of the live run in each partition, with any threads and rounds.
+    /// Strict order without caches: a replay writes the same rows to each partition as the live run, with any number of
+    /// threads and any round size.
     Replay,
     /// A random change is deployed: it is rejected before any write, or the results are the model's.
     Changes,
@@ -65,7 +67,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// In the order of their seeds.
+    /// All modes.
     pub const ALL: [Self; 8] = [
         Self::Ordered,
         Self::AtLeastOnce,
@@ -97,7 +99,7 @@ impl Mode {
             .filter(|mode| *mode != Self::Replay)
     }
 
-    /// Returns the start of its range of seeds.
+    /// Returns the first seed of the mode.
     pub fn first_seed(self) -> u64 {
         match self {
             Self::Replay => REPLAY_SEEDS.start,
@@ -108,7 +110,7 @@ impl Mode {
         }
     }
 
-    /// Returns the injected bugs that its seeds must detect.
+    /// Returns the injected bugs that the mode's seeds must detect.
     fn mutants(self) -> &'static [&'static str] {
         match self {
             Self::Ordered => &[
@@ -128,13 +130,14 @@ impl Mode {
         }
     }
 
-    /// Prints a line for each of its injected bugs. Returns whether all were detected within the seeds, counted from 0.
+    /// Prints a line for each injected bug of the mode. Returns whether all were detected within `seeds`, which are
+    /// relative to the mode's first seed.
     pub fn detects_all(self, seeds: &Range<u64>) -> bool {
         let run = |n| Combination::of(self.first_seed() + n)?.run(false).err();
         mutation::detects_all(self.mutants(), seeds, &run)
     }
 
-    /// Returns its name in reports.
+    /// Returns the mode's name in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ordered => "ordered combinations",
@@ -185,12 +188,12 @@ impl Combination {
         Some(Self { seed, plan, results })
     }
 
-    /// Returns the pairs of operators in its topology.
+    /// Returns the pairs of consecutive operators in the topology.
     pub fn pairs(&self) -> Pairs {
         Pairs::of(&self.plan)
     }
 
-    /// Runs it live and as a backlog. Returns each run with the number of results that were compared.
+    /// Runs the topology with live input and with a backlog. Returns each run with the number of compared results.
     ///
     /// # Errors
     /// The violation, after the trace if one is kept.

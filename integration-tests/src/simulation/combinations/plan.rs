@@ -4,10 +4,11 @@ use std::fmt;
 
 use super::functions::{Algebra, Timers};
 
-/// Where only records advance time, the input ends with records of this and higher keys. Their results are not compared.
+/// The lowest key of a closing record. If only records advance time, the input ends with such records to close all
+/// windows. Their results are not compared.
 pub(super) const CLOSING_KEY: i64 = 99;
 
-/// The settings of the application, and thereby what is promised about its results.
+/// The application's settings, and the guarantee that they give about its results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Promise {
     /// Strict order and exactly-once: each key gets the model's sequence.
@@ -39,7 +40,7 @@ pub(super) enum Shape {
     Windowed,
 }
 
-/// Sorts like the serialized key. A key without a window has zeros.
+/// A key with its window. It sorts like the serialized key. Without a window, `start` and `end` are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     pub(super) id: i64,
@@ -116,20 +117,20 @@ pub(super) enum Op {
     Filter { modulus: i64 },
     FlatMap,
     SelectKey { keys: i64 },
-    /// If it is not explicit, the DSL must insert it for the next operator.
+    /// A repartition topic. If it is not `explicit`, the DSL must insert it for the next operator.
     Repartition { explicit: bool },
     Merge,
     Timers(Timers),
     Async { calls: Calls, capacity: usize },
-    /// If it `filters`, some records have no result.
+    /// Rolling features. If `filters` is set, some records have no result.
     Rolling { horizon: i64, grace: i64, filters: bool },
     Deduplicate { within: i64 },
     Collections { ttl: i64, fixed_key: bool },
     ToTable { ttl: Option<i64> },
     Versioned,
-    /// A cogroup if it has two inputs.
+    /// An aggregation, or a cogroup if it has two inputs.
     Aggregate { ttl: Option<i64> },
-    /// A cogroup if it has two inputs.
+    /// A windowed aggregation, or a windowed cogroup if it has two inputs.
     Window(Window),
     Join(Join),
     Lookup { left: bool, grace: Option<i64> },
@@ -172,7 +173,7 @@ impl Op {
         )
     }
 
-    /// Returns whether its output comes from another task than its input.
+    /// Returns whether the operator's output is produced by a different task than its input.
     pub(super) fn repartitions(self) -> bool {
         matches!(
             self,
@@ -193,7 +194,7 @@ pub(super) struct Node {
     pub(super) algebra: Algebra,
     /// The largest sum of spans on a path to the node.
     pub(super) hold: i64,
-    /// The DSL assumes that the key has changed.
+    /// Whether the DSL assumes that the key has changed.
     pub(super) rekeyed: bool,
 }
 
@@ -212,7 +213,7 @@ pub(super) struct Input {
     pub(super) time: i64,
 }
 
-/// The last node writes the output topic.
+/// A topology, its settings and its input. The last node writes the output topic.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) promise: Promise,
@@ -223,7 +224,7 @@ pub(super) struct Plan {
     /// If the last node is a table, no operator follows its `to_stream`.
     pub(super) table_to_topic: bool,
     pub(super) partitions: i32,
-    /// Of the output topics. With as many as there are tasks, each has one writer, and so a defined order.
+    /// The partition count of the output topics. With one partition per task, each has one writer and a defined order.
     pub(super) output_partitions: i32,
     pub(super) nodes: Vec<Node>,
     /// The number of nodes in the version that runs first, if there is a deployment. That version has no output.
@@ -237,7 +238,7 @@ pub(super) struct Plan {
     pub(super) shifts_names: bool,
     pub(super) warm_start: Option<super::warm_start::WarmStart>,
     pub(super) ingress: super::ingress::Ingress,
-    /// In offset order.
+    /// The input records, in offset order.
     pub(super) input: Vec<Input>,
 }
 

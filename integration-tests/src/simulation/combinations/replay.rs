@@ -13,7 +13,8 @@ use super::plan::{Defined, Op, Plan, source_topic};
 /// The partition, and the key, the value and the time, of each row of a topic.
 type Rows = Vec<(i32, (i64, i64, i64))>;
 
-/// `runs` have processed the input live and as a backlog. Returns the number of rows that were compared with each.
+/// Compares replays with `runs`, which have processed the input live and as a backlog. Returns the number of rows that
+/// were compared with each run.
 pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2], String> {
     let mut draw = Draw::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let (threads, round_rows) = (pick(&mut draw, &[2, 3, 4]), pick(&mut draw, &[1, 2, 7, 30]));
@@ -32,7 +33,7 @@ pub(super) fn compare(plan: &Plan, runs: [&Run; 2], seed: u64) -> Result<[u64; 2
                 let (key, value) = (number(r.key.as_deref()), number(r.value.as_deref()));
                 (r.partition, (key, value, r.timestamp - origin))
             });
-            // Live, the intermediate results of a foreign-key join depend on how soon its responses return.
+            // In a live run, the intermediate results of a foreign-key join depend on how soon its responses return.
             let outcome = match plan.nodes[node].defined {
                 Defined::Sequence => same_rows(&whole, &live.collect()),
                 _ => same_table(&whole, &live.collect()),

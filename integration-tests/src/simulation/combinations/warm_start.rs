@@ -1,4 +1,4 @@
-//! Gives a plan a warm start at a random time. The model knows no history: it runs all input without interruption.
+//! Gives a plan a warm start at a random time. The model ignores that, and runs all input without interruption.
 
 use millstream::prelude::*;
 
@@ -12,7 +12,7 @@ pub(super) struct WarmStart {
     cut_over: i64,
     /// The sources that have history.
     sources: Vec<usize>,
-    /// Whether the output topic opts in. Those for late records never do.
+    /// Whether the output topic also receives the results of the history. Topics for late records never do.
     writes_history: bool,
 }
 
@@ -58,7 +58,8 @@ impl WarmStart {
 }
 
 impl Plan {
-    /// Whether the output topic, or one for late records, gets what is emitted at this time on the clock.
+    /// Returns whether output that is emitted at time `clock` is written to the output topic or, if `is_output` is
+    /// false, to a topic for late records.
     pub(super) fn writes(&self, clock: i64, is_output: bool) -> bool {
         (self.warm_start.as_ref()).is_none_or(|start| clock >= start.cut_over || (is_output && start.writes_history))
     }

@@ -45,13 +45,13 @@ const SCAN_CHECKED: &str = "scan compared with the results";
 const QUERY_REJECTED: &str = "query returned an error";
 
 const APPLICATION: &str = "app";
-/// Each has a sub-topology and a store of its name.
+/// The source topics. Each has its own sub-topology, and a store with the same name.
 const SOURCES: [&str; 2] = ["orders", "visits"];
 const OUTPUT: &str = "out";
 
 type Check<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// What a seed has drawn.
+/// The random settings of a seed.
 #[derive(Clone, Copy, Debug)]
 struct Setup {
     instances: usize,
@@ -81,7 +81,7 @@ pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
         .rebalance_timeout(REBALANCE_TIMEOUT)
         .stream_threads(threads)
         .record_cache_bytes(0);
-    // The same task ID means another topic to each version.
+    // The same task ID refers to a different topic in each version.
     let [first, second] = SOURCES;
     let versions = [topology([first, second])?, topology([second, first])?];
     let simulator = Simulator::new(in_group(config, protocol, standbys), versions[0].clone())

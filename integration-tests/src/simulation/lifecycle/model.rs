@@ -12,7 +12,7 @@ use millstream::cluster::{
 
 use super::{Check, OUTPUT, SOURCES};
 
-/// Keys in each source topic.
+/// The number of keys in each source topic.
 pub(super) const KEYS: u64 = 8;
 
 /// The record IDs in the row of each key, in the order of processing.
@@ -63,7 +63,8 @@ impl Model {
         })
     }
 
-    /// Not murmur2: the producer is another client with its own partitioner.
+    /// Returns the partition of a key. It is not murmur2, because this producer is another client with its own
+    /// partitioner.
     pub(super) fn partition_of(&self, number: u64) -> i32 {
         number as i32 % self.partitions
     }

@@ -22,12 +22,13 @@ const MAX_TICKS: u64 = 1_000;
 /// An instance that has not closed after this many ticks is killed.
 const GRACE_TICKS: u64 = 40;
 
+/// The person who operates the application, not an operator of the topology.
 pub(super) struct Operator<'s, 'a> {
     stage: &'s mut Stage<'a>,
     cluster: MemoryCluster,
     groups: Box<dyn GroupAdmin>,
     setup: Setup,
-    /// The first is the one that instances are started with.
+    /// The two versions of the topology. Instances are started with the first.
     versions: [Topology; 2],
     draw: Draw,
     model: Model,
@@ -98,7 +99,8 @@ impl<'s, 'a> Operator<'s, 'a> {
         })
     }
 
-    /// Afterwards the log may grow past the old position before any instance fetches.
+    /// Causes an event while the instances run or are stopped. If they are stopped, the log may grow past the old
+    /// position before any of them fetches.
     fn running_or_stopped(&mut self, event: impl FnOnce(&mut Self) -> Check) -> Check {
         let stopped = self.draw.below(3) == 0;
         if stopped {
@@ -113,7 +115,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         Ok(())
     }
 
-    /// Brokers expire offsets only while the group is empty.
+    /// Expires some committed offsets. Brokers do that only while the group is empty.
     fn expire(&mut self) -> Check {
         self.stop_all()?;
         let mut partitions = self.model.partitions();
@@ -124,7 +126,8 @@ impl<'s, 'a> Operator<'s, 'a> {
         Ok(())
     }
 
-    /// As `millstream reset` does it. The last instance keeps its directory and returns when the new changelogs have grown.
+    /// Resets the application like `millstream reset`. The last instance keeps its stale state directory, and restarts
+    /// once the new changelogs have grown.
     fn reset(&mut self) -> Check {
         self.stop_all()?;
         self.groups.delete(APPLICATION, NO_WAIT)?;
@@ -204,7 +207,7 @@ impl<'s, 'a> Operator<'s, 'a> {
         self.queries.check(self.stage, &self.model, source, number)
     }
 
-    /// An instance may stop only with an error that one of the events explains.
+    /// Handles the error with which an instance has stopped. One of the events must explain it.
     fn handle(&mut self, instance: usize, error: &Error) -> Check {
         let after = |event| self.stage.has_happened(event);
         match error.kind() {
@@ -217,14 +220,15 @@ impl<'s, 'a> Operator<'s, 'a> {
                 self.stage.delete_state(instance);
             }
             ErrorKind::MissingSourceTopic if after(RECREATED) => {}
-            // A member that rejoins while the group is being replaced finds no offsets. The next start must bring them back.
+            // A member that rejoins while the group is being replaced finds no offsets. The next start must restore
+            // them.
             ErrorKind::TopologyChanged | ErrorKind::OffsetsLost if after(DEPLOYED) => {}
             kind => return Err(format!("instance {instance} stopped with {kind:?}: {error}").into()),
         }
         Ok(())
     }
 
-    /// Ticks until `pending` describes nothing.
+    /// Ticks until `pending` returns `None`. Otherwise it describes what is still awaited.
     fn wait(&mut self, mut pending: impl FnMut(&mut Self) -> Check<Option<String>>) -> Check {
         for _ in 0..MAX_TICKS {
             self.tick()?;

@@ -11,7 +11,7 @@ use super::model::{KEYS, Model, Rows, ids, key};
 use super::{Check, LOOKUP_CHECKED, QUERY_REJECTED, SCAN_CHECKED, SOURCES};
 
 pub(super) struct QueryChecker {
-    /// By instance: the committed rows when it was last seen to be down.
+    /// For each instance, the rows that were committed when it was last seen to be down.
     oldest: Vec<Rows>,
     /// Query results that are newer than the output read so far, because another task's open transaction holds back
     /// committed output.

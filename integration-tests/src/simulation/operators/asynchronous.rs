@@ -38,7 +38,7 @@ fn mix(a: i64, b: i64) -> i64 {
     (a * 31 + b + 1) % 1_000_003
 }
 
-/// None: every attempt fails.
+/// Returns the service's result for a value, or `None` if every attempt fails.
 fn score(value: i64) -> Option<i64> {
     (value % 17 != 3).then(|| mix(value, 7))
 }

@@ -20,7 +20,7 @@ pub(super) const SUITE: Suite = Suite {
 
 const MESSAGES: i64 = 60;
 
-/// One case in five is that of another suite, whose results must not change.
+/// Chooses a case. One in five is taken from another suite, whose results must not change with sources and sinks.
 fn case(setup: &mut Setup) -> Result<Case, String> {
     match setup.below(5) {
         0 => {}

@@ -18,7 +18,7 @@ use super::scenarios::{CLASSIC_SEEDS, Draw, REBALANCE_TIMEOUT, commits_when_idle
 /// Seeds from this one on are operator simulations. Each suite has a range of its own.
 const FIRST_SEED: u64 = 4 * CLASSIC_SEEDS;
 
-/// Add new suites at the end, so that the others keep their seeds.
+/// All suites. Add new ones at the end, so that the others keep their seeds.
 pub const SUITES: &[Suite] = &[
     asynchronous::SUITE,
     timers::SUITE,
@@ -48,7 +48,7 @@ pub struct Suite {
     pub mutants: &'static [&'static str],
 }
 
-/// Returns the number of results that it has compared.
+/// Checks a run, and returns the number of compared results.
 type Check = Box<dyn Fn(&Run) -> Result<u64, String>>;
 
 struct Case {
@@ -140,7 +140,7 @@ impl Suite {
         SUITES.get((seed.checked_sub(FIRST_SEED)? / CLASSIC_SEEDS) as usize)
     }
 
-    /// Returns the start of its range of seeds.
+    /// Returns the first seed of the suite.
     pub fn first_seed(&self) -> u64 {
         FIRST_SEED + CLASSIC_SEEDS * SUITES.iter().take_while(|suite| suite.name != self.name).count() as u64
     }
@@ -162,7 +162,7 @@ impl Suite {
         Ok((run, compared))
     }
 
-    /// Prints a line for each of its mutants. Returns whether all were detected.
+    /// Prints a line for each injected bug of the suite. Returns whether all were detected.
     pub fn detects_all(&self, seeds: &Range<u64>) -> bool {
         mutation::detects_all(self.mutants, seeds, &|n| self.run(self.first_seed() + n, false).err())
     }

@@ -17,20 +17,20 @@ const OWN: &str = "own";
 const OWN_PARTITIONS: i32 = 2;
 const REQUESTS: i64 = 50;
 
-/// Whether a request passes the filter. The others get an error reply.
+/// Returns whether a request passes the filter. The others get an error reply.
 fn passes(request: i64) -> bool {
     request % 10 != 9
 }
 
-/// A request is its number. Its key and its group are derived from that.
+/// One attempt of a request. The request is a number, from which its key and its group are derived.
 struct Attempt {
     request: i64,
-    /// Its partition of [`OWN`], or `None` for the default topic.
+    /// The reply partition in [`OWN`], or `None` for the default reply topic.
     own: Option<i32>,
     is_readable: bool,
 }
 
-/// Retries follow at once, soon, or long after.
+/// Generates the attempts. Retries follow immediately, soon, or long after the first attempt.
 fn draw_attempts(setup: &mut Setup) -> Vec<Attempt> {
     let mut attempts = Vec::new();
     for request in 0..REQUESTS {
@@ -52,7 +52,7 @@ async fn echo(call: Call<i64, i64>) -> Result<i64, BoxError> {
     Ok(call.value)
 }
 
-/// Replies with the number of the request and its position in its group. Returns the number of groups.
+/// Defines a topology that replies with a request's number and its position in its group. Returns the number of groups.
 fn define(setup: &mut Setup, builder: &StreamsBuilder) -> i64 {
     let ordered = EventTime::ordered().max_delay(millis(200));
     let unordered = EventTime::default();

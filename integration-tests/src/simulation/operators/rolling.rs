@@ -20,12 +20,12 @@ pub(super) const SUITE: Suite = Suite {
 struct Event {
     partition: i32,
     key: i64,
-    /// Unique.
+    /// A value that identifies the record.
     value: i64,
     time: i64,
 }
 
-/// Half of the records have one key. Times go back by less than `disorder`.
+/// Generates the input. About half of the records share one key, and timestamps go back by less than `disorder`.
 fn draw_records(setup: &mut Setup, disorder: u64) -> Vec<(i64, i64, i64)> {
     let mut now = START_MS;
     let record = |n: i64| {
@@ -59,7 +59,8 @@ fn events(run: &Run) -> Result<Vec<Event>, String> {
     Ok(events.collect())
 }
 
-/// Results start with the value of their record. At-least-once processing promises only that each record has one.
+/// Compares the results, each of which starts with the value of its record. At-least-once processing promises only
+/// that each record has a result.
 fn compare(run: &Run, mut expected: Vec<String>, exactly_once: bool) -> Result<u64, String> {
     let found = run
         .read(OUTPUT, I64Serde, StringSerde)

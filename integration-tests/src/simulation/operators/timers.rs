@@ -20,7 +20,7 @@ pub(super) const SUITE: Suite = Suite {
 const TTL_MS: i64 = 700;
 const TIMERS: &str = "app-state-timers-changelog";
 const DELETED: i64 = -1;
-/// A record with this value sets as many timers, which is more than the next record fires itself.
+/// A record with this value sets this many timers, which is more than a task fires inline before the next record.
 const BURST: i64 = 270;
 
 /// Key, value and timestamp.
@@ -40,7 +40,7 @@ enum Shape {
     OnceByWallClock,
 }
 
-/// The user's function. Returns its output, and timers with their delay; `None` cancels.
+/// The user's function. Returns its output, and timers with their delays. A delay of `None` cancels the timer.
 fn react(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(String, Option<i64>)>) {
     let (input, timers) = match event {
         KeyedEvent::Record(value) if **value == BURST => {

@@ -14,7 +14,7 @@ use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic, partition};
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
 
-/// No producer is slower than this.
+/// The `max_delay` of ordered topologies. No simulated producer lags by more than this.
 pub(super) const MAX_DELAY_MS: i64 = 50;
 const IDLE_DELAY_MS: i64 = 200;
 
@@ -25,7 +25,7 @@ enum Built {
     Windowed(KTable<Windowed<i64>, i64>),
 }
 
-/// What is needed to add a node.
+/// The context in which one node of the plan is added to the topology.
 struct Site<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
@@ -117,7 +117,7 @@ fn write_output(plan: &Plan, last: &Built, origin: i64) {
     }
 }
 
-/// Keeps the windows of a key in the partition of its task.
+/// Partitions by the key without its window, so that all windows of a key stay in the partition of its task.
 fn by_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>> {
     Some(vec![partition(Key::id_of(*code), count)])
 }

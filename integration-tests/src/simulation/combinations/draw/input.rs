@@ -1,11 +1,12 @@
-//! Draws input with skew, partitions that pause, end or stay empty, disorder and ties.
+//! Generates random input with skew, out-of-order records, equal timestamps, and partitions that pause, end or stay
+//! empty.
 
 use super::super::super::scenarios::{Draw, pick};
 use super::super::plan::{CLOSING_KEY, Input, Plan, Promise, partition};
 
-/// Leaves room for disorder and for windows that start before the first record.
+/// The first timestamp. It leaves room for out-of-order records and for windows that start before the first record.
 const START: i64 = 500;
-/// Longer than any topology holds a result.
+/// The time between closing records. It is longer than any topology holds a result.
 const CLOSING_INTERVAL: i64 = 10_000;
 
 pub(super) fn records(draw: &mut Draw, plan: &Plan) -> Vec<Input> {

@@ -1,4 +1,4 @@
-//! Draws a plan from a seed.
+//! Generates a random plan from a seed.
 
 mod input;
 mod operators;
@@ -33,7 +33,7 @@ pub(super) fn plan(draw: &mut Draw, promise: Promise) -> (Plan, Results) {
     }
 }
 
-/// Parts of the errors and warnings with which `build()` reports an exception to the definition.
+/// Fragments of the errors and warnings with which `build()` reports that a topology's results are not fully defined.
 const EXCEPTIONS: [&str; 4] = [
     "Async::allow_reordering",
     "close_when_idle cannot advance",
@@ -41,6 +41,7 @@ const EXCEPTIONS: [&str; 4] = [
     "both sides of",
 ];
 
+/// Returns whether building the plan's topology gives one of the `EXCEPTIONS`.
 pub(super) fn is_reported(plan: &Plan) -> bool {
     let has_exceptions = |node: &Node| {
         matches!(
@@ -55,7 +56,7 @@ pub(super) fn is_reported(plan: &Plan) -> bool {
     EXCEPTIONS.iter().any(|exception| text.contains(exception))
 }
 
-/// Returns the model's results, if they are promised.
+/// Returns the model's results, or `None` if the plan's settings do not guarantee them.
 pub(super) fn results(plan: &Plan) -> Option<Results> {
     if !rules::forwards_all_rows(plan, plan.nodes.len() - 1) {
         return None;
@@ -65,7 +66,7 @@ pub(super) fn results(plan: &Plan) -> Option<Results> {
     results.filter(|results| plan.change.iter().all(|change| change.is_defined(plan, results)))
 }
 
-/// Returns the nodes of one more operator with a single input, after any node.
+/// Returns the nodes of one additional single-input operator, attached to a random node.
 pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
     let at = draw.below(plan.nodes.len() as u64) as usize;
     let is_usable = plan.nodes[at].can_end() && plan.partitions_of(at) == plan.partitions;
@@ -78,7 +79,7 @@ pub(super) fn branch(draw: &mut Draw, plan: &Plan) -> Option<Vec<Node>> {
     Some(generator.plan.nodes.split_off(plan.nodes.len()))
 }
 
-/// Replaces the operator of a node, unless less would be defined about the results.
+/// Replaces the operator of a node. Returns `None` if that changes what is defined about any node's output.
 pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
     let mut edited = Plan {
         nodes: Vec::new(),
@@ -91,7 +92,7 @@ pub(super) fn with_op(plan: &Plan, at: usize, op: Op) -> Option<Plan> {
     (at < plan.nodes.len()).then_some(edited)
 }
 
-/// Its methods add nodes and return the last, or `None` if the results would not be defined.
+/// Builds a random plan. Its methods add nodes and return the last one, or `None` if the results would be undefined.
 pub(super) struct Generator<'a> {
     draw: &'a mut Draw,
     plan: Plan,

@@ -1,4 +1,5 @@
-//! The operators that the generator combines. Durations are multiples of 10 ms, so that records meet due times.
+//! The operators that the generator combines. Durations are multiples of 10 ms, so that timestamps hit due times
+//! exactly.
 
 use super::super::functions::{Algebra, Timers};
 use super::super::plan::{Calls, Defined, Emit, Join, JoinType, Op, Promise, Window, Windows};
@@ -124,7 +125,7 @@ impl Generator<'_> {
 
     fn rolling(&mut self, at: usize) -> Option<usize> {
         let (horizon, grace) = (self.duration(), self.grace(at));
-        // Not drawn, so that recorded seeds keep their topologies.
+        // This is not chosen at random, so that recorded seeds keep their topologies.
         let filters = at % 3 == 2;
         self.keyed(
             Op::Rolling {

@@ -25,7 +25,7 @@ fn converges(op: Op) -> bool {
     )
 }
 
-/// Returns `None` if nothing is defined.
+/// Creates the node for an operator. Returns `None` if nothing is defined about its output.
 pub(super) fn node(plan: &Plan, op: Op, inputs: &[usize]) -> Option<Node> {
     let parents = || inputs.iter().map(|n| &plan.nodes[*n]);
     let input = parents().map(|node| node.defined).max().unwrap_or(Defined::Sequence);
@@ -124,8 +124,8 @@ fn is_session(op: Op) -> bool {
     )
 }
 
-/// Without ordering, operators follow the time of their own records. Due work then runs at another moment than in the model,
-/// so only operators that are insensitive to order can follow it.
+/// Returns what is defined about an operator's output without ordering. Operators then follow the time of their own
+/// records, so due work runs at a different moment than in the model. Only order-insensitive operators can follow it.
 fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defined, Shape)) -> Option<Defined> {
     let entry = |n: &usize| ancestors(plan, *n).find(|n| plan.nodes[*n].op.repartitions());
     let is_in_sequence = input == Defined::Sequence && inputs.iter().all(|n| entry(n) == entry(&inputs[0]));
@@ -152,7 +152,7 @@ fn without_ordering(plan: &Plan, op: Op, inputs: &[usize], (input, shape): (Defi
     }
 }
 
-/// Returns whether every ID in the model's output must arrive, however records are repeated and delayed.
+/// Returns whether every ID in the model's output must arrive, regardless of how records are repeated and delayed.
 fn keeps_ids(plan: &Plan, op: Op, inputs: &[usize]) -> bool {
     match op {
         // Whether records match depends on their timestamps and their order.

@@ -93,7 +93,8 @@ impl Model<'_> {
         }
     }
 
-    /// Only the final table is defined, so this ignores partitions and timestamps.
+    /// Applies an update to a foreign-key join. Only the final table is defined, so this ignores partitions and
+    /// timestamps.
     pub(super) fn join_foreign(&mut self, n: usize, left: bool, side: usize, update: Record) {
         let rows = &mut self.states[n].logs[side];
         rows.retain(|row| row.key != update.key);

@@ -15,7 +15,7 @@ use super::plan::{Input, Key, Op, Plan, partition};
 const NEVER: i64 = i64::MIN / 2;
 /// Later than any due work.
 const FOREVER: i64 = i64::MAX / 2;
-/// Keeps seeds cheap.
+/// The maximum number of records that the model's nodes receive in one run. It keeps seeds cheap.
 const MAX_STEPS: usize = 1_500;
 
 /// A record of a stream, or an update of a table.
@@ -46,7 +46,7 @@ impl Record {
     }
 }
 
-/// An operator's timers and results precede its expiries.
+/// The kind of due work. An operator's timers and results precede its expiries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     Emit,
@@ -59,7 +59,8 @@ struct Due {
     time: i64,
     work: Work,
     partition: i32,
-    /// As in Kafka Streams, closed sessions go by their start, and unmatched records by timestamp, right side first.
+    /// The tie-breaker. As in Kafka Streams, closed sessions are ordered by start, and unmatched join records by
+    /// timestamp, right side first.
     rank: (i64, bool),
     key: Key,
     /// The name of a timer, or a sequence number.
@@ -82,9 +83,9 @@ struct State {
 #[derive(Default)]
 pub(super) struct Results {
     pub(super) output: Vec<Record>,
-    /// By node.
+    /// The late records, each with the node that rejected it.
     pub(super) late: Vec<(usize, Record)>,
-    /// Records that were late for at least one window or row.
+    /// The number of records that were late for at least one window or row.
     pub(super) missed: usize,
 }
 
@@ -118,7 +119,7 @@ pub(super) fn stamped(plan: &Plan) -> Vec<(i64, i32, Input)> {
     stamped
 }
 
-/// Returns `None` if the manual leaves the results open, or if there are too many.
+/// Computes the expected results. Returns `None` if the documentation leaves them undefined, or there are too many.
 pub(super) fn run(plan: &Plan) -> Option<Results> {
     let mut model = Model {
         plan,

@@ -103,7 +103,7 @@ impl Model<'_> {
         let identity = |r: &Record| algebra.identity(r.key.id, r.value());
         let is_original = |r: &&Record| identity(r) == identity(&record) && (r.time - record.time).abs() <= within;
         match self.states[n].logs[0].iter().filter(is_original).map(|r| r.time).max() {
-            // "Duplicates that arrive more than `within` late may be missed."
+            // The documentation allows missing a duplicate that arrives more than `within` late.
             Some(original) => self.is_undefined |= original < time - 2 * within,
             None => {
                 self.states[n].logs[0].push(record);

@@ -14,7 +14,7 @@ impl Model<'_> {
                 let row = self.row(node.inputs[0], key);
                 row.filter(|row| node.algebra.keeps(key.id, row.value(), modulus))
             }
-            // While an update waits, the row before it is visible, without a timestamp.
+            // While an update is suppressed, the previous row is visible, without a timestamp.
             Op::TimeLimit(_) => match self.states[n].due.values().find(|waiting| waiting.key == key) {
                 Some(waiting) => waiting.old.map(|value| Record::of(key, value, NEVER)),
                 None => self.row(node.inputs[0], key),
@@ -64,7 +64,8 @@ impl Model<'_> {
         }
     }
 
-    /// The second log has the tombstones that replaced a newest version. The manual lists an older update after one as an exception.
+    /// Adds a version to a versioned table. The second log holds the tombstones that replaced a newest version. The
+    /// documentation leaves the result of an older update after such a tombstone undefined.
     pub(super) fn add_version(&mut self, n: usize, version: Record) {
         let [versions, erased] = &mut self.states[n].logs;
         let newest = versions
@@ -108,7 +109,7 @@ impl Model<'_> {
         }
     }
 
-    /// Keeps the due time and the old value of the first update.
+    /// Holds an update until the time limit. Later updates of the key keep the due time and the old value of the first.
     pub(super) fn suppress(&mut self, n: usize, limit: i64, update: Record) {
         match self.states[n]
             .due
@@ -175,8 +176,9 @@ impl Model<'_> {
         }
     }
 
-    /// The value of `change` is the index of an update in the first log. The second log has the ranked rows, with their
-    /// group as the old value.
+    /// Applies a change to a group's top N. The value of `change` is the index of an update in the first log. The
+    /// second
+    /// log holds the ranked rows, with their group as the old value.
     pub(super) fn merge_ranking(&mut self, n: usize, length: usize, change: Record) {
         let [updates, rows] = &mut self.states[n].logs;
         let (update, group) = (updates[change.value() as usize], Some(change.key.id));

@@ -85,7 +85,7 @@ impl Model<'_> {
             return false;
         }
         let mut update = self.fold(arrival.n, before, Record { key, ..arrival.record });
-        // A new sliding window starts with the result of its neighbour, which was never its own.
+        // A new sliding window starts with its neighbour's result, which must not be forwarded as its old value.
         update.old = update.old.filter(|_| before.is_none_or(|row| row.key == key));
         self.write(arrival, update);
         true
