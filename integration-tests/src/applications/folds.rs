@@ -71,16 +71,19 @@ pub struct Expected {
 pub fn fold(application: Application, exactly_once: bool, inputs: &Inputs<'_>) -> Expected {
     let (shape, stores) = match application {
         Application::Relay => (relay(inputs, exactly_once), BTreeMap::new()),
-        Application::Count => counts(keyed(inputs, |r| Some(key(r))), exactly_once, false),
-        Application::CachedCount => counts(keyed(inputs, |r| Some(key(r))), exactly_once, true),
+        Application::Count => counts(count_by_key(inputs, |r| Some(key(r))), exactly_once, false),
+        Application::CachedCount => counts(count_by_key(inputs, |r| Some(key(r))), exactly_once, true),
         Application::RekeyedCount => counts(
-            keyed(inputs, |r| Some(rekeyed(&text(r)).into_bytes())),
+            count_by_key(inputs, |r| Some(rekeyed(&text(r)).into_bytes())),
             exactly_once,
             false,
         ),
         Application::WindowedCount => {
             let window = |r: &Record| Some(windowed(&key(r), window_of(r.timestamp)));
-            (counts(keyed(inputs, window), exactly_once, false).0, BTreeMap::new())
+            (
+                counts(count_by_key(inputs, window), exactly_once, false).0,
+                BTreeMap::new(),
+            )
         }
         Application::SuppressedCount => (suppressed(inputs), BTreeMap::new()),
         Application::SessionCount => (sessions(inputs), BTreeMap::new()),
@@ -136,7 +139,7 @@ fn relay(inputs: &Inputs<'_>, exactly_once: bool) -> Shape {
 }
 
 /// Counts the records of each key.
-fn keyed(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BTreeMap<Key, i64> {
+fn count_by_key(inputs: &Inputs<'_>, key: impl Fn(&Record) -> Option<Key>) -> BTreeMap<Key, i64> {
     let mut counts = BTreeMap::new();
     for record in records(inputs, "in").filter_map(key) {
         *counts.entry(record).or_default() += 1;
@@ -185,7 +188,7 @@ fn sessions(inputs: &Inputs<'_>) -> Shape {
     let mut results = BTreeMap::<Key, Vec<Value>>::new();
     for record in records(inputs, "in") {
         let (key, at) = (key(record), record.timestamp);
-        let mut tell = |start: i64, end: i64, count: i64| {
+        let mut emit = |start: i64, end: i64, count: i64| {
             let session = [&key[..], format!("@{start}-{end}").as_bytes()].concat();
             results.entry(session).or_default().push(count.to_be_bytes().to_vec());
         };
@@ -197,9 +200,9 @@ fn sessions(inputs: &Inputs<'_>) -> Shape {
             (start, end, count) = (start.min(*from), end.max(*to), count + counted);
         }
         if (start, end) != (at, at) {
-            touched.iter().for_each(|(from, to, _)| tell(*from, *to, 0));
+            touched.iter().for_each(|(from, to, _)| emit(*from, *to, 0));
         }
-        tell(start, end, count);
+        emit(start, end, count);
         *of_key = others;
         of_key.push((start, end, count));
     }

@@ -44,8 +44,8 @@ pub(crate) fn topology_with(
             .count_with(Materialized::named("counts"))
             .to_stream()
             .to(OUTPUT),
-        Application::WindowedCount => counted(&builder, GRACE).to_stream().map(named).to(OUTPUT),
-        Application::SuppressedCount => counted(&builder, Duration::ZERO)
+        Application::WindowedCount => windowed_counts(&builder, GRACE).to_stream().map(named).to(OUTPUT),
+        Application::SuppressedCount => windowed_counts(&builder, Duration::ZERO)
             .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()))
             .to_stream()
             .map(named)
@@ -101,7 +101,7 @@ pub(crate) fn topology_with(
     builder.build()
 }
 
-fn counted(builder: &StreamsBuilder, grace: Duration) -> KTable<Windowed<String>, i64> {
+fn windowed_counts(builder: &StreamsBuilder, grace: Duration) -> KTable<Windowed<String>, i64> {
     builder
         .stream::<String, String>("in")
         .group_by_key()

@@ -9,7 +9,7 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{LIMIT, Wakes, admin, create, eventually, producer, recreate, retried},
-    member::{Member, reading, settle, tasks},
+    member::{Member, settle, tasks, topology_reading},
 };
 
 /// A subscription that brokers can parse: version 0 of the consumer protocol, no topics, no user data.
@@ -82,7 +82,7 @@ pub fn members_and_their_endpoints_are_listed(cluster: &dyn Cluster, names: &Tes
     assert!(standbys("many").is_err());
     standbys("1")?;
 
-    let mut member = Member::new(cluster, names, "a", &reading(&[names.topic("in")]))?;
+    let mut member = Member::new(cluster, names, "a", &topology_reading(&[names.topic("in")]))?;
     member.heartbeat(HeartbeatRequest {
         user_endpoint: Some(("localhost".into(), 7_001)),
         ..member.join_request()

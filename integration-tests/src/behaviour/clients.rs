@@ -36,7 +36,7 @@ impl Wakes {
 }
 
 /// Returns the error for a timeout in the scenario.
-pub(super) fn too_late(what: &str) -> ClusterError {
+pub(super) fn timeout_error(what: &str) -> ClusterError {
     ClusterError {
         class: ErrorClass::Fatal,
         code: -185,
@@ -46,14 +46,14 @@ pub(super) fn too_late(what: &str) -> ClusterError {
 }
 
 /// Polls until there is a result.
-pub(super) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+pub(super) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        if let Some(response) = ask()? {
+        if let Some(response) = poll()? {
             return Ok(response);
         }
         if start.elapsed() > LIMIT {
-            return Err(too_late(what));
+            return Err(timeout_error(what));
         }
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -254,7 +254,7 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
         response
             .first()
             .copied()
-            .ok_or_else(|| too_late("a response for the partition"))
+            .ok_or_else(|| timeout_error("a response for the partition"))
     };
     let (start, stable) = of(&mut *admin, Isolation::ReadCommitted)?;
     let (_, end) = of(&mut *admin, Isolation::ReadUncommitted)?;
@@ -273,7 +273,7 @@ pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i6
 }
 
 /// Sends one request and returns its response, without retries.
-pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
+pub(super) fn request_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     eventually("a response from the coordinator", || {
         Ok(client.poll().filter(|(response_id, _)| *response_id == id))
@@ -282,6 +282,6 @@ pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> R
 }
 
 /// Sends a request, retrying on `Retry` while the coordinator is unknown or loading.
-pub(super) fn ask(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
-    retried("a response that is not Retry", || ask_once(client, request.clone()))
+pub(super) fn request_with_retries(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
+    retried("a response that is not Retry", || request_once(client, request.clone()))
 }

@@ -7,7 +7,7 @@ use millstream::cluster::{
 use super::{
     Outcome, TestNames,
     clients::{LIMIT, admin, create},
-    member::{Member, beat_until, joined, reading, settle, tasks},
+    member::{Member, beat_until, joined, settle, tasks, topology_reading},
 };
 
 const MISSING_SOURCE_TOPICS: i8 = 1;
@@ -22,7 +22,7 @@ fn status(response: &HeartbeatResponse, code: i8) -> Option<&str> {
 /// The assignment is sent in full, and is not repeated once it has been acknowledged.
 pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 4)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 4)?;
     assert_eq!(member.owned.active, tasks(0..4));
     let epoch = member.identity.member_epoch;
     for _ in 0..3 {
@@ -37,7 +37,7 @@ pub fn the_first_member_gets_every_task_once(cluster: &dyn Cluster, names: &Test
 /// The status names the missing topic. The member need not rejoin once the topic exists.
 pub fn a_missing_source_topic_is_a_status_until_it_exists(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topic = names.topic("t");
-    let mut member = Member::new(cluster, names, "m", &reading(std::slice::from_ref(&topic)))?;
+    let mut member = Member::new(cluster, names, "m", &topology_reading(std::slice::from_ref(&topic)))?;
     member.join()?;
     beat_until(&mut [&mut member], "the status", |_, responses| {
         responses
@@ -98,7 +98,7 @@ pub fn internal_topics_are_created_with_derived_partition_counts(cluster: &dyn C
 pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let (left, right) = (names.topic("left"), names.topic("right"));
     create(cluster, &[(left.clone(), 2), (right.clone(), 4)])?;
-    let mut topology = reading(&[left.clone(), right.clone()]);
+    let mut topology = topology_reading(&[left.clone(), right.clone()]);
     for subtopology in &mut topology.subtopologies {
         subtopology.copartition_groups = vec![CopartitionGroup {
             source_topics: vec![0, 1],
@@ -120,8 +120,13 @@ pub fn copartitioned_topics_of_different_size_are_a_status(cluster: &dyn Cluster
 /// The first member determines the group's topology, which persists after all members have left.
 pub fn another_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("u"), 1)])?;
-    let mut first = joined(cluster, names, "a", &reading(&[names.topic("t")]), 1)?;
-    let mut second = Member::new(cluster, names, "b", &reading(&[names.topic("t"), names.topic("u")]))?;
+    let mut first = joined(cluster, names, "a", &topology_reading(&[names.topic("t")]), 1)?;
+    let mut second = Member::new(
+        cluster,
+        names,
+        "b",
+        &topology_reading(&[names.topic("t"), names.topic("u")]),
+    )?;
     let refused = |second: &mut Member| {
         second.identity.member_epoch = 0;
         let outcome = second.join();
@@ -147,7 +152,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
     let mut groups = cluster.group_admin("behaviour")?.ok_or("groups cannot be looked at")?;
     assert_eq!(groups.describe(&group, LIMIT)?, None);
     groups.delete(&group, LIMIT)?;
-    let old = reading(&topics[..1]);
+    let old = topology_reading(&topics[..1]);
     let mut first = joined(cluster, names, "a", &old, 1)?;
     let seen = groups.describe(&group, LIMIT)?.ok_or("there is a group")?;
     assert_eq!((seen.members, seen.topology.as_ref()), (1, Some(&old)));
@@ -173,7 +178,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
         None,
         "offsets alone are no streams group"
     );
-    joined(cluster, names, "b", &reading(&topics), 1)?;
+    joined(cluster, names, "b", &topology_reading(&topics), 1)?;
     assert_eq!(groups.committed(&group, LIMIT)?.len(), 2);
     Ok(())
 }
@@ -182,7 +187,7 @@ pub fn an_empty_group_is_recreated_for_another_topology_and_keeps_its_offsets(
 pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     let topics = [names.topic("t"), names.topic("u")];
     create(cluster, &topics.clone().map(|t| (t, 1)))?;
-    let sorted = reading(&topics);
+    let sorted = topology_reading(&topics);
     let mut reversed = sorted.clone();
     reversed
         .subtopologies
@@ -201,12 +206,12 @@ pub fn the_order_of_source_topics_is_part_of_the_topology(cluster: &dyn Cluster,
 /// A shutdown request of one member is reported to all members, and none of them loses tasks.
 pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 2)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
     settle(&mut [&mut first, &mut second], &[1, 1])?;
-    second.ask_for_shutdown()?;
+    second.request_shutdown()?;
     beat_until(&mut [&mut first, &mut second], "the status", |_, responses| {
         responses
             .iter()
@@ -219,7 +224,7 @@ pub fn a_shutdown_request_reaches_every_member(cluster: &dyn Cluster, names: &Te
 /// A join request must be complete. A missing field is a caller error.
 pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
-    let mut member = Member::new(cluster, names, "m", &reading(&[names.topic("t")]))?;
+    let mut member = Member::new(cluster, names, "m", &topology_reading(&[names.topic("t")]))?;
     let mut requests = [member.join_request(), member.join_request(), member.join_request()];
     requests[0].topology = None;
     requests[1].rebalance_timeout_ms = -1;
@@ -233,7 +238,7 @@ pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNa
             "{outcome:?}"
         );
     }
-    let mut sourceless = Member::new(cluster, names, "m", &reading(&[]))?;
+    let mut sourceless = Member::new(cluster, names, "m", &topology_reading(&[]))?;
     let outcome = sourceless.join();
     assert!(
         matches!(&outcome, Err(e) if (e.class, e.code) == (ErrorClass::Fatal, 130)),
@@ -245,7 +250,7 @@ pub fn a_join_without_topology_is_rejected(cluster: &dyn Cluster, names: &TestNa
 /// An unknown member must drop its tasks and rejoin.
 pub fn a_heartbeat_of_an_unknown_member_is_rejected(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let member = joined(cluster, names, "a", &topology, 1)?;
     let mut unknown_member = Member::new(cluster, names, "b", &topology)?;
     unknown_member.identity.member_epoch = member.identity.member_epoch;

@@ -11,7 +11,7 @@ use millstream::cluster::{
 
 use super::{
     TestNames,
-    clients::{LIMIT, Wakes, ask, too_late},
+    clients::{LIMIT, Wakes, request_with_retries, timeout_error},
 };
 
 pub(super) const REBALANCE_TIMEOUT_MS: i32 = 60_000;
@@ -51,7 +51,7 @@ impl Member {
     }
 
     pub(super) fn heartbeat(&mut self, request: HeartbeatRequest) -> Result<HeartbeatResponse> {
-        match ask(&mut *self.client, &GroupRequest::Heartbeat(request))? {
+        match request_with_retries(&mut *self.client, &GroupRequest::Heartbeat(request))? {
             GroupResponse::Heartbeat(response) => {
                 self.identity.member_epoch = response.member_epoch;
                 self.endpoint_epoch = response.endpoint_epoch;
@@ -61,7 +61,7 @@ impl Member {
                 }
                 Ok(response)
             }
-            _ => Err(too_late("a heartbeat response")),
+            _ => Err(timeout_error("a heartbeat response")),
         }
     }
 
@@ -107,9 +107,9 @@ impl Member {
     /// Returns the coordinator's description of this member.
     pub(super) fn described(&mut self) -> Result<Option<MemberDescription>> {
         let member_id = self.identity.member_id.clone();
-        match ask(&mut *self.client, &GroupRequest::DescribeMember { member_id })? {
+        match request_with_retries(&mut *self.client, &GroupRequest::DescribeMember { member_id })? {
             GroupResponse::Member(description) => Ok(description),
-            _ => Err(too_late("a description")),
+            _ => Err(timeout_error("a description")),
         }
     }
 
@@ -124,7 +124,7 @@ impl Member {
         }
     }
 
-    pub(super) fn ask_for_shutdown(&mut self) -> Result<HeartbeatResponse> {
+    pub(super) fn request_shutdown(&mut self) -> Result<HeartbeatResponse> {
         let request = HeartbeatRequest {
             shutdown_application: true,
             ..self.plain()
@@ -160,7 +160,7 @@ pub(super) fn beat_until(
             return Ok(responses);
         }
         if start.elapsed() > LIMIT {
-            return Err(too_late(what));
+            return Err(timeout_error(what));
         }
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -190,7 +190,7 @@ pub(super) fn settle(members: &mut [&mut Member], counts: &[usize]) -> Result<()
 }
 
 /// Returns a topology with one stateless sub-topology that reads the topics.
-pub(super) fn reading(topics: &[String]) -> TopologyDescription {
+pub(super) fn topology_reading(topics: &[String]) -> TopologyDescription {
     let mut source_topics = topics.to_vec();
     source_topics.sort();
     TopologyDescription {

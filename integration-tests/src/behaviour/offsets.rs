@@ -8,8 +8,11 @@ use millstream::cluster::{
 
 use super::{
     Outcome, TestNames,
-    clients::{LIMIT, Wakes, ask, ask_once, create, eventually, finish, flush, send, too_late, transactional},
-    member::{Member, beat_until, joined, reading, settle},
+    clients::{
+        LIMIT, Wakes, create, eventually, finish, flush, request_once, request_with_retries, send, timeout_error,
+        transactional,
+    },
+    member::{Member, beat_until, joined, settle, topology_reading},
 };
 
 fn offset(partition: &TopicPartition, offset: i64, metadata: &str) -> OffsetToCommit {
@@ -25,7 +28,7 @@ fn commit(client: &mut dyn GroupClient, identity: &GroupIdentity, offsets: &[Off
         identity: identity.clone(),
         offsets: offsets.to_vec(),
     };
-    ask(client, &request).map(|_| ())
+    request_with_retries(client, &request).map(|_| ())
 }
 
 fn committed(
@@ -38,7 +41,7 @@ fn committed(
         partitions: partitions.to_vec(),
         require_stable: true,
     };
-    match ask(client, &request)? {
+    match request_with_retries(client, &request)? {
         GroupResponse::FetchOffsets(found) => {
             let mut found: Vec<_> = found
                 .into_iter()
@@ -47,11 +50,11 @@ fn committed(
             found.sort();
             Ok(found)
         }
-        _ => Err(too_late("offsets")),
+        _ => Err(timeout_error("offsets")),
     }
 }
 
-fn end(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<()> {
+fn commit_transaction(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<()> {
     finish("commit", || producer.poll_commit(offsets, identity))
 }
 
@@ -59,7 +62,7 @@ fn end(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &Group
 pub fn offsets_are_committed_with_their_metadata(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
     let (p0, p1) = (names.partition("t", 0), names.partition("t", 1));
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 2)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 2)?;
     let identity = member.identity.clone();
     let all = [p0.clone(), p1];
     assert_eq!(committed(&mut *member.client, Some(&identity), &all)?, []);
@@ -84,12 +87,12 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
 ) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 1)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     producer.begin_transaction()?;
     send(&mut *producer, &out, "k", "v")?;
-    end(&mut *producer, &[offset(&source, 5, "five")], &identity)?;
+    commit_transaction(&mut *producer, &[offset(&source, 5, "five")], &identity)?;
     let partitions = [source.clone()];
     assert_eq!(
         committed(&mut *member.client, Some(&identity), &partitions)?,
@@ -98,7 +101,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
 
     // Offsets alone are a transaction too.
     producer.begin_transaction()?;
-    end(&mut *producer, &[offset(&source, 6, "six")], &identity)?;
+    commit_transaction(&mut *producer, &[offset(&source, 6, "six")], &identity)?;
     assert_eq!(
         committed(&mut *member.client, Some(&identity), &partitions)?,
         [(0, 6, "six".to_owned())]
@@ -111,7 +114,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
         member_epoch: identity.member_epoch + 1,
         ..identity.clone()
     };
-    assert!(end(&mut *producer, &[offset(&source, 7, "seven")], &wrong).is_err());
+    assert!(commit_transaction(&mut *producer, &[offset(&source, 7, "seven")], &wrong).is_err());
     drop(producer);
     transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     assert_eq!(
@@ -126,7 +129,7 @@ pub fn offsets_of_a_committed_transaction_count_and_of_an_aborted_one_do_not(
 pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let (source, out) = (names.partition("t", 0), names.partition("out", 0));
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 1)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let mut producer = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
     let fetch = || GroupRequest::FetchOffsets {
@@ -139,7 +142,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
         producer.begin_transaction()?;
         send(&mut *producer, &out, "k", "v")?;
         flush(&mut *producer)?;
-        let before = ask_once(&mut *member.client, fetch());
+        let before = request_once(&mut *member.client, fetch());
         match before {
             Ok(GroupResponse::FetchOffsets(found)) => {
                 let settled = found.first().map_or(0, |o| o.offset);
@@ -148,7 +151,7 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
             Err(error) => assert_eq!(error.class, ErrorClass::Retry, "{error}"),
             Ok(_) => return Err("unexpected response type".into()),
         }
-        end(&mut *producer, &[offset(&source, round, "")], &identity)?;
+        commit_transaction(&mut *producer, &[offset(&source, round, "")], &identity)?;
         let settled = committed(&mut *member.client, None, std::slice::from_ref(&source))?;
         assert_eq!(
             settled,
@@ -163,14 +166,14 @@ pub fn a_stable_read_never_sees_an_open_transaction(cluster: &dyn Cluster, names
 pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 1)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     for epoch in [identity.member_epoch + 1, 0, identity.member_epoch - 1] {
         let wrong = GroupIdentity {
             member_epoch: epoch,
             ..identity.clone()
         };
-        refused(cluster, names, &mut member, &wrong)?;
+        assert_commit_rejected(cluster, names, &mut member, &wrong)?;
     }
     assert_eq!(committed(&mut *member.client, Some(&identity), &[source])?, []);
     Ok(())
@@ -180,13 +183,13 @@ pub fn a_wrong_epoch_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -
 pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
     let source = names.partition("t", 0);
-    let mut member = joined(cluster, names, "m", &reading(&[names.topic("t")]), 1)?;
+    let mut member = joined(cluster, names, "m", &topology_reading(&[names.topic("t")]), 1)?;
     let identity = member.identity.clone();
     let non_member = GroupIdentity {
         member_id: "stranger".into(),
         ..identity.clone()
     };
-    refused(cluster, names, &mut member, &non_member)?;
+    assert_commit_rejected(cluster, names, &mut member, &non_member)?;
     let fetched = committed(&mut *member.client, Some(&non_member), std::slice::from_ref(&source));
     assert!(
         matches!(&fetched, Err(e) if e.class == ErrorClass::Migrated),
@@ -197,14 +200,19 @@ pub fn an_unknown_member_commits_nothing(cluster: &dyn Cluster, names: &TestName
 }
 
 /// Asserts that transactional and plain commits with this identity both fail with `Migrated`.
-fn refused(cluster: &dyn Cluster, names: &TestNames, member: &mut Member, identity: &GroupIdentity) -> Outcome {
+fn assert_commit_rejected(
+    cluster: &dyn Cluster,
+    names: &TestNames,
+    member: &mut Member,
+    identity: &GroupIdentity,
+) -> Outcome {
     let source = names.partition("t", 0);
     let plain = commit(&mut *member.client, identity, &[offset(&source, 9, "")]);
     assert!(matches!(&plain, Err(e) if e.class == ErrorClass::Migrated), "{plain:?}");
     let mut producer = transactional(cluster, &names.transactional_id("refused"), LIMIT)?;
     producer.begin_transaction()?;
     send(&mut *producer, &names.partition("out", 0), "k", "v")?;
-    let inside = end(&mut *producer, &[offset(&source, 9, "")], identity);
+    let inside = commit_transaction(&mut *producer, &[offset(&source, 9, "")], identity);
     assert!(
         matches!(&inside, Err(e) if e.class == ErrorClass::Migrated),
         "{inside:?}"
@@ -215,7 +223,7 @@ fn refused(cluster: &dyn Cluster, names: &TestNames, member: &mut Member, identi
 /// A member that has not received the new epoch yet can commit offsets only for the tasks that it keeps.
 pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 2)?;
     let old = first.identity.clone();
     let mut second = Member::new(cluster, names, "b", &topology)?;
@@ -243,15 +251,15 @@ pub fn an_old_epoch_commits_what_was_kept(cluster: &dyn Cluster, names: &TestNam
 /// A member that has left the group can no longer commit.
 pub fn a_member_that_left_commits_nothing(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 1), (names.topic("out"), 1)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut gone = joined(cluster, names, "a", &topology, 1)?;
     let identity = gone.identity.clone();
     let mut stays = Member::new(cluster, names, "b", &topology)?;
     stays.join()?;
     gone.leave()?;
-    refused(cluster, names, &mut gone, &identity)?;
+    assert_commit_rejected(cluster, names, &mut gone, &identity)?;
     settle(&mut [&mut stays], &[1])?;
     stays.leave()?;
-    refused(cluster, names, &mut gone, &identity)?;
+    assert_commit_rejected(cluster, names, &mut gone, &identity)?;
     Ok(())
 }

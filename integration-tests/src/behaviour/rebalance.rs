@@ -6,13 +6,13 @@ use millstream::cluster::{Cluster, ClusterError, ErrorClass, TopologyDescription
 use super::{
     Outcome, TestNames,
     clients::{LIMIT, create},
-    member::{Member, beat_until, joined, reading, settle, tasks},
+    member::{Member, beat_until, joined, settle, tasks, topology_reading},
 };
 
 /// A task is assigned to the second member only after the first has acknowledged its revocation.
 pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 4)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
@@ -41,7 +41,7 @@ pub fn a_second_member_gets_half_the_tasks_after_their_revocation(cluster: &dyn 
 /// After a member leaves, the others receive its tasks with their next heartbeats.
 pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut first = joined(cluster, names, "a", &topology, 4)?;
     let mut second = Member::new(cluster, names, "b", &topology)?;
     second.join()?;
@@ -59,7 +59,7 @@ pub fn tasks_of_a_leaving_member_are_reassigned(cluster: &dyn Cluster, names: &T
 /// After the session timeout the tasks are reassigned, and the coordinator no longer knows the member.
 pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut silent = joined(cluster, names, "a", &topology, 2)?;
     let mut other = Member::new(cluster, names, "b", &topology)?;
     other.join()?;
@@ -92,7 +92,7 @@ pub fn a_silent_member_loses_its_tasks(cluster: &dyn Cluster, names: &TestNames)
 /// A wrong epoch is fenced. The same member can rejoin and receives its tasks again.
 pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "m", &topology, 2)?;
     let epoch = member.identity.member_epoch;
     // The previous epoch is accepted only with the owned tasks, as evidence of a lost response.
@@ -114,16 +114,16 @@ pub fn a_wrong_epoch_is_fenced_and_a_rejoin_gets_the_tasks_again(cluster: &dyn C
 /// A member that does not revoke its tasks in time is removed, even if it keeps sending heartbeats.
 pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 2)])?;
-    let topology = reading(&[names.topic("t")]);
-    let mut stubborn = Member::new(cluster, names, "a", &topology)?;
-    stubborn.rebalance_timeout_ms = 2_000;
-    stubborn.join()?;
-    settle(&mut [&mut stubborn], &[2])?;
+    let topology = topology_reading(&[names.topic("t")]);
+    let mut unresponsive = Member::new(cluster, names, "a", &topology)?;
+    unresponsive.rebalance_timeout_ms = 2_000;
+    unresponsive.join()?;
+    settle(&mut [&mut unresponsive], &[2])?;
     let mut other = Member::new(cluster, names, "b", &topology)?;
     other.join()?;
     let start = Instant::now();
     let refused = loop {
-        if let Err(error) = stubborn.beat_silently() {
+        if let Err(error) = unresponsive.beat_silently() {
             break error;
         }
         other.beat()?;
@@ -142,7 +142,7 @@ pub fn a_revocation_that_is_not_acknowledged_removes_the_member(cluster: &dyn Cl
 /// repeats it: the member can learn it only by describing the group or by rejoining.
 pub fn a_lost_assignment_is_described_but_never_resent(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create(cluster, &[(names.topic("t"), 4)])?;
-    let topology = reading(&[names.topic("t")]);
+    let topology = topology_reading(&[names.topic("t")]);
     let mut member = joined(cluster, names, "a", &topology, 4)?;
     let epoch = member.identity.member_epoch;
     let believed = |member: &mut Member| -> Result<_, ClusterError> {

@@ -250,7 +250,11 @@ pub fn seek_reads_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
 }
 
 /// Returns the first error of a fetch from `offset`.
-fn refused(cluster: &dyn Cluster, partition: &TopicPartition, offset: i64) -> millstream::cluster::Result<ErrorClass> {
+fn fetch_error(
+    cluster: &dyn Cluster,
+    partition: &TopicPartition,
+    offset: i64,
+) -> millstream::cluster::Result<ErrorClass> {
     let mut consumer = consumer(cluster, READ)?;
     consumer.assign(partition, StartOffset::At(offset))?;
     eventually("the offset to be refused", || {
@@ -275,7 +279,7 @@ pub fn an_offset_that_does_not_exist_is_corrupted(cluster: &dyn Cluster, names: 
     create(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     produce(cluster, &partition, &["a", "b", "c"])?;
-    assert_eq!(refused(cluster, &partition, 100)?, ErrorClass::Corrupted);
+    assert_eq!(fetch_error(cluster, &partition, 100)?, ErrorClass::Corrupted);
     Ok(())
 }
 
@@ -291,7 +295,7 @@ pub fn deleted_records_are_gone(cluster: &dyn Cluster, names: &TestNames) -> Out
     let (seen, end) = read_all(cluster, READ, &partition)?;
     assert_eq!((texts(&seen), end), (vec!["d".to_owned(), "e".to_owned()], 5));
     assert_eq!(seen.first().map(|r| r.offset), Some(3));
-    assert_eq!(refused(cluster, &partition, 1)?, ErrorClass::Corrupted);
+    assert_eq!(fetch_error(cluster, &partition, 1)?, ErrorClass::Corrupted);
     Ok(())
 }
 

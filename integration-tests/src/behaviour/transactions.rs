@@ -157,10 +157,10 @@ pub fn a_forgotten_transaction_is_aborted(cluster: &dyn Cluster, names: &TestNam
     assert!(seen.is_empty());
     drop(producer);
 
-    let mut heir = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
-    heir.begin_transaction()?;
-    send(&mut *heir, &partition, "k", "next")?;
-    commit(&mut *heir)?;
+    let mut successor = transactional(cluster, &names.transactional_id("p"), LIMIT)?;
+    successor.begin_transaction()?;
+    send(&mut *successor, &partition, "k", "next")?;
+    commit(&mut *successor)?;
     let visible = || Ok((texts(&read_all(cluster, COMMITTED, &partition)?.0) == ["next"]).then_some(()));
     eventually("the heir's record", visible)?;
     Ok(())

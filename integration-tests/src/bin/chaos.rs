@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn chosen(names: &[String]) -> Attempt<Vec<Scenario>> {
+fn select_scenarios(names: &[String]) -> Attempt<Vec<Scenario>> {
     let all = Scenario::all();
     if names.is_empty() {
         return Ok(all);
@@ -122,7 +122,7 @@ fn run(options: &Options) -> Attempt<bool> {
         #[cfg(not(feature = "mutants"))]
         return Err("--mutants needs the feature `mutants`".into());
     }
-    let scenarios = chosen(&options.scenarios)?;
+    let scenarios = select_scenarios(&options.scenarios)?;
     let limit = Duration::from_secs(60 * options.minutes);
     let share = share_that_fits(&scenarios, limit);
     let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
@@ -229,7 +229,10 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             librdkafka,
             attempts,
         } = **mutation;
-        let scenario = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such scenario")?;
+        let scenario = select_scenarios(&[id.to_owned()])?
+            .into_iter()
+            .next()
+            .ok_or("no such scenario")?;
         world.set_recovery_bound(within);
         world.use_native_client();
         if librdkafka {

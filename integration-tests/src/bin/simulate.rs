@@ -55,17 +55,17 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     if options.combinations {
-        return code(combinations(&options));
+        return exit_code(combinations(&options));
     }
     if options.operators {
-        return code(operators(&options));
+        return exit_code(operators(&options));
     }
     #[cfg(feature = "mutants")]
     if options.mutants {
         let seeds = options.from..options.from + options.seeds;
-        return code(millstream_integration_tests::simulation::mutants::detects_all(&seeds));
+        return exit_code(millstream_integration_tests::simulation::mutants::detects_all(&seeds));
     }
-    code(run(&options))
+    exit_code(run(&options))
 }
 
 fn combinations(options: &Options) -> bool {
@@ -125,7 +125,7 @@ fn run(options: &Options) -> bool {
     }
 }
 
-fn code(passed: bool) -> ExitCode {
+fn exit_code(passed: bool) -> ExitCode {
     if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

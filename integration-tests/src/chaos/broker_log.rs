@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::Attempt;
 
-const GAVE_UP: &str = "Failed to load metadata from __consumer_offsets";
+const LOAD_FAILURE: &str = "Failed to load metadata from __consumer_offsets";
 
 /// The read position in a broker's log file.
 #[derive(Clone, Copy, Default)]
@@ -19,7 +19,7 @@ pub(super) struct LogPosition(u64);
 
 impl LogPosition {
     /// Returns whether the broker has logged a failure to load a group partition since the last call.
-    pub(super) fn gave_up(&mut self, log: &Path) -> Attempt<bool> {
+    pub(super) fn has_load_failure(&mut self, log: &Path) -> Attempt<bool> {
         let mut file = BufReader::new(File::open(log)?);
         file.seek(SeekFrom::Start(self.0))?;
         let (mut line, mut found) = (Vec::new(), false);
@@ -31,7 +31,7 @@ impl LogPosition {
                 return Ok(found);
             }
             self.0 += read as u64;
-            found |= String::from_utf8_lossy(&line).contains(GAVE_UP);
+            found |= String::from_utf8_lossy(&line).contains(LOAD_FAILURE);
         }
     }
 }
@@ -47,11 +47,11 @@ mod tests {
         let mut log = tempfile::NamedTempFile::new().unwrap();
         let mut position = LogPosition::default();
         writeln!(log, "INFO starting").unwrap();
-        assert!(!position.gave_up(log.path()).unwrap());
-        write!(log, "ERROR CoordinatorRuntime {GAVE_UP}-1 with epoch 23").unwrap();
-        assert!(!position.gave_up(log.path()).unwrap());
+        assert!(!position.has_load_failure(log.path()).unwrap());
+        write!(log, "ERROR CoordinatorRuntime {LOAD_FAILURE}-1 with epoch 23").unwrap();
+        assert!(!position.has_load_failure(log.path()).unwrap());
         writeln!(log, " due to something").unwrap();
-        assert!(position.gave_up(log.path()).unwrap());
-        assert!(!position.gave_up(log.path()).unwrap());
+        assert!(position.has_load_failure(log.path()).unwrap());
+        assert!(!position.has_load_failure(log.path()).unwrap());
     }
 }

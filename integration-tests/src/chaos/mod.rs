@@ -110,8 +110,13 @@ impl Scenario {
 }
 
 /// Returns the fraction of a full run that fits into `time`. Every scenario keeps at least one injection.
-pub fn share_that_fits(rows: &[Scenario], time: Duration) -> f64 {
-    let total = |share: f64| -> f64 { rows.iter().map(|r| r.estimate(r.count_at(share)).as_secs_f64()).sum() };
+pub fn share_that_fits(scenarios: &[Scenario], time: Duration) -> f64 {
+    let total = |share: f64| -> f64 {
+        scenarios
+            .iter()
+            .map(|r| r.estimate(r.count_at(share)).as_secs_f64())
+            .sum()
+    };
     let (mut low, mut high) = (0.0, 1.0);
     if total(high) <= time.as_secs_f64() {
         return high;
@@ -133,18 +138,18 @@ mod tests {
 
     #[test]
     fn every_scenario_runs_at_least_once() {
-        let rows = Scenario::all();
-        let share = share_that_fits(&rows, Duration::from_secs(1));
-        assert!(rows.iter().all(|r| r.count_at(share) >= 1));
-        assert!(rows.iter().all(|r| r.count_at(1.0) == r.full_count));
+        let scenarios = Scenario::all();
+        let share = share_that_fits(&scenarios, Duration::from_secs(1));
+        assert!(scenarios.iter().all(|r| r.count_at(share) >= 1));
+        assert!(scenarios.iter().all(|r| r.count_at(1.0) == r.full_count));
     }
 
     #[test]
     fn scaled_run_fills_the_time_budget() {
-        let rows = Scenario::all();
+        let scenarios = Scenario::all();
         let hour = Duration::from_secs(3_600);
-        let share = share_that_fits(&rows, hour);
-        let total: Duration = rows.iter().map(|r| r.estimate(r.count_at(share))).sum();
+        let share = share_that_fits(&scenarios, hour);
+        let total: Duration = scenarios.iter().map(|r| r.estimate(r.count_at(share))).sum();
         assert!(total <= hour && share > 0.0, "{total:?}");
     }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Attempt;
 
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Polls at least once, until there is a result. Returns `None` on timeout.
 pub(super) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Attempt<Option<T>>) -> Attempt<Option<T>> {
@@ -14,11 +14,11 @@ pub(super) fn within<T>(limit: Duration, mut poll: impl FnMut() -> Attempt<Optio
         if result.is_some() || Instant::now() > deadline {
             return Ok(result);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Polls until the condition holds. Returns `false` on timeout.
-pub(super) fn becomes(limit: Duration, mut poll: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
+pub(super) fn wait_until(limit: Duration, mut poll: impl FnMut() -> Attempt<bool>) -> Attempt<bool> {
     Ok(within(limit, || Ok(poll()?.then_some(())))?.is_some())
 }

@@ -45,12 +45,12 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    pub(super) fn new(row: &Scenario) -> Self {
+    pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
-            id: row.id,
-            fault: row.fault,
+            id: scenario.id,
+            fault: scenario.fault,
             injected: 0,
-            full_count: row.full_count,
+            full_count: scenario.full_count,
             compared: 0,
             violations: Vec::new(),
             harness_errors: Vec::new(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::feeder::Feeder;
-use super::verify::{Expectation, verify, whereabouts};
+use super::verify::{Expectation, describe_offsets, verify};
 use super::world::World;
 use super::{ApplicationFailure, checker::OutputChecker};
 use super::{Attempt, Execution, Outcome, RECOVERY_BOUND};
@@ -160,13 +160,13 @@ impl Execution<'_> {
             scene.history.add(Event::Recovered)?;
         } else if scene.checker.seen().violations.is_empty() {
             let missing = scene.checker.seen().missing(&wanted);
-            let where_to = whereabouts(&self.world.observer, &scene.id);
+            let offsets = describe_offsets(&self.world.observer, &scene.id);
             let bound = self.world.recovery_bound;
             self.outcome.violation(format!(
-                "not recovered within {bound:?}: results missing in {missing}; {where_to}"
+                "not recovered within {bound:?}: results missing in {missing}; {offsets}"
             ));
         }
-        for (index, error) in scene.ended_by_themselves() {
+        for (index, error) in scene.take_exited_instances() {
             self.outcome
                 .violation(format!("instance {index} exited unexpectedly: {error}"));
         }
@@ -240,7 +240,7 @@ impl Execution<'_> {
     }
 
     /// Runs the standard sequence: set up a scene, inject the faults, and verify.
-    pub(super) fn usual(
+    pub(super) fn run_standard(
         &mut self,
         options: SceneOptions,
         inject: impl FnMut(&mut Self, &mut Scene, u64) -> Attempt,
@@ -416,7 +416,7 @@ impl Scene {
     }
 
     /// Removes the instances that exited without being killed, and returns their indices and errors.
-    fn ended_by_themselves(&mut self) -> Vec<(usize, String)> {
+    fn take_exited_instances(&mut self) -> Vec<(usize, String)> {
         let mut ended = Vec::new();
         for (index, slot) in self.instances.iter_mut().enumerate() {
             if slot.as_mut().is_some_and(AppProcess::has_ended) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::feeder::key_index;
-use super::polling::becomes;
+use super::polling::wait_until;
 use super::{Attempt, Outcome};
 use crate::applications::OUTPUT;
 use crate::fold::{PerKey, compare, running_counts};
@@ -23,21 +23,21 @@ pub(super) struct Expectation<'a> {
 }
 
 /// The time allowed for the last commit and its markers. Commits happen ten times a second, and markers follow shortly.
-const AT_REST: Duration = Duration::from_secs(10);
+const SETTLE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the number of results compared, and adds violations to the outcome.
 pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcome) -> Attempt<u64> {
     let id = expected.application_id;
     let input = observer.read_committed(&format!("{id}-in"))?;
-    let fold = running_counts(input.iter().filter(|r| is_good(r)).map(ObservedRecord::key_text));
+    let fold = running_counts(input.iter().filter(|r| is_valid(r)).map(ObservedRecord::key_text));
     let fed: u64 = expected.sent.iter().sum();
     let folded = fold.values().map(Vec::len).sum::<usize>() as u64;
     if folded != fed {
         outcome.violation(format!("the input has {folded} records, the feeder sent {fed}"));
     }
     let output = observer.read_committed(&format!("{id}-out"))?;
-    found(expected.history, INPUT, input.iter().filter(|r| is_good(r)))?;
-    found(expected.history, OUTPUT, output.iter())?;
+    record_found(expected.history, INPUT, input.iter().filter(|r| is_valid(r)))?;
+    record_found(expected.history, OUTPUT, output.iter())?;
     let results = results(&output);
     let compared = match compare(&fold, &results) {
         Ok(compared) => compared as u64,
@@ -62,7 +62,7 @@ pub(super) fn verify(observer: &Observer, expected: &Expectation<'_>, outcome: &
 /// The input topic name that all histories use.
 const INPUT: &str = "in";
 
-fn found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> Attempt {
+fn record_found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a ObservedRecord>) -> Attempt {
     for r in records {
         let record = Record::new(topic, r.partition, r.offset, r.key.as_deref(), r.value.as_deref());
         history.add(Event::Found(record.at_ms(r.timestamp_ms)))?;
@@ -70,7 +70,7 @@ fn found<'a>(history: &Recorder, topic: &str, records: impl Iterator<Item = &'a 
     Ok(())
 }
 
-fn record_rest(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[(i64, i64)]) -> Attempt {
+fn record_end_state(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[(i64, i64)]) -> Attempt {
     for ((partition, committed), (_, end)) in (0..).zip(committed).zip(ends) {
         history.add(Event::AtRest {
             topic: INPUT.to_owned(),
@@ -86,7 +86,7 @@ fn record_rest(history: &Recorder, committed: &[Option<(i64, String)>], ends: &[
 }
 
 /// Excludes the invalid records that scenarios inject.
-fn is_good(record: &ObservedRecord) -> bool {
+fn is_valid(record: &ObservedRecord) -> bool {
     key_index(record.key_text()).is_some() && record.value_text().parse::<u64>().is_ok()
 }
 
@@ -154,7 +154,7 @@ fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcom
     for topic in topics {
         let mut committed = Vec::new();
         let mut ends = Vec::new();
-        let at_rest = becomes(AT_REST, || {
+        let at_rest = wait_until(SETTLE_LIMIT, || {
             committed = observer.committed(id, &topic)?;
             ends = observer.watermarks(&topic)?;
             let at_end = |(c, (_, end)): (&Option<(i64, String)>, &(i64, i64))| match c {
@@ -167,14 +167,14 @@ fn offsets(observer: &Observer, expected: &Expectation<'_>, outcome: &mut Outcom
             let committed: Vec<_> = committed.iter().map(|c| c.as_ref().map(|(o, _)| *o)).collect();
             outcome.violation(format!("{topic}: committed {committed:?} at rest, ends are {ends:?}"));
         } else if topic == format!("{id}-in") {
-            record_rest(expected.history, &committed, &ends)?;
+            record_end_state(expected.history, &committed, &ends)?;
         }
     }
     Ok(())
 }
 
 /// Describes the end offsets, committed offsets and open transactions of every topic, to diagnose a stall.
-pub(super) fn whereabouts(observer: &Observer, id: &str) -> String {
+pub(super) fn describe_offsets(observer: &Observer, id: &str) -> String {
     let all = observer.topics().unwrap_or_default().into_iter();
     let of_topic = |topic: String| {
         let ends: Vec<i64> = observer
@@ -197,10 +197,10 @@ fn open_transactions(observer: &Observer, expected: &Expectation<'_>, outcome: &
     let mut topics = internal(observer, id, "-changelog")?;
     topics.extend(internal(observer, id, "-repartition")?);
     topics.push(format!("{id}-out"));
-    let limit = expected.transaction_timeout + AT_REST;
+    let limit = expected.transaction_timeout + SETTLE_LIMIT;
     for topic in topics {
         let mut open = Vec::new();
-        let over = becomes(limit, || {
+        let over = wait_until(limit, || {
             open = observer.open_transactions(&topic)?;
             Ok(open.is_empty())
         })?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::broker_log::LogPosition;
-use super::polling::{becomes, within};
+use super::polling::{wait_until, within};
 use super::{Attempt, RECOVERY_BOUND};
 use crate::kafka::{Access, KafkaServer, Observer, Security, ServerConfig, free_ports};
 use crate::proxy::{Proxy, Route};
@@ -138,9 +138,9 @@ impl World {
     }
 
     /// Returns a unique scene name.
-    pub(super) fn next_scene(&mut self, row: &str) -> String {
+    pub(super) fn next_scene(&mut self, scenario: &str) -> String {
         self.scenes += 1;
-        format!("{}-{}", row.to_lowercase(), self.scenes)
+        format!("{}-{}", scenario.to_lowercase(), self.scenes)
     }
 
     /// Returns the directory for application state and logs.
@@ -193,7 +193,7 @@ impl World {
         let logs = self.server.logs();
         let mut restarts = 0;
         for (broker, (log, position)) in logs.iter().zip(&mut self.logs_read).enumerate() {
-            if position.gave_up(log)? {
+            if position.has_load_failure(log)? {
                 self.server.stop_broker(broker)?;
                 self.server.start_broker(broker)?;
                 restarts += 1;
@@ -213,7 +213,7 @@ impl World {
     pub(super) fn kill_until_noticed(&mut self, broker: usize) -> Attempt {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;
-        if becomes(NOTICED_LIMIT, || {
+        if wait_until(NOTICED_LIMIT, || {
             Ok(self.observer.live_brokers().is_ok_and(|alive| !alive.contains(&node)))
         })? {
             Ok(())
@@ -224,7 +224,7 @@ impl World {
 
     /// Waits until every replica is in sync. Only then may another broker be stopped.
     pub(super) fn wait_in_sync(&self) -> Attempt {
-        if becomes(IN_SYNC_LIMIT, || {
+        if wait_until(IN_SYNC_LIMIT, || {
             Ok(self.observer.all_in_sync(BROKERS).unwrap_or(false))
         })? {
             Ok(())

@@ -47,7 +47,7 @@ pub fn check(history: &History) -> Report {
     compare::output(&expected.shape, &output, &mut report);
     report.output_is_compared();
     nothing_acknowledged_is_lost(&produced, &found, &mut report);
-    what_was_seen_stays(&seen, &found, &mut report);
+    visible_records_persist(&seen, &found, &mut report);
     replaced_producers_commit_nothing(&found, &mut report);
     end_state::offsets(history, &mut report);
     end_state::recovery(history, &mut report);
@@ -64,7 +64,7 @@ fn partitions<'a>(history: &'a History, of: impl Fn(&'a Event) -> Option<&'a Rec
     partitions
 }
 
-fn alike(a: &Record, b: &Record) -> bool {
+fn same_key_and_value(a: &Record, b: &Record) -> bool {
     a.key == b.key && a.value == b.value
 }
 
@@ -73,7 +73,7 @@ fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_
     for (place @ (topic, partition), produced) in produced {
         let mut ahead = found.get(place).map_or(&[][..], Vec::as_slice).iter();
         report.compared(Invariant::NoLoss, produced.len());
-        let lost = produced.iter().position(|p| !ahead.any(|f| alike(p, f)));
+        let lost = produced.iter().position(|p| !ahead.any(|f| same_key_and_value(p, f)));
         if let Some(lost) = lost {
             let what = format!("acknowledged record {lost} of {topic}-{partition} is not in the topic");
             report.violated(Invariant::NoLoss, what);
@@ -82,7 +82,7 @@ fn nothing_acknowledged_is_lost(produced: &Partitions<'_>, found: &Partitions<'_
 }
 
 /// Checks that every record that a `read_committed` consumer saw during the faults is still at the same offset.
-fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
+fn visible_records_persist(seen: &Partitions<'_>, found: &Partitions<'_>, report: &mut Report) {
     for (place @ (topic, partition), seen) in seen {
         let found: BTreeMap<i64, &Record> = found
             .get(place)
@@ -93,7 +93,7 @@ fn what_was_seen_stays(seen: &Partitions<'_>, found: &Partitions<'_>, report: &m
         let mut last = -1;
         for record in seen {
             report.compared(Invariant::NoDuplicates, 1);
-            let there = found.get(&record.offset).is_some_and(|f| alike(f, record));
+            let there = found.get(&record.offset).is_some_and(|f| same_key_and_value(f, record));
             if record.offset <= last || !there {
                 let what = format!(
                     "the record that was visible at {topic}-{partition}@{} has changed",

@@ -154,7 +154,7 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
     }
     // A corrupt store that has not been reopened reports no rows, so it cannot be compared with the fold.
     complete.retain(|store, found| changes.keys().all(|(s, p)| s != store || found.contains_key(p)));
-    is_fold(&complete, expected, history.about.application, report);
+    compare_with_fold(&complete, expected, history.about.application, report);
 }
 
 /// Returns whether the last write of `key` came from another producer than the last record. Under at-least-once, two
@@ -176,7 +176,7 @@ fn replay(changes: &[Change<'_>]) -> Rows {
     rows
 }
 
-fn is_fold(
+fn compare_with_fold(
     complete: &BTreeMap<&str, BTreeMap<i32, &Rows>>,
     expected: &Expected,
     application: Application,
@@ -198,13 +198,13 @@ fn is_fold(
     }
 }
 
-/// Describes the first unexpected row, skipping the keys for which `any_will_do` returns true.
-fn difference(found: &Rows, expected: &Rows, any_will_do: impl Fn(&[u8]) -> bool) -> Option<String> {
+/// Describes the first unexpected row, skipping the keys for which `is_ignored` returns true.
+fn difference(found: &Rows, expected: &Rows, is_ignored: impl Fn(&[u8]) -> bool) -> Option<String> {
     let show = |value: Option<&Vec<u8>>| value.map_or("nothing".to_owned(), |v| Bytes(v.clone()).text());
     let keys = expected.keys().chain(found.keys());
     let key = keys
         .into_iter()
-        .find(|key| found.get(*key) != expected.get(*key) && !any_will_do(key))?;
+        .find(|key| found.get(*key) != expected.get(*key) && !is_ignored(key))?;
     Some(format!(
         "{} has {} instead of {}",
         Bytes(key.clone()).text(),

@@ -126,7 +126,7 @@ impl Tampering {
     }
 
     fn spoil_rest(self, history: &mut History) -> bool {
-        let found = history.events.iter_mut().any(|timed| self.spoil_event(timed));
+        let found = history.events.iter_mut().any(|timed| self.tamper_with_event(timed));
         match self {
             Self::NoRecovery => remove(history, |event| matches!(event, Event::Recovered)),
             Self::MissingRow => remove(history, |event| matches!(event, Event::Row { .. })),
@@ -147,7 +147,7 @@ impl Tampering {
     }
 
     /// Injects the error into this event if it is suitable.
-    fn spoil_event(self, timed: &mut Timed) -> bool {
+    fn tamper_with_event(self, timed: &mut Timed) -> bool {
         match (self, &mut timed.event) {
             (
                 Self::OffsetTooHigh,

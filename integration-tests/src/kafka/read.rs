@@ -11,7 +11,7 @@ use super::observer::Observer;
 use millstream_test_broker::{Context, HarnessError, Result};
 
 const LIMIT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,7 +188,7 @@ impl Observer {
         let response = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
                 // Coordinator moves cause transient errors, even with a single broker on a slow machine.
-                Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(PAUSE),
+                Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(RETRY_BACKOFF),
                 response => break response.context(what)?,
             }
         };

@@ -120,16 +120,16 @@ impl Security {
     /// When the certificate is invalid.
     pub fn acceptor(&self) -> Result<TlsAcceptor> {
         let pem = self.0.certificate.as_bytes();
-        let key = PrivateKeyDer::from_pem_slice(pem).map_err(unmade)?;
+        let key = PrivateKeyDer::from_pem_slice(pem).map_err(certificate_error)?;
         let chain: Result<Vec<_>> = CertificateDer::pem_slice_iter(pem)
-            .map(|one| one.map_err(unmade))
+            .map(|one| one.map_err(certificate_error))
             .collect();
         let config = rustls::ServerConfig::builder_with_provider(Arc::new(rustls_graviola::default_provider()))
             .with_safe_default_protocol_versions()
-            .map_err(unmade)?
+            .map_err(certificate_error)?
             .with_no_client_auth()
             .with_single_cert(chain?, key)
-            .map_err(unmade)?;
+            .map_err(certificate_error)?;
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
@@ -239,11 +239,11 @@ impl Security {
 }
 
 fn authority(name: &str) -> Result<CertifiedIssuer<'static, KeyPair>> {
-    let mut wanted = CertificateParams::new(Vec::new()).map_err(unmade)?;
+    let mut wanted = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     wanted.distinguished_name.push(DnType::CommonName, name);
     wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let key = KeyPair::generate().map_err(unmade)?;
-    CertifiedIssuer::self_signed(wanted, key).map_err(unmade)
+    let key = KeyPair::generate().map_err(certificate_error)?;
+    CertifiedIssuer::self_signed(wanted, key).map_err(certificate_error)
 }
 
 /// Generates a key and a certificate in PEM format.
@@ -253,8 +253,8 @@ fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, shown: Shown) -> R
     } else {
         "localhost"
     };
-    let key = KeyPair::generate().map_err(unmade)?;
-    let mut wanted = CertificateParams::new([host.to_owned()]).map_err(unmade)?;
+    let key = KeyPair::generate().map_err(certificate_error)?;
+    let mut wanted = CertificateParams::new([host.to_owned()]).map_err(certificate_error)?;
     wanted.distinguished_name.push(DnType::CommonName, host);
     if shown == Shown::Expired {
         wanted.not_before = date_time_ymd(2020, 1, 1);
@@ -265,9 +265,9 @@ fn certificate(signed_by: &CertifiedIssuer<'static, KeyPair>, shown: Shown) -> R
         Shown::Foreign => wanted.signed_by(&key, &*authority("Untrusted CA")?),
         _ => wanted.signed_by(&key, signed_by),
     };
-    Ok(key.serialize_pem() + &made.map_err(unmade)?.pem())
+    Ok(key.serialize_pem() + &made.map_err(certificate_error)?.pem())
 }
 
-fn unmade(error: impl std::fmt::Display) -> HarnessError {
+fn certificate_error(error: impl std::fmt::Display) -> HarnessError {
     HarnessError::Unsupported(format!("a certificate could not be made: {error}"))
 }

@@ -141,7 +141,7 @@ impl KafkaServer {
             Kind::Jvm(cluster) => cluster.start_broker(index),
             #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.start_broker(index),
-            Kind::External => Err(not_ours()),
+            Kind::External => Err(external_cluster_error()),
         }
     }
 
@@ -151,7 +151,7 @@ impl KafkaServer {
             Kind::Jvm(cluster) => cluster.start_all(),
             #[cfg(feature = "containers")]
             Kind::Containers(cluster) => (0..cluster.len()).try_for_each(|index| cluster.start_broker(index)),
-            Kind::External => Err(not_ours()),
+            Kind::External => Err(external_cluster_error()),
         }
     }
 
@@ -161,7 +161,7 @@ impl KafkaServer {
             Kind::Jvm(cluster) => cluster.stop_broker(index),
             #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.stop_broker(index),
-            Kind::External => Err(not_ours()),
+            Kind::External => Err(external_cluster_error()),
         }
     }
 
@@ -171,7 +171,7 @@ impl KafkaServer {
             Kind::Jvm(cluster) => cluster.kill_broker(index),
             #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.kill_broker(index),
-            Kind::External => Err(not_ours()),
+            Kind::External => Err(external_cluster_error()),
         }
     }
 
@@ -190,7 +190,7 @@ impl KafkaServer {
             Kind::Jvm(cluster) => cluster.signal_broker(index, signal),
             #[cfg(feature = "containers")]
             Kind::Containers(cluster) => cluster.freeze(index, signal == Signal::Pause),
-            Kind::External => Err(not_ours()),
+            Kind::External => Err(external_cluster_error()),
         }
     }
 
@@ -202,6 +202,6 @@ impl KafkaServer {
     }
 }
 
-fn not_ours() -> HarnessError {
+fn external_cluster_error() -> HarnessError {
     HarnessError::Unsupported(format!("the cluster of {BOOTSTRAP_VARIABLE} is not ours to stop"))
 }

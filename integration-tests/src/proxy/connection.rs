@@ -25,7 +25,7 @@ struct Link {
     /// In-flight requests, by correlation ID.
     pending: Mutex<HashMap<i32, RequestHead>>,
     /// Signals both directions to stop.
-    over: watch::Sender<bool>,
+    closed: watch::Sender<bool>,
     responses_ended: Notify,
 }
 
@@ -48,7 +48,7 @@ pub(super) async fn serve(
         broker,
         shared,
         pending: Mutex::default(),
-        over: watch::Sender::new(false),
+        closed: watch::Sender::new(false),
         responses_ended: Notify::new(),
     });
     match tls {
@@ -101,13 +101,13 @@ impl Link {
             let (link, from_broker) = (Arc::clone(&self), Arc::clone(&from_broker));
             async move {
                 let mut from_broker = from_broker.lock().await;
-                link.until_over(link.responses(&mut from_broker, to_client)).await;
+                link.until_closed(link.responses(&mut from_broker, to_client)).await;
                 drop(from_broker);
                 link.end();
                 link.responses_ended.notify_one();
             }
         });
-        let held = self.until_over(self.requests(from_client, to_broker)).await.flatten();
+        let held = self.until_closed(self.requests(from_client, to_broker)).await.flatten();
         self.end();
         if let Some(held) = held {
             self.responses_ended.notified().await;
@@ -116,15 +116,15 @@ impl Link {
     }
 
     fn end(&self) {
-        self.over.send_replace(true);
+        self.closed.send_replace(true);
     }
 
-    async fn until_over<T>(&self, work: impl Future<Output = T>) -> Option<T> {
-        let mut over = self.over.subscribe();
+    async fn until_closed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut closed = self.closed.subscribe();
         tokio::select! {
             biased;
             done = work => Some(done),
-            _ = over.wait_for(|over| *over) => None,
+            _ = closed.wait_for(|closed| *closed) => None,
         }
     }
 
@@ -132,7 +132,7 @@ impl Link {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn verdict(&self, side: Side, head: &RequestHead) -> Option<(Action, Arc<ActiveRule>)> {
+    fn matching_rule(&self, side: Side, head: &RequestHead) -> Option<(Action, Arc<ActiveRule>)> {
         let rules = self.shared.rules.lock().unwrap_or_else(PoisonError::into_inner);
         rules.iter().find_map(|rule| {
             let action = rule.action_on(side, self.broker, head)?;
@@ -149,7 +149,7 @@ impl Link {
             let standing: Vec<u64> = walls
                 .borrow_and_update()
                 .iter()
-                .filter(|(_, wall)| wall.stands_before(side, self.broker, client_id))
+                .filter(|(_, wall)| wall.blocks(side, self.broker, client_id))
                 .map(|(id, _)| *id)
                 .collect();
             if standing.is_empty() {
@@ -171,7 +171,7 @@ impl Link {
             let head = RequestHead::parse(&request)?;
             self.pass_walls(Side::Request, &head.client_id).await;
             self.shared.spy(|spy| spy.request(&head));
-            let (action, rule) = self.verdict(Side::Request, &head).unzip();
+            let (action, rule) = self.matching_rule(Side::Request, &head).unzip();
             match action {
                 Some(Action::Drop) => continue,
                 Some(Action::Cut) => return None,
@@ -201,7 +201,7 @@ impl Link {
             let head = frame::correlation_at(&response, 0).and_then(|c| self.pending().remove(&c));
             if let Some(head) = head {
                 self.pass_walls(Side::Response, &head.client_id).await;
-                let (action, rule) = self.verdict(Side::Response, &head).unzip();
+                let (action, rule) = self.matching_rule(Side::Response, &head).unzip();
                 match action {
                     Some(Action::Drop) => continue,
                     Some(Action::Cut | Action::Hold) => return None,
@@ -214,7 +214,7 @@ impl Link {
                         Ok(rewritten) => response = rewritten,
                         Err(error) => {
                             tracing::error!(%error, api = head.api_key, version = head.version, "a response could not be rewritten");
-                            rule.iter().for_each(|rule| rule.not_done());
+                            rule.iter().for_each(|rule| rule.undo_match());
                             return None;
                         }
                     },

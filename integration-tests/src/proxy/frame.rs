@@ -35,7 +35,7 @@ pub mod api {
 }
 
 /// The maximum size of a frame in these tests.
-const LARGEST: usize = 128 << 20;
+const MAX_FRAME_BYTES: usize = 128 << 20;
 
 /// The bytes of a frame after its length prefix.
 pub(super) type Frame = Vec<u8>;
@@ -43,7 +43,7 @@ pub(super) type Frame = Vec<u8>;
 /// Reads one frame. EOF is an error.
 pub(super) async fn read(from: &mut (impl AsyncReadExt + Unpin)) -> io::Result<Frame> {
     let length = usize::try_from(from.read_i32().await?).unwrap_or(usize::MAX);
-    if length > LARGEST {
+    if length > MAX_FRAME_BYTES {
         return Err(io::Error::other("not a frame of the Kafka protocol"));
     }
     let mut frame = vec![0; length];

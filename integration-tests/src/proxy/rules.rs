@@ -64,7 +64,7 @@ pub struct Rule {
     side: Side,
     action: Action,
     client: String,
-    spares_start_up: bool,
+    excludes_start_up: bool,
     broker: Option<usize>,
     commits: Option<bool>,
     skip: u64,
@@ -79,7 +79,7 @@ impl Rule {
             side,
             action,
             client: String::new(),
-            spares_start_up: false,
+            excludes_start_up: false,
             broker: None,
             commits: None,
             skip: 0,
@@ -106,7 +106,7 @@ impl Rule {
     /// Excludes the clients of the start-up checks, which read the manifest before anything else.
     #[must_use]
     pub fn after_start_up(mut self) -> Self {
-        self.spares_start_up = true;
+        self.excludes_start_up = true;
         self
     }
 
@@ -138,12 +138,12 @@ impl Rule {
         self
     }
 
-    fn describes(&self, side: Side, broker: usize, head: &RequestHead) -> bool {
+    fn applies_to(&self, side: Side, broker: usize, head: &RequestHead) -> bool {
         self.side == side
             && self.api_key.is_none_or(|key| key == head.api_key)
             && self.broker.is_none_or(|b| b == broker)
             && head.client_id.starts_with(&self.client)
-            && !(self.spares_start_up && head.client_id.ends_with("-start"))
+            && !(self.excludes_start_up && head.client_id.ends_with("-start"))
             && self.commits.is_none_or(|c| head.commits == Some(c))
     }
 }
@@ -151,7 +151,7 @@ impl Rule {
 /// A rule with its counts.
 pub(super) struct ActiveRule {
     rule: Rule,
-    met: AtomicU64,
+    candidates: AtomicU64,
     matched: AtomicU64,
     pub(super) released: Notify,
     /// The broker's response to a held request after its release.
@@ -162,7 +162,7 @@ impl ActiveRule {
     pub(super) fn new(rule: Rule) -> Self {
         Self {
             rule,
-            met: AtomicU64::new(0),
+            candidates: AtomicU64::new(0),
             matched: AtomicU64::new(0),
             released: Notify::new(),
             late_response: Mutex::default(),
@@ -170,11 +170,11 @@ impl ActiveRule {
     }
 
     pub(super) fn action_on(&self, side: Side, broker: usize, head: &RequestHead) -> Option<Action> {
-        if !self.rule.describes(side, broker, head) {
+        if !self.rule.applies_to(side, broker, head) {
             return None;
         }
-        let met = self.met.fetch_add(1, Ordering::Relaxed);
-        let disturbed = met >= self.rule.skip && met - self.rule.skip < self.rule.times;
+        let candidates = self.candidates.fetch_add(1, Ordering::Relaxed);
+        let disturbed = candidates >= self.rule.skip && candidates - self.rule.skip < self.rule.times;
         disturbed.then(|| {
             self.matched.fetch_add(1, Ordering::Relaxed);
             self.rule.action
@@ -182,7 +182,7 @@ impl ActiveRule {
     }
 
     /// Uncounts a matched frame to which the fault could not be applied.
-    pub(super) fn not_done(&self) {
+    pub(super) fn undo_match(&self) {
         self.matched.fetch_sub(1, Ordering::Relaxed);
     }
 
@@ -271,7 +271,7 @@ pub struct Wall {
 }
 
 impl Wall {
-    pub(super) fn stands_before(&self, side: Side, broker: usize, client_id: &str) -> bool {
+    pub(super) fn blocks(&self, side: Side, broker: usize, client_id: &str) -> bool {
         self.side.is_none_or(|s| s == side)
             && self.brokers.as_ref().is_none_or(|all| all.contains(&broker))
             && client_id.starts_with(&self.client)

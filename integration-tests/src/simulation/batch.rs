@@ -235,11 +235,11 @@ pub fn run_batch(batch: &Batch, progress: impl Fn(u64, u64) + Sync, failure: imp
                 total.lock().unwrap_or_else(PoisonError::into_inner).merge(tally);
             });
         }
-        let (all, mut said) = (batch.seeds.end - batch.seeds.start, Instant::now());
+        let (all, mut last_report) = (batch.seeds.end - batch.seeds.start, Instant::now());
         while done.load(Ordering::Relaxed) < all && !stop.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(20));
-            if said.elapsed() >= Duration::from_secs(5) {
-                said = Instant::now();
+            if last_report.elapsed() >= Duration::from_secs(5) {
+                last_report = Instant::now();
                 progress(done.load(Ordering::Relaxed), failed.load(Ordering::Relaxed));
             }
         }

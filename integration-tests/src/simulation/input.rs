@@ -5,17 +5,17 @@ use crate::applications::Application;
 
 const KEYS: u64 = 12;
 const BEGIN_MS: i64 = 1_700_000_000_000;
-const APART_MS: i64 = 700;
+const RECORD_INTERVAL_MS: i64 = 700;
 
 /// Key, value, and time in milliseconds since the epoch.
-pub(super) type Fed = (String, Option<String>, i64);
+pub(super) type InputRecord = (String, Option<String>, i64);
 
 /// Generates the records of a topic.
-pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<Fed> {
+pub(super) fn of(application: Application, topic: &str, records: u64) -> Vec<InputRecord> {
     (0..records)
         .map(|n| {
             let key = format!("k{}", scattered(n, topic) % KEYS);
-            let at_ms = BEGIN_MS + i64::try_from(n).unwrap_or_default() * APART_MS - late(application, n);
+            let at_ms = BEGIN_MS + i64::try_from(n).unwrap_or_default() * RECORD_INTERVAL_MS - late(application, n);
             (key, value(application, topic, n), at_ms)
         })
         .collect()

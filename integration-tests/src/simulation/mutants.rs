@@ -142,9 +142,13 @@ pub fn detects_all(seeds: &Range<u64>) -> bool {
         );
         all &= found;
     }
-    let blind = deduplication_hides_a_duplicate(seeds);
-    println!("{:<26} {:<5}", "VerifierDeduplicates", if blind { "yes" } else { "NO" });
-    all &= blind;
+    let is_missed = deduplication_hides_a_duplicate(seeds);
+    println!(
+        "{:<26} {:<5}",
+        "VerifierDeduplicates",
+        if is_missed { "yes" } else { "NO" }
+    );
+    all &= is_missed;
     let verdict = if all {
         "every mutant was found"
     } else {

@@ -123,9 +123,9 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         // A global store that cannot be read or written stops the instance, and a supervisor restarts it.
         simulator = simulator.restart_after(|error| error.kind() == ErrorKind::State);
     }
-    let changing = changes(seed) && (exactly_once || application.tolerates_zombies());
+    let changing = has_admin_changes(seed) && (exactly_once || application.tolerates_zombies());
     if changing {
-        simulator = changed(simulator, application);
+        simulator = with_admin_changes(simulator, application);
     }
     let suffix = if exactly_once { "" } else { " at least once" };
     let name = format!("{}{suffix}", application.name());
@@ -143,7 +143,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
     })
 }
 
-fn changed(simulator: Simulator, application: Application) -> Simulator {
+fn with_admin_changes(simulator: Simulator, application: Application) -> Simulator {
     let simulator = simulator.acl_revocations().cut_off_commits();
     let growing = application.growing_topics().iter();
     growing.fold(simulator, |simulator, topic| simulator.growing_topic(*topic))
@@ -155,7 +155,7 @@ pub(super) fn commits_when_idle(seed: u64) -> bool {
 }
 
 /// Three seeds in ten also get administrative changes. This draws no random number, so the other seeds are unaffected.
-fn changes(seed: u64) -> bool {
+fn has_admin_changes(seed: u64) -> bool {
     matches!(seed % CLASSIC_SEEDS % 10, 5 | 7 | 9)
 }
 

@@ -155,7 +155,7 @@ fn topology(args: &Args) -> Result<Topology, Failure> {
 }
 
 #[expect(clippy::print_stdout, reason = "standard output is the protocol of this program")]
-fn tell(event: &AppEvent) {
+fn print_event(event: &AppEvent) {
     if let Ok(line) = serde_json::to_string(event) {
         println!("{line}");
     }
@@ -250,19 +250,19 @@ async fn run(args: &Args, begin: Instant) -> Result<(), Failure> {
     let app = start(builder, args).await?;
     let mut changes = app.state_changes();
     let metrics = app.metrics_handle();
-    let tell_state = |state: State| {
+    let print_state = |state: State| {
         let counted = metrics.snapshot();
-        tell(&AppEvent::State {
+        print_event(&AppEvent::State {
             state: state.to_string(),
             after_ms: u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX),
             restored_records: counted.records_restored,
             processed_records: counted.records_processed,
         });
     };
-    tell_state(app.state());
+    print_state(app.state());
     let reporting = async {
         while let Some(state) = changes.next().await {
-            tell_state(state);
+            print_state(state);
         }
     };
     let (result, ()) = tokio::join!(app.until_stopped(), reporting);
@@ -282,7 +282,7 @@ async fn main() {
         .init();
     let result = run(&args, begin).await;
     let error = result.as_ref().err().map(ToString::to_string);
-    tell(&AppEvent::Ended { error });
+    print_event(&AppEvent::Ended { error });
     // Standard output must be read before the pipe closes with the process.
     tokio::time::sleep(Duration::from_millis(50)).await;
     std::process::exit(i32::from(result.is_err()));

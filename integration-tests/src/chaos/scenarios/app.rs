@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::scene::Scene;
-use super::super::{ApplicationFailure, polling::becomes};
+use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{NO_OFFSETS, await_match, mentions, stop};
 use crate::kafka::{ObservedRecord, Signal};
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R01",
         fault: "`kill -9` of an instance under load, and an immediate restart with its state",
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Scenario] = &[
         full_count: 30,
         seconds_each: 9.0,
         seconds_around: 15.0,
-        run: orderly_stop,
+        run: graceful_shutdown,
     },
     Scenario {
         id: "R09",
@@ -58,14 +58,14 @@ pub(super) const ROWS: &[Scenario] = &[
         full_count: 20,
         seconds_each: 8.0,
         seconds_around: 15.0,
-        run: twins,
+        run: duplicate_identity,
     },
 ];
 
 fn hard_kill(s: &mut Execution<'_>) -> Attempt {
     let mut to_running = Vec::new();
     let mut open = 0;
-    let mut scene = s.scene(seldom_committed())?;
+    let mut scene = s.scene(long_commit_interval())?;
     s.rounds(&mut scene, |s, scene, round| {
         let index = (round % 2) as usize;
         s.world.random_pause(500, 2_500);
@@ -92,7 +92,7 @@ fn hard_kill(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Uses a long commit interval, so that faults hit an open transaction.
-fn seldom_committed() -> SceneOptions {
+fn long_commit_interval() -> SceneOptions {
     SceneOptions {
         arguments: vec!["--commit-interval-ms".to_owned(), "1000".to_owned()],
         ..SceneOptions::default()
@@ -103,7 +103,7 @@ fn seldom_committed() -> SceneOptions {
 fn chain(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
         instances: 1,
-        ..seldom_committed()
+        ..long_commit_interval()
     };
     let mut scene = s.scene(options)?;
     s.rounds(&mut scene, |s, scene, _| {
@@ -140,7 +140,7 @@ fn zombie(s: &mut Execution<'_>) -> Attempt {
         s.world.random_pause(300, 1_500);
         let index = (round % 2) as usize;
         let log = scene.log(index);
-        let before = complaints(&log);
+        let before = task_losses(&log);
         let process = scene.process(index)?;
         process.signal(Signal::Pause)?;
         std::thread::sleep(FROZEN);
@@ -148,14 +148,14 @@ fn zombie(s: &mut Execution<'_>) -> Attempt {
         std::thread::sleep(Duration::from_secs(1));
         scene.wait_until_running(index)?;
         s.outcome
-            .sometimes("the zombie noticed that it was fenced", complaints(&log) > before);
+            .sometimes("the zombie noticed that it was fenced", task_losses(&log) > before);
         Ok(())
     })?;
     s.close(scene)
 }
 
 /// Counts how often an instance has logged the loss of its tasks.
-fn complaints(log: &std::path::Path) -> usize {
+fn task_losses(log: &std::path::Path) -> usize {
     let text = std::fs::read_to_string(log).unwrap_or_default();
     let words = ["belong to somebody else", "Migrated"];
     text.lines()
@@ -165,11 +165,11 @@ fn complaints(log: &std::path::Path) -> usize {
 
 /// A commit interval that is longer than the delay before shutdown, so that only the final commit can cover the last
 /// records, and shorter than the transaction timeout.
-const SELDOM: &str = "4000";
+const LONG_COMMIT_INTERVAL_MS: &str = "4000";
 
-fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
+fn graceful_shutdown(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions {
-        arguments: vec!["--commit-interval-ms".to_owned(), SELDOM.to_owned()],
+        arguments: vec!["--commit-interval-ms".to_owned(), LONG_COMMIT_INTERVAL_MS.to_owned()],
         ..SceneOptions::default()
     })?;
     // With a single instance, tasks return to their previous local state.
@@ -182,7 +182,7 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
         s.world.random_pause(500, 2_000);
         let before = committed(s, scene)?;
         let log = scene.log(0);
-        let undone = mentions(&log, UNDONE);
+        let undone = mentions(&log, ROLLBACK_MESSAGE);
         let mut process = scene.take(0)?;
         process.signal(Signal::Terminate)?;
         if !process.wait_until_ended(Duration::from_secs(10)) {
@@ -194,16 +194,16 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
         let processed = process.processed_at_its_end(Duration::from_secs(2));
         let processed = processed.ok_or("the instance has not reported its record count")?;
         let mut end = begin.clone();
-        let mut stands_for = 0;
+        let mut committed_records = 0;
         // Brokers write transaction markers shortly after they acknowledge the commit.
-        becomes(Duration::from_secs(5), || {
+        wait_until(Duration::from_secs(5), || {
             end = committed(s, scene)?;
-            stands_for = records_between(s, &begin, &end)?;
-            Ok(stands_for == processed)
+            committed_records = records_between(s, &begin, &end)?;
+            Ok(committed_records == processed)
         })?;
         // Records of aborted transactions are processed more than once.
-        if stands_for != processed && mentions(&log, UNDONE) == undone {
-            let sentence = format!("{processed} records processed at a clean shutdown, {stands_for} committed");
+        if committed_records != processed && mentions(&log, ROLLBACK_MESSAGE) == undone {
+            let sentence = format!("{processed} records processed at a clean shutdown, {committed_records} committed");
             s.outcome.violation(sentence);
         }
         s.outcome.sometimes("committed during shutdown", before != end);
@@ -219,7 +219,7 @@ fn orderly_stop(s: &mut Execution<'_>) -> Attempt {
     s.close(scene)
 }
 
-const UNDONE: &str = "everything since the last commit is undone";
+const ROLLBACK_MESSAGE: &str = "everything since the last commit is undone";
 
 /// Committed offsets by topic and partition, for the input and the repartition topic.
 type Committed = BTreeMap<String, Vec<i64>>;
@@ -280,7 +280,7 @@ fn resources(pid: u32) -> Attempt<(usize, usize)> {
     Ok((count("task")?, count("fd")?))
 }
 
-fn twins(s: &mut Execution<'_>) -> Attempt {
+fn duplicate_identity(s: &mut Execution<'_>) -> Attempt {
     use rdkafka::producer::Producer;
     let mut scene = s.scene(SceneOptions::default())?;
     s.rounds(&mut scene, |s, scene, round| {
@@ -299,14 +299,14 @@ fn twins(s: &mut Execution<'_>) -> Attempt {
             return Ok(());
         }
         let id = scene.transactional_id(1)?;
-        let thief = s.world.observer.producer(Some(&id))?;
+        let other_producer = s.world.observer.producer(Some(&id))?;
         if (round / 2) % 2 == 0 {
             s.outcome.variant("transactional id, in a commit");
             between_records_and_offsets(s, &scene.client(1))?;
         } else {
             s.outcome.variant("transactional id");
         }
-        thief.init_transactions(Duration::from_secs(20))?;
+        other_producer.init_transactions(Duration::from_secs(20))?;
         Ok(())
     })?;
     s.close(scene)
@@ -315,7 +315,7 @@ fn twins(s: &mut Execution<'_>) -> Attempt {
 /// Returns once a transaction has written all its records, while its offset commit is still delayed.
 fn between_records_and_offsets(s: &Execution<'_>, client: &str) -> Attempt {
     let delay = Action::Delay(Duration::from_secs(1));
-    let first = super::spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+    let first = super::used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
     let offsets = Rule::new(first[0], Side::Request, delay).client(client);
     await_match(&s.world.proxy.arm(offsets), NO_OFFSETS)
 }

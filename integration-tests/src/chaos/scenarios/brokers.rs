@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::super::{Attempt, Execution, Scenario, SceneOptions, World};
 use crate::chaos::scene::Scene;
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R11",
         fault: "the leader of a source, repartition, changelog or output partition stops for some seconds (`kill -9` \
@@ -13,7 +13,7 @@ pub(super) const ROWS: &[Scenario] = &[
         full_count: 60,
         seconds_each: 22.0,
         seconds_around: 15.0,
-        run: leader_goes,
+        run: leader_stops,
     },
     Scenario {
         id: "R13",
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Scenario] = &[
         full_count: 30,
         seconds_each: 22.0,
         seconds_around: 15.0,
-        run: transaction_coordinator_goes,
+        run: transaction_coordinator_stops,
     },
     Scenario {
         id: "R12",
@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Scenario] = &[
         full_count: 20,
         seconds_each: 22.0,
         seconds_around: 15.0,
-        run: group_coordinator_goes,
+        run: group_coordinator_stops,
     },
     Scenario {
         id: "R14",
@@ -57,8 +57,8 @@ pub(super) const ROWS: &[Scenario] = &[
     },
 ];
 
-const AWAY: Duration = Duration::from_secs(5);
-const LED: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
+const DOWNTIME: Duration = Duration::from_secs(5);
+const TOPIC_ROLES: [&str; 4] = ["in", "-repartition", "-changelog", "out"];
 
 /// Stops a broker for a while. Returns once it has restarted and is in sync.
 fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attempt {
@@ -73,46 +73,49 @@ fn bounce(world: &mut World, broker: usize, hard: bool, away: Duration) -> Attem
     world.wait_in_sync()
 }
 
-fn bounces(s: &mut Execution<'_>, who: impl Fn(&mut Execution<'_>, &Scene, u64) -> Attempt<usize>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+fn bounces(
+    s: &mut Execution<'_>,
+    choose_broker: impl Fn(&mut Execution<'_>, &Scene, u64) -> Attempt<usize>,
+) -> Attempt {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
-        let broker = who(s, scene, round)?;
+        let broker = choose_broker(s, scene, round)?;
         let hard = round % 2 == 0;
         s.outcome.variant(if hard { "killed" } else { "clean" });
-        bounce(s.world, broker, hard, AWAY)
+        bounce(s.world, broker, hard, DOWNTIME)
     })
 }
 
-fn leader_goes(s: &mut Execution<'_>) -> Attempt {
+fn leader_stops(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
         // Each role gets both a hard and a graceful bounce.
-        let role = LED[(round / 2) as usize % LED.len()];
+        let role = TOPIC_ROLES[(round / 2) as usize % TOPIC_ROLES.len()];
         let topic = scene.topic(s.world, role)?;
         let partition = s.world.random(3) as i32;
         s.world.leader(&topic, partition)
     })
 }
 
-fn transaction_coordinator_goes(s: &mut Execution<'_>) -> Attempt {
+fn transaction_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, round| {
         let id = scene.transactional_id((round / 2) as usize % 2)?;
         s.world.transaction_coordinator(&id)
     })
 }
 
-fn group_coordinator_goes(s: &mut Execution<'_>) -> Attempt {
+fn group_coordinator_stops(s: &mut Execution<'_>) -> Attempt {
     bounces(s, |s, scene, _| s.world.group_coordinator(&scene.id))
 }
 
 /// Freezes the broker of each role in turn. The last round picks an arbitrary broker, which also covers the controller.
 fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let broker = match round % 7 {
             0 => s.world.transaction_coordinator(&scene.transactional_id(0)?)?,
             1 => s.world.group_coordinator(&scene.id)?,
             2..6 => {
-                let topic = scene.topic(s.world, LED[(round % 7) as usize - 2])?;
+                let topic = scene.topic(s.world, TOPIC_ROLES[(round % 7) as usize - 2])?;
                 s.world.leader(&topic, 0)?
             }
             _ => s.world.random(3) as usize,
@@ -126,7 +129,7 @@ fn broker_freezes(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn rolling_restart(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, _, round| {
+    s.run_standard(SceneOptions::default(), |s, _, round| {
         s.outcome.variant(if round % 2 == 0 { "clean" } else { "hard" });
         for broker in 0..s.world.server.brokers() {
             if round % 2 == 0 {
@@ -141,7 +144,7 @@ fn rolling_restart(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn all_down(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, _, _| {
+    s.run_standard(SceneOptions::default(), |s, _, _| {
         let all = s.world.server.brokers();
         for broker in 0..all {
             s.world.server.kill_broker(broker)?;

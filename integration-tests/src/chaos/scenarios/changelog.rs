@@ -5,13 +5,13 @@ use std::fs;
 use std::time::Duration;
 
 use super::super::scene::Scene;
-use super::super::{ApplicationFailure, polling::becomes};
+use super::super::{ApplicationFailure, polling::wait_until};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{abort_once, restart, stop};
 use crate::kafka::{NewRecord, ObservedRecord, View};
 use crate::proxy::{Action, Rule, Side, Wall, api};
 
-pub(super) const ROWS: &[Scenario] = &[Scenario {
+pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R35",
     fault: "restoration from a changelog that has aborted transactions, ends in a control record, is compacted, is \
             truncated by retention, returns OFFSET_OUT_OF_RANGE, or was deleted",
@@ -25,7 +25,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// The time allowed for an instance to fail. It first rechecks a changelog that appears too short for 10 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(60);
 /// An active instance commits, and a throttled restoration advances, within this time.
-const STILL_AT_WORK: Duration = Duration::from_secs(5);
+const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
 fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
@@ -46,7 +46,7 @@ fn odd_changelogs(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Kills both instances, so that the first one gets every task when it restarts without state.
-fn lose_state_and_company(scene: &mut Scene) -> Attempt {
+fn kill_both_and_lose_state(scene: &mut Scene) -> Attempt {
     scene.kill(1)?;
     lose_state(scene)
 }
@@ -75,14 +75,14 @@ fn control_record_last(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     let commits = || Rule::new(api::END_TXN, Side::Request, Action::Drop).commits(true);
     let of = |index| commits().client(&scene.client(index)).times(u64::MAX);
     let no_commits = [0, 1].map(|index| s.world.proxy.arm(of(index)));
-    let dropped = no_commits.iter().filter(|rule| rule.wait_matched(1, STILL_AT_WORK));
+    let dropped = no_commits.iter().filter(|rule| rule.wait_matched(1, PROGRESS_LIMIT));
     if dropped.count() == 0 {
         return Err("nothing was to be committed".into());
     }
     scene.kill(1)?;
     lose_state(scene)?;
     drop(no_commits);
-    if !becomes(LIMIT, || every_end_is_a_marker(s, &topic))? {
+    if !wait_until(LIMIT, || every_end_is_a_marker(s, &topic))? {
         return Err(format!("{topic} does not end with control records within {LIMIT:?}").into());
     }
     s.outcome.sometimes("the log ended in a control record", true);
@@ -121,7 +121,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     let then: Vec<i64> = s.world.observer.watermarks(&topic)?.iter().map(|w| w.1).collect();
     let grown = await_growth(s, &topic, &then)?;
     await_growth(s, &topic, &grown)?;
-    lose_state_and_company(scene)?;
+    kill_both_and_lose_state(scene)?;
     // Delay each batch, or the whole changelog would be read before compaction.
     let pause = Action::Delay(Duration::from_millis(200));
     let slowly = Rule::new(api::FETCH, Side::Response, pause).client(&restore_client(scene));
@@ -139,7 +139,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     drop(held_back);
     s.outcome.sometimes(
         "compaction ran during restoration",
-        slowly.wait_matched(read + 2, STILL_AT_WORK),
+        slowly.wait_matched(read + 2, PROGRESS_LIMIT),
     );
     drop(slowly);
     scene.wait_until_running(0)?;
@@ -157,7 +157,7 @@ fn compacted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
 fn await_cleaning(s: &Execution<'_>, topic: &str, settings: &[(&str, &str)]) -> Attempt {
     let (ends, before) = (s.world.observer.watermarks(topic)?, records_of_each(s, topic)?);
     s.world.observer.configure_topic(topic, settings)?;
-    let cleaned = becomes(LIMIT, || {
+    let cleaned = wait_until(LIMIT, || {
         let (left, now) = (records_of_each(s, topic)?, s.world.observer.watermarks(topic)?);
         let fewer = |p: i32| left.get(&p) < before.get(&p);
         let mut partitions = (0..).zip(ends.iter().zip(&now));
@@ -206,7 +206,7 @@ fn cut_off(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
 /// Deletes the records before these offsets. A new cleanup policy takes a moment to reach the brokers.
 fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
     let mut refused = None;
-    let done = becomes(LIMIT, || {
+    let done = wait_until(LIMIT, || {
         refused = s.world.observer.delete_records(topic, before).err();
         Ok(refused.is_none())
     })?;
@@ -223,7 +223,7 @@ fn cut(s: &Execution<'_>, topic: &str, before: &[i64]) -> Attempt {
 /// Waits until every partition has grown by 200 offsets, several rounds of all keys. Returns the end offsets.
 fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64>> {
     let mut now = Vec::new();
-    let grown = becomes(LIMIT, || {
+    let grown = wait_until(LIMIT, || {
         now = s.world.observer.watermarks(topic)?.iter().map(|w| w.1).collect();
         Ok(now.iter().zip(then).all(|(now, then)| *now > then + 200))
     })?;
@@ -236,7 +236,7 @@ fn await_growth(s: &Execution<'_>, topic: &str, then: &[i64]) -> Attempt<Vec<i64
 
 fn out_of_range(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
     s.outcome.variant("OFFSET_OUT_OF_RANGE");
-    lose_state_and_company(scene)?;
+    kill_both_and_lose_state(scene)?;
     let refused = Rule::new(api::FETCH, Side::Response, Action::Rewrite(1)).client(&restore_client(scene));
     let refused = s.world.proxy.arm(refused);
     scene.start(0, &[])?;
@@ -276,14 +276,14 @@ fn deleted(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt {
             ));
         }
     }
-    bring_back(s, &topic, &copy, &ends)?;
+    restore_from_backup(s, &topic, &copy, &ends)?;
     restart(scene, 0)?;
     restart(scene, 1)
 }
 
 /// Refills the empty topic that the application has recreated. Writes the last value of each key repeatedly until the
 /// topic is at least as long as the old one.
-fn bring_back(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
+fn restore_from_backup(s: &Execution<'_>, topic: &str, copy: &[ObservedRecord], ends: &[(i64, i64)]) -> Attempt {
     if s.world.observer.partitions(topic)? == 0 {
         let partitions = i32::try_from(ends.len())?;
         let settings = [("cleanup.policy", "compact")];

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use crate::kafka::Signal;
 
-pub(super) const ROWS: &[Scenario] = &[Scenario {
+pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R02",
     fault: "the process dies at a step of the protocol (failpoints)",
     full_count: 240,
@@ -16,7 +16,7 @@ pub(super) const ROWS: &[Scenario] = &[Scenario {
 
 /// How the process reaches the crash point.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Trigger {
     Load,
     /// It restores after losing its state.
     Restore,
@@ -26,19 +26,19 @@ enum Way {
 }
 
 /// Each crash point, the maximum number of hits before the crash, and how to reach it.
-const POINTS: [(&str, u64, Way); 12] = [
-    ("process.record", 500, Way::Load),
-    ("commit.caches_flushed", 10, Way::Load),
-    ("commit.begun", 10, Way::Load),
-    ("commit.in_flight", 10, Way::Load),
-    ("commit.offsets_sent", 10, Way::Load),
-    ("commit.answered", 10, Way::Load),
-    ("commit.applied", 10, Way::Load),
-    ("restore.batch", 1, Way::Restore),
-    ("restore.done", 2, Way::Restore),
-    ("assign.start", 1, Way::Load),
-    ("revoke.start", 1, Way::Revoke),
-    ("close.left", 1, Way::Stop),
+const POINTS: [(&str, u64, Trigger); 12] = [
+    ("process.record", 500, Trigger::Load),
+    ("commit.caches_flushed", 10, Trigger::Load),
+    ("commit.begun", 10, Trigger::Load),
+    ("commit.in_flight", 10, Trigger::Load),
+    ("commit.offsets_sent", 10, Trigger::Load),
+    ("commit.answered", 10, Trigger::Load),
+    ("commit.applied", 10, Trigger::Load),
+    ("restore.batch", 1, Trigger::Restore),
+    ("restore.done", 2, Trigger::Restore),
+    ("assign.start", 1, Trigger::Load),
+    ("revoke.start", 1, Trigger::Revoke),
+    ("close.left", 1, Trigger::Stop),
 ];
 const DEATH_LIMIT: Duration = Duration::from_secs(30);
 
@@ -46,9 +46,9 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
     let mut scene = s.scene(SceneOptions::default())?;
     s.rounds(&mut scene, |s, scene, round| {
         s.world.random_pause(200, 800);
-        let (point, most, way) = POINTS[round as usize % POINTS.len()];
+        let (point, most, trigger) = POINTS[round as usize % POINTS.len()];
         let crossing = 1 + s.world.random(most);
-        if way == Way::Restore {
+        if trigger == Trigger::Restore {
             scene.wait_for_results(1)?;
             scene.kill(0)?;
             std::fs::remove_dir_all(scene.state_dir(0))?;
@@ -56,13 +56,13 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
             scene.kill(0)?;
         }
         scene.start(0, &[("MILLSTREAM_FAILPOINT", &format!("{point}:{crossing}"))])?;
-        match way {
-            Way::Load | Way::Restore => {}
-            Way::Revoke => {
+        match trigger {
+            Trigger::Load | Trigger::Restore => {}
+            Trigger::Revoke => {
                 scene.wait_until_running(0)?;
                 scene.start(2, &[])?;
             }
-            Way::Stop => {
+            Trigger::Stop => {
                 scene.wait_until_running(0)?;
                 scene.process(0)?.signal(Signal::Terminate)?;
             }
@@ -74,7 +74,7 @@ fn crash_points(s: &mut Execution<'_>) -> Attempt {
         drop(scene.take(0)?);
         scene.start(0, &[])?;
         scene.wait_until_running(0)?;
-        if way == Way::Revoke {
+        if trigger == Trigger::Revoke {
             let stopped = scene.take(2)?.stop(Duration::from_secs(20))?;
             if !stopped {
                 s.outcome

@@ -11,7 +11,7 @@ use super::{abort_once, await_match, restart};
 use crate::kafka::Signal;
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R28",
         fault: "the state directory of one task or of the instance is deleted between two runs",
@@ -64,7 +64,7 @@ pub(super) const ROWS: &[Scenario] = &[
 ];
 
 fn deleted(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_500);
         scene.kill(0)?;
         let tasks = task_dirs(scene, 0)?;
@@ -77,7 +77,7 @@ fn deleted(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn rolled_back(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, _| {
+    s.run_standard(SceneOptions::default(), |s, scene, _| {
         let old = scene.state_dir(0).with_extension("old");
         scene.kill(0)?;
         copy_dir(&scene.state_dir(0), &old)?;
@@ -133,7 +133,7 @@ fn corrupt_state(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn torn(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, _| {
+    s.run_standard(SceneOptions::default(), |s, scene, _| {
         s.world.random_pause(500, 2_000);
         scene.kill(0)?;
         for log in files_of(&scene.state_dir(0), ".log")? {
@@ -149,7 +149,7 @@ fn flush_then_abort(s: &mut Execution<'_>) -> Attempt {
         state_memory_bytes: 1 << 20,
         ..SceneOptions::default()
     };
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 1_500);
         let index = (round % 2) as usize;
         abort_once(s, scene, index)?;
@@ -172,7 +172,7 @@ fn commits_again(s: &Execution<'_>, scene: &Scene, index: usize) -> Attempt {
 }
 
 fn restore_interrupted(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         // Write more batches than are restored before the crash.
         scene.wait_for_results(20)?;

@@ -11,7 +11,7 @@ use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::copy_dir;
 use super::restart;
 
-pub(super) const ROWS: &[Scenario] = &[Scenario {
+pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R32",
     fault: "the disk fails: fsync starts to return EIO (strace), or the disk is full (ENOSPC, a small tmpfs)",
     full_count: 100,
@@ -21,8 +21,8 @@ pub(super) const ROWS: &[Scenario] = &[Scenario {
 }];
 
 /// The duration of the disk fault.
-const FAILING: Duration = Duration::from_secs(6);
-const SMALL: &str = "size=48m";
+const FAULT_DURATION: Duration = Duration::from_secs(6);
+const TMPFS_OPTIONS: &str = "size=48m";
 
 fn failing_disk(s: &mut Execution<'_>) -> Attempt {
     let options = SceneOptions {
@@ -30,7 +30,7 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
         ..SceneOptions::default()
     };
     let mut ended = 0;
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         scene.kill(0)?;
         let with_error = if round % 2 == 0 {
             full(s, scene)?
@@ -47,7 +47,7 @@ fn failing_disk(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Returns whether the instance has terminated, in which case it must have reported an error. Otherwise kills it.
-fn aftermath(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
+fn check_exit_or_kill(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let mut process = scene.take(0)?;
     if !process.has_ended() {
         process.kill()?;
@@ -64,10 +64,10 @@ fn fsync_fails(s: &mut Execution<'_>, scene: &mut Scene, early: bool) -> Attempt
     let nth = 1 + s.world.random(if early { 10 } else { 40 });
     let report = scene.log(0).with_extension("strace");
     scene.start_under(0, &strace(nth, &report))?;
-    std::thread::sleep(FAILING);
+    std::thread::sleep(FAULT_DURATION);
     let injected = fs::read_to_string(&report).unwrap_or_default().contains("(INJECTED)");
     s.outcome.sometimes("an fsync failed", injected);
-    aftermath(s, scene)
+    check_exit_or_kill(s, scene)
 }
 
 /// Returns a command that makes `fsync` fail from the `nth` call on. The tracer detaches into the background, so the
@@ -96,32 +96,32 @@ fn full(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<bool> {
     let disk = SmallDisk::mount(&scene.state_dir(0))?;
     restart(scene, 0)?;
     let log = scene.log(0);
-    let before = complaints(&log);
+    let before = disk_full_errors(&log);
     disk.fill()?;
     // Preallocated space lasts for a while, but the next start needs new files immediately.
-    disk.stay_full(FAILING / 2)?;
+    disk.stay_full(FAULT_DURATION / 2)?;
     if !scene.process(0)?.has_ended() {
         scene.kill(0)?;
         scene.start(0, &[])?;
-        disk.stay_full(FAILING)?;
+        disk.stay_full(FAULT_DURATION)?;
     }
-    let noticed = scene.process(0)?.has_ended() || complaints(&log) > before;
+    let noticed = scene.process(0)?.has_ended() || disk_full_errors(&log) > before;
     s.outcome.sometimes("a write failed on a full disk", noticed);
-    let ended = aftermath(s, scene)?;
+    let ended = check_exit_or_kill(s, scene)?;
     // The next start must be able to use the state that a full disk left behind.
     disk.make_room()?;
     restart(scene, 0)?;
     scene.kill(0)?;
-    let there_is = scene.state_dir(0);
-    let aside = there_is.with_extension("aside");
-    copy_dir(&there_is, &aside)?;
+    let state_dir_path = scene.state_dir(0);
+    let aside = state_dir_path.with_extension("aside");
+    copy_dir(&state_dir_path, &aside)?;
     disk.unmount()?;
-    fs::remove_dir_all(&there_is)?;
-    fs::rename(aside, there_is)?;
+    fs::remove_dir_all(&state_dir_path)?;
+    fs::rename(aside, state_dir_path)?;
     Ok(ended)
 }
 
-fn complaints(log: &Path) -> usize {
+fn disk_full_errors(log: &Path) -> usize {
     let text = fs::read_to_string(log).unwrap_or_default();
     text.lines().filter(|l| l.contains("No space left")).count()
 }
@@ -137,7 +137,7 @@ impl SmallDisk {
         let aside = at.with_extension("aside");
         copy_dir(at, &aside)?;
         run(Command::new("mount")
-            .args(["-t", "tmpfs", "-o", SMALL, "tmpfs"])
+            .args(["-t", "tmpfs", "-o", TMPFS_OPTIONS, "tmpfs"])
             .arg(at))?;
         let disk = Self { at: at.to_owned() };
         copy_dir(&aside, at)?;

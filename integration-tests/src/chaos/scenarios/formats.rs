@@ -14,7 +14,7 @@ use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::disk::task_dirs;
 use super::restart;
 
-pub(super) const ROWS: &[Scenario] = &[Scenario {
+pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R07",
     fault: "each instance in turn finds state from another version: a newer, older or missing format, or an unknown \
             store type",
@@ -25,14 +25,14 @@ pub(super) const ROWS: &[Scenario] = &[Scenario {
 }];
 
 /// The current format version, as in `state/src/database/layout.rs`.
-const PRESENT: u32 = 1;
+const CURRENT_FORMAT: u32 = 1;
 const MARKS: &str = "millstream-marks";
 const LAYOUT: &[u8] = b"\0layout counts";
 const END_LIMIT: Duration = Duration::from_secs(30);
 
 /// The store metadata that another version would have written.
 #[derive(Clone, Copy)]
-enum Found {
+enum StoredFormat {
     /// Another format version.
     Format(u32),
     Nothing,
@@ -40,11 +40,11 @@ enum Found {
 }
 
 fn other_versions(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| match round % 4 {
-        0 => replaced(s, scene, Found::Format(PRESENT + 1)),
+    s.run_standard(SceneOptions::default(), |s, scene, round| match round % 4 {
+        0 => replaced(s, scene, StoredFormat::Format(CURRENT_FORMAT + 1)),
         1 => unknown_kind(s, scene, (round / 4) as usize % 2),
-        2 => replaced(s, scene, Found::Format(PRESENT - 1)),
-        _ => replaced(s, scene, Found::Nothing),
+        2 => replaced(s, scene, StoredFormat::Format(CURRENT_FORMAT - 1)),
+        _ => replaced(s, scene, StoredFormat::Nothing),
     })
 }
 
@@ -57,9 +57,9 @@ fn stop(scene: &mut Scene, index: usize) -> Attempt {
 }
 
 /// Restarts the instances one at a time, each with state from another version.
-fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: Found) -> Attempt {
+fn replaced(s: &mut Execution<'_>, scene: &mut Scene, found: StoredFormat) -> Attempt {
     s.outcome.variant(match found {
-        Found::Nothing => "no format",
+        StoredFormat::Nothing => "no format",
         _ => "another format",
     });
     for index in 0..2 {
@@ -77,7 +77,7 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
     stop(scene, 1 - index)?;
     s.world.random_pause(1_000, 2_000);
     stop(scene, index)?;
-    let written = rewrite_all(scene, index, Found::UnknownKind)?;
+    let written = rewrite_all(scene, index, StoredFormat::UnknownKind)?;
     scene.start(index, &[])?;
     let mut process = scene.take(index)?;
     if !process.wait_until_ended(END_LIMIT) {
@@ -99,7 +99,7 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
 }
 
 /// Rewrites the metadata of a stopped instance. Returns each database with its previous metadata.
-fn rewrite_all(scene: &Scene, index: usize, found: Found) -> Attempt<Vec<(PathBuf, Vec<u8>)>> {
+fn rewrite_all(scene: &Scene, index: usize, found: StoredFormat) -> Attempt<Vec<(PathBuf, Vec<u8>)>> {
     let mut written = Vec::new();
     for task in task_dirs(scene, index)? {
         if let Some(before) = rewrite(&task, found)? {
@@ -119,7 +119,7 @@ fn open(task: &Path) -> Attempt<DB> {
 }
 
 /// Returns the previous metadata, or `None` if the task has no such store.
-fn rewrite(task: &Path, found: Found) -> Attempt<Option<Vec<u8>>> {
+fn rewrite(task: &Path, found: StoredFormat) -> Attempt<Option<Vec<u8>>> {
     let database = open(task)?;
     let marks = database.cf_handle(MARKS).ok_or("no marks")?;
     let Some(before) = database.get_cf(marks, LAYOUT)? else {
@@ -127,12 +127,12 @@ fn rewrite(task: &Path, found: Found) -> Attempt<Option<Vec<u8>>> {
     };
     let text = String::from_utf8(before.clone())?;
     let another = match found {
-        Found::Nothing => {
+        StoredFormat::Nothing => {
             database.delete_cf(marks, LAYOUT)?;
             return Ok(Some(before));
         }
-        Found::Format(number) => text.replace(&format!("format {PRESENT}"), &format!("format {number}")),
-        Found::UnknownKind => format!("heap of {text}"),
+        StoredFormat::Format(number) => text.replace(&format!("format {CURRENT_FORMAT}"), &format!("format {number}")),
+        StoredFormat::UnknownKind => format!("heap of {text}"),
     };
     if another == text {
         return Err(format!("the layout {text:?} has no format").into());

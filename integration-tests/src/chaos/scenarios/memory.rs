@@ -9,7 +9,7 @@ use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::restart;
 use crate::app::AppProcess;
 
-pub(super) const ROWS: &[Scenario] = &[Scenario {
+pub(super) const SCENARIOS: &[Scenario] = &[Scenario {
     id: "R08",
     fault: "memory is limited (cgroup, or else RLIMIT_DATA) to the store budget plus 256 MiB, which must suffice, or \
             to less than the process needs",
@@ -35,7 +35,7 @@ fn limited(s: &mut Execution<'_>) -> Attempt {
         ..SceneOptions::default()
     };
     let mut peak = 0;
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         scene.kill(0)?;
         let limiter = Limiter::find(&scene.id);
         s.outcome.variant(limiter.name());

@@ -23,21 +23,21 @@ use crate::proxy::{Action, Armed, Rule, Side, api};
 /// Returns all scenarios, ordered by ID.
 pub(super) fn all() -> Vec<Scenario> {
     let mut all = [
-        app::ROWS,
-        crash_points::ROWS,
-        user_code::ROWS,
-        brokers::ROWS,
-        network::ROWS,
-        codes::ROWS,
-        disk::ROWS,
-        changelog::ROWS,
-        failing_disk::ROWS,
-        formats::ROWS,
-        memory::ROWS,
-        operation::ROWS,
+        app::SCENARIOS,
+        crash_points::SCENARIOS,
+        user_code::SCENARIOS,
+        brokers::SCENARIOS,
+        network::SCENARIOS,
+        codes::SCENARIOS,
+        disk::SCENARIOS,
+        changelog::SCENARIOS,
+        failing_disk::SCENARIOS,
+        formats::SCENARIOS,
+        memory::SCENARIOS,
+        operation::SCENARIOS,
     ]
     .concat();
-    all.sort_by_key(|row| row.id);
+    all.sort_by_key(|scenario| scenario.id);
     all
 }
 
@@ -46,7 +46,7 @@ const MATCH_LIMIT: Duration = Duration::from_secs(20);
 const END_LIMIT: Duration = Duration::from_secs(30);
 const NO_OFFSETS: &str = "no offsets were sent into a transaction";
 /// The time allowed for tasks to roll back to their committed state.
-const UNDONE: Duration = Duration::from_millis(300);
+const ROLLBACK_TIME: Duration = Duration::from_millis(300);
 
 /// Waits until a proxy rule has matched a frame.
 fn await_match(armed: &Armed, otherwise: &str) -> Attempt {
@@ -66,7 +66,7 @@ fn abort_once(s: &mut Execution<'_>, scene: &Scene, index: usize) -> Attempt {
     let refused = s.world.proxy.arm(refused);
     await_match(&refused, NO_OFFSETS)?;
     await_match(&renewed, "nothing was aborted")?;
-    std::thread::sleep(UNDONE);
+    std::thread::sleep(ROLLBACK_TIME);
     Ok(())
 }
 
@@ -88,7 +88,7 @@ fn both_fail(s: &mut Execution<'_>, scene: &mut Scene) -> Attempt<Vec<String>> {
 }
 
 /// Filters `apis` to those that the applications have used. `transaction.version` 2 makes some unnecessary.
-fn spoken(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
+fn used_apis(s: &Execution<'_>, apis: &[i16]) -> Attempt<Vec<i16>> {
     let seen = apis.iter().copied().filter(|api| s.world.proxy.seen(*api) > 0);
     let seen: Vec<i16> = seen.collect();
     match seen.is_empty() {

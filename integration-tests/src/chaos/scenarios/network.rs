@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
-use super::{abort_once, await_match, spoken};
+use super::{abort_once, await_match, used_apis};
 use crate::proxy::{Action, Line, Rule, Side, Wall, api};
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R21",
         fault: "the EndTxn response to a commit or abort is lost, once or until the outcome is unknown; or the commit \
@@ -72,7 +72,7 @@ pub(super) const ROWS: &[Scenario] = &[
 
 const MATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The time allowed for the client to abandon a commit. Its commit timeout is 30 s.
-const GIVEN_UP: Duration = Duration::from_secs(60);
+const ABANDON_LIMIT: Duration = Duration::from_secs(60);
 
 /// Longer than the transaction timeout.
 const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
@@ -80,7 +80,7 @@ const BEYOND_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(8);
 const BEYOND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(14);
 
 fn end_lost(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 1_000);
         let client = scene.client(round as usize % 2);
         let end = |side| Rule::new(api::END_TXN, side, Action::Cut).commits(true).client(&client);
@@ -123,7 +123,7 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
         instances: 1,
         ..SceneOptions::default()
     };
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         s.world.random_pause(100, 1_000);
         let client = scene.client(0);
         let commit = |action| {
@@ -143,13 +143,13 @@ fn late_commit(s: &mut Execution<'_>) -> Attempt {
                 Rule::new(api::INIT_PRODUCER_ID, Side::Response, Action::Delay(Duration::ZERO)).client(&client);
             let renewed = s.world.proxy.arm(renewed);
             await_match(&held, "no commit was seen")?;
-            if !renewed.wait_matched(1, GIVEN_UP) {
+            if !renewed.wait_matched(1, ABANDON_LIMIT) {
                 return Err(ApplicationFailure("the client did not abandon its commit".into()).into());
             }
             drop(lost);
         }
         // If brokers add offsets to the transaction implicitly, TxnOffsetCommit is the first request for them.
-        let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+        let first = used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
         let offsets = s.world.proxy.arm(offsets);
         await_match(&offsets, "the next transaction sent no offsets")?;
@@ -179,7 +179,7 @@ fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
         instances: 1,
         ..SceneOptions::default()
     };
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 1_000);
         let client = scene.client(0);
         let response = |action| {
@@ -194,7 +194,7 @@ fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
             return Ok(());
         }
         s.outcome.variant("killed in the next transaction");
-        let first = spoken(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
+        let first = used_apis(s, &[api::ADD_OFFSETS_TO_TXN, api::TXN_OFFSET_COMMIT])?;
         let late = s.world.proxy.arm(response(Action::Delay(Duration::from_secs(1))));
         await_match(&late, "no commit was seen")?;
         let offsets = Rule::new(first[0], Side::Request, Action::Delay(MATCH_LIMIT)).client(&client);
@@ -207,7 +207,7 @@ fn work_during_a_commit(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-const OF_TRANSACTIONS: [i16; 5] = [
+const TRANSACTION_APIS: [i16; 5] = [
     api::INIT_PRODUCER_ID,
     api::ADD_PARTITIONS_TO_TXN,
     api::ADD_OFFSETS_TO_TXN,
@@ -216,9 +216,9 @@ const OF_TRANSACTIONS: [i16; 5] = [
 ];
 
 fn response_lost(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 800);
-        let apis = spoken(s, &OF_TRANSACTIONS)?;
+        let apis = used_apis(s, &TRANSACTION_APIS)?;
         let api_key = apis[round as usize % apis.len()];
         let action = if (round / apis.len() as u64).is_multiple_of(2) {
             Action::Cut
@@ -253,9 +253,9 @@ fn cut_inside_a_frame(s: &mut Execution<'_>) -> Attempt {
         api::END_TXN,
         api::STREAMS_GROUP_HEARTBEAT,
     ];
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(100, 800);
-        let apis = spoken(s, &APIS)?;
+        let apis = used_apis(s, &APIS)?;
         let api_key = apis[round as usize % apis.len()];
         let side = if s.world.random(2) == 0 {
             Side::Request
@@ -279,10 +279,10 @@ const SLOW: Line = Line {
 };
 const SLOW_COMMIT: Duration = Duration::from_secs(3);
 /// More rebalances than this during the fault would mean that the group never stabilizes.
-const REBALANCES: usize = 3;
+const MAX_REBALANCES: usize = 3;
 
 fn slow(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let client = scene.clients();
         let rules = if round % 2 == 0 {
@@ -307,7 +307,7 @@ fn slow(s: &mut Execution<'_>) -> Attempt {
         }
         for (index, (before, after)) in before.into_iter().zip(scene.rebalances()).enumerate() {
             let times = after - before;
-            if times > REBALANCES {
+            if times > MAX_REBALANCES {
                 s.outcome
                     .violation(format!("instance {index} rebalanced {times} times"));
             }
@@ -317,7 +317,7 @@ fn slow(s: &mut Execution<'_>) -> Attempt {
 }
 
 fn partition(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         s.world.random_pause(300, 1_000);
         let client = scene.client(0);
         let brokers = match round % 4 {

@@ -2,11 +2,11 @@
 
 use super::super::scene::{PARTITIONS, Scene};
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
-use super::{both_fail, restart, spoken, stop};
+use super::{both_fail, restart, stop, used_apis};
 use crate::kafka::NewRecord;
 use crate::proxy::{Action, Rule, Side, api};
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R41",
         fault: "functions take 2, 20 or 200 ms per record; then `kill -9` or a graceful shutdown",
@@ -42,7 +42,7 @@ pub(super) const ROWS: &[Scenario] = &[
 ];
 
 fn slow_functions(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
         let index = (round % 2) as usize;
         let (milliseconds, variant) = [("2", "2 ms"), ("20", "20 ms"), ("200", "200 ms")][round as usize % 3];
         s.outcome.variant(variant);
@@ -68,7 +68,7 @@ fn partitions_added(s: &mut Execution<'_>) -> Attempt {
         ..SceneOptions::default()
     };
     let mut partitions = PARTITIONS;
-    s.usual(options, |s, scene, _| {
+    s.run_standard(options, |s, scene, _| {
         s.world.random_pause(200, 1_000);
         let input = scene.topic(s.world, "in")?;
         partitions += 1;
@@ -94,7 +94,7 @@ fn purged(s: &mut Execution<'_>) -> Attempt {
         arguments: vec!["--purge-interval-ms".to_owned(), "500".to_owned()],
         ..SceneOptions::default()
     };
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 2_500);
         let index = (round % 2) as usize;
         scene.kill(index)?;
@@ -115,8 +115,8 @@ const ACLS: [(i16, i16, &str); 3] = [
 ];
 
 fn denied(s: &mut Execution<'_>) -> Attempt {
-    s.usual(SceneOptions::default(), |s, scene, round| {
-        let apis = spoken(s, &ACLS.map(|(api_key, ..)| api_key))?;
+    s.run_standard(SceneOptions::default(), |s, scene, round| {
+        let apis = used_apis(s, &ACLS.map(|(api_key, ..)| api_key))?;
         let acls: Vec<_> = ACLS.iter().filter(|(api_key, ..)| apis.contains(api_key)).collect();
         let (api_key, code, what) = *acls[round as usize % acls.len()];
         s.outcome.variant(what);
@@ -125,7 +125,7 @@ fn denied(s: &mut Execution<'_>) -> Attempt {
         let refused = s.world.proxy.arm(refused.times(u64::MAX));
         if api_key == api::INIT_PRODUCER_ID {
             // This request is sent only at start-up.
-            (0..2).try_for_each(|index| killed_and_started(scene, index))?;
+            (0..2).try_for_each(|index| kill_and_start(scene, index))?;
         }
         for error in both_fail(s, scene)? {
             if !error.contains("grant") {
@@ -139,7 +139,7 @@ fn denied(s: &mut Execution<'_>) -> Attempt {
     })
 }
 
-fn killed_and_started(scene: &mut Scene, index: usize) -> Attempt {
+fn kill_and_start(scene: &mut Scene, index: usize) -> Attempt {
     scene.kill(index)?;
     scene.start(index, &[])
 }
@@ -148,6 +148,6 @@ fn killed_and_started(scene: &mut Scene, index: usize) -> Attempt {
 mod tests {
     #[test]
     fn full_run_covers_every_acl() {
-        assert!(super::ROWS[3].full_count >= super::ACLS.len() as u64);
+        assert!(super::SCENARIOS[3].full_count >= super::ACLS.len() as u64);
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::super::polling::becomes;
+use super::super::polling::wait_until;
 use super::super::scene::Scene;
 use super::super::{Attempt, Execution, Scenario, SceneOptions};
 use super::{END_LIMIT, both_fail, mentions};
 use crate::kafka::NewRecord;
 
-pub(super) const ROWS: &[Scenario] = &[
+pub(super) const SCENARIOS: &[Scenario] = &[
     Scenario {
         id: "R06",
         fault: "user code returns an error, panics, or never returns; policies fail, skip, dead letter",
@@ -94,7 +94,7 @@ fn transactional_input(s: &mut Execution<'_>) -> Attempt {
         transactional_input: true,
         ..SceneOptions::default()
     };
-    s.usual(options, |s, scene, round| {
+    s.run_standard(options, |s, scene, round| {
         s.world.random_pause(500, 2_000);
         let index = (round % 2) as usize;
         scene.kill(index)?;
@@ -161,7 +161,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
             }
             _ => {
                 s.outcome.variant("no valid time");
-                sent += TIMES.len();
+                sent += INVALID_TIMESTAMPS.len();
                 return invalid_times(s, scene, &input);
             }
         }
@@ -196,7 +196,7 @@ fn hostile_records(s: &mut Execution<'_>) -> Attempt {
 }
 
 /// Invalid timestamps. Kafka encodes a missing timestamp as -1.
-const TIMES: [i64; 3] = [-1, -2, i64::MIN / 4];
+const INVALID_TIMESTAMPS: [i64; 3] = [-1, -2, i64::MIN / 4];
 
 /// Sends valid keys and values with invalid timestamps. As in Kafka Streams, the timestamp extractor rather than an
 /// error handler decides whether they stop the application (`FailOnInvalidTimestamp`, `LogAndSkipOnInvalidTimestamp`).
@@ -204,13 +204,17 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
     restart_with(scene, &["--skip-failed"])?;
     let key = "timeless";
     let of_time = |time: &i64| NewRecord::new(key, "x").to_partition(0).at_ms(*time);
-    let records: Vec<NewRecord> = TIMES.iter().map(of_time).collect();
+    let records: Vec<NewRecord> = INVALID_TIMESTAMPS.iter().map(of_time).collect();
     s.world.observer.produce(input, &records)?;
     let all = s.world.observer.read_committed(input)?;
-    let arrived = all.iter().filter(|r| r.key_text() == key).rev().take(TIMES.len());
+    let arrived = all
+        .iter()
+        .filter(|r| r.key_text() == key)
+        .rev()
+        .take(INVALID_TIMESTAMPS.len());
     let mut arrived: Vec<(i64, i64)> = arrived.map(|r| (r.offset, r.timestamp_ms)).collect();
     arrived.reverse();
-    if !arrived.iter().map(|(_, time)| time).eq(&TIMES) {
+    if !arrived.iter().map(|(_, time)| time).eq(&INVALID_TIMESTAMPS) {
         return Err(format!("the records reached the topic with other timestamps: {arrived:?}").into());
     }
     let first = arrived.first().map_or(-1, |(offset, _)| *offset);
@@ -225,8 +229,8 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
     let dropped = |scene: &Scene| (0..2).map(|index| mentions(&scene.log(index), words)).sum::<usize>();
     let before = dropped(scene);
     restart_with(scene, &["--skip-failed", "--skip-timestamps"])?;
-    if !becomes(END_LIMIT, || Ok(dropped(scene) >= before + TIMES.len()))? {
-        let sentence = format!("{} of {} dropped", dropped(scene) - before, TIMES.len());
+    if !wait_until(END_LIMIT, || Ok(dropped(scene) >= before + INVALID_TIMESTAMPS.len()))? {
+        let sentence = format!("{} of {} dropped", dropped(scene) - before, INVALID_TIMESTAMPS.len());
         return Err(format!("records without a valid time: {sentence}").into());
     }
     Ok(())

@@ -26,7 +26,7 @@ enum Built {
 }
 
 /// The context in which one node of the plan is added to the topology.
-struct Site<'a> {
+struct NodeBuilder<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
     rules: Option<&'a GlobalKTable<i64, i64>>,
@@ -73,7 +73,7 @@ fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Resu
     }
     let (rules, mut built) = (plan.ingress.rules(&builder), Vec::new());
     for node in &plan.nodes[..nodes] {
-        let site = Site {
+        let node_builder = NodeBuilder {
             plan,
             builder: &builder,
             rules: rules.as_ref(),
@@ -82,7 +82,7 @@ fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Resu
             algebra: node.algebra,
             origin,
         };
-        let added = site
+        let added = node_builder
             .add()
             .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?;
         if output == Some(built.len()) {
@@ -122,7 +122,7 @@ fn by_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>>
     Some(vec![partition(Key::id_of(*code), count)])
 }
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     fn name(&self) -> String {
         format!("node-{}", self.built.len())
     }

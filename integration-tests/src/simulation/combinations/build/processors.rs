@@ -6,7 +6,7 @@ use millstream::prelude::*;
 
 use super::super::functions::{Algebra, Event, LIST_LENGTH, Timers, map_field};
 use super::super::plan::Calls;
-use super::{Site, Stream, ms};
+use super::{NodeBuilder, Stream, ms};
 
 struct Fold(Algebra);
 
@@ -72,7 +72,7 @@ impl Processor<i64, i64, i64, i64> for Collections {
     }
 }
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     pub(super) fn timers(&self, timers: Timers) -> Option<Stream> {
         let (algebra, mut keyed) = (self.algebra, Keyed::named(self.name()));
         if let Some(ttl) = timers.ttl {

@@ -4,7 +4,7 @@ use millstream::prelude::*;
 
 use super::super::functions::{Algebra, foreign_key};
 use super::super::plan::{JoinType, Op, Shape};
-use super::{Built, Site, Table, TableKey, ms, or_zero};
+use super::{Built, NodeBuilder, Table, TableKey, ms, or_zero};
 
 struct Transformer(Algebra);
 
@@ -14,7 +14,7 @@ impl ValueTransformer<i64, i64, i64> for Transformer {
     }
 }
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     pub(super) fn table_operator(&self) -> Option<Built> {
         let algebra = self.algebra;
         let rows = || Some(self.stream(0)?.map_values_with_key(move |k, v| algebra.row(*k, *v)));

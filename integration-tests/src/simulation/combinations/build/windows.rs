@@ -3,9 +3,9 @@
 use millstream::prelude::*;
 
 use super::super::plan::{Emit, Window, Windows};
-use super::{Site, ms};
+use super::{NodeBuilder, ms};
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     pub(super) fn cogrouped(&self) -> Option<CogroupedKStream<i64, i64>> {
         let algebra = self.algebra;
         let add = move |_: &i64, value: &i64, all| algebra.add(all, *value);

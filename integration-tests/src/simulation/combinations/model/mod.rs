@@ -300,7 +300,7 @@ impl Model<'_> {
                 horizon,
                 grace,
                 filters,
-            } => self.roll(n, horizon, grace, filters, record),
+            } => self.rolling_features(n, horizon, grace, filters, record),
             Op::Deduplicate { within } => self.deduplicate(n, within, record),
             Op::Collections { ttl, .. } => self.collect(n, ttl, record),
             Op::Window(window) => self.aggregate_windows(n, window, record),

@@ -63,7 +63,7 @@ impl Model<'_> {
         }
     }
 
-    pub(super) fn roll(&mut self, n: usize, horizon: i64, grace: i64, filters: bool, record: Record) {
+    pub(super) fn rolling_features(&mut self, n: usize, horizon: i64, grace: i64, filters: bool, record: Record) {
         if record.time < self.observe(n, record.time) - grace {
             return self.late(n, record);
         }

@@ -48,12 +48,12 @@ impl Model<'_> {
             record,
             time,
         };
-        let is_taken = match window.windows {
-            Windows::Hopping { size, advance } => self.hop(arrival, size, advance),
-            Windows::Sliding(size) => self.slide(arrival, size),
+        let is_accepted = match window.windows {
+            Windows::Hopping { size, advance } => self.add_to_hopping_windows(arrival, size, advance),
+            Windows::Sliding(size) => self.add_to_sliding_windows(arrival, size),
             Windows::Session(gap) => self.extend_session(arrival, gap),
         };
-        if !is_taken {
+        if !is_accepted {
             self.late(n, record);
         }
     }
@@ -91,13 +91,13 @@ impl Model<'_> {
         true
     }
 
-    fn hop(&mut self, arrival: Arrival, size: i64, advance: i64) -> bool {
-        let (time, mut is_taken) = (arrival.record.time, false);
+    fn add_to_hopping_windows(&mut self, arrival: Arrival, size: i64, advance: i64) -> bool {
+        let (time, mut is_accepted) = (arrival.record.time, false);
         for start in (time - size + 1..=time).filter(|start| start % advance == 0) {
             let key = arrival.key(start, start + size);
-            is_taken |= self.add(arrival, key, self.row(arrival.n, key));
+            is_accepted |= self.add(arrival, key, self.row(arrival.n, key));
         }
-        is_taken
+        is_accepted
     }
 
     fn extend_session(&mut self, arrival: Arrival, gap: i64) -> bool {
@@ -130,8 +130,8 @@ impl Model<'_> {
 
     /// Updates the windows that contain the record, newest first. Then creates the window that starts after the previous
     /// record, the one that ends with this record, and the one that starts after it.
-    fn slide(&mut self, arrival: Arrival, size: i64) -> bool {
-        let (time, rows, mut is_taken) = (arrival.record.time, self.windows(arrival), false);
+    fn add_to_sliding_windows(&mut self, arrival: Arrival, size: i64) -> bool {
+        let (time, rows, mut is_accepted) = (arrival.record.time, self.windows(arrival), false);
         let key = |start: i64| arrival.key(start, start + size);
         if !arrival.is_open(key(time)) {
             return false;
@@ -142,11 +142,11 @@ impl Model<'_> {
             .rev()
             .filter(|row| (time - size..=time).contains(&row.key.start))
         {
-            is_taken |= self.add(arrival, row.key, Some(*row));
+            is_accepted |= self.add(arrival, row.key, Some(*row));
         }
         let ending_here = starting_at(time - size);
         if ending_here.is_some_and(|row| row.time == time) {
-            return is_taken;
+            return is_accepted;
         }
         let before = rows.iter().rfind(|row| (time - size..time).contains(&row.key.end));
         let previous = before.or(ending_here).map(|row| row.time);
@@ -154,11 +154,11 @@ impl Model<'_> {
             && starting_at(start).is_none()
             && start + size >= time
         {
-            is_taken |= self.add(arrival, key(start), None);
+            is_accepted |= self.add(arrival, key(start), None);
         }
         if ending_here.is_none() {
             let content = before.filter(|row| row.time >= time - size);
-            is_taken |= self.add(arrival, key(time - size), content.copied());
+            is_accepted |= self.add(arrival, key(time - size), content.copied());
         }
         let later = rows
             .iter()
@@ -166,6 +166,6 @@ impl Model<'_> {
         if let Some(later) = later.filter(|row| row.time > time && starting_at(time + 1).is_none()) {
             self.write(arrival, Record::of(key(time + 1), later.value(), later.time));
         }
-        is_taken
+        is_accepted
     }
 }
