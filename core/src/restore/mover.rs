@@ -164,8 +164,7 @@ impl Mover {
         match phase {
             MovePhase::Align | MovePhase::Aligned if peers.have_reached(MovePhase::Align) => self.align(task, &peers),
             // Wait for all tasks. Otherwise one that is reopened would initialize its processors with staged rows in
-            // its
-            // stores.
+            // its stores.
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
                 task.keys_checked = false;

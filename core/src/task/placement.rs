@@ -59,7 +59,7 @@ impl Placement {
         with(Some(Box::new(with(None))))
     }
 
-    /// Like [`check_partitioner`](Self::check_partitioner), but checks both the partitioner and the key encoding of the producers.
+    /// Like [`check_partitioner`](Self::check_partitioner), but checks the producers' key encoding too.
     pub(super) fn check(
         &mut self,
         graph: &TaskGraph,

@@ -31,8 +31,7 @@ impl Access {
     }
 
     /// Returns the settings for secured brokers. `files` holds the files that the properties refer to, and lives as
-    /// long
-    /// as any clone of the result.
+    /// long as any clone of the result.
     pub(super) fn secured(bootstrap: &str, properties: Vec<(String, String)>, files: Arc<TempDir>) -> Result<Self> {
         let lines = properties.iter().map(|(name, value)| format!("{name}={value}\n"));
         let settings = files.path().join(SETTINGS);

@@ -177,8 +177,7 @@ impl Model<'_> {
     }
 
     /// Applies a change to a group's top N. The value of `change` is the index of an update in the first log. The
-    /// second
-    /// log holds the ranked rows, with their group as the old value.
+    /// second log holds the ranked rows, with their group as the old value.
     pub(super) fn merge_ranking(&mut self, n: usize, length: usize, change: Record) {
         let [updates, rows] = &mut self.states[n].logs;
         let (update, group) = (updates[change.value() as usize], Some(change.key.id));
