@@ -8,13 +8,13 @@
 use std::{collections::VecDeque, time::Duration};
 
 /// A limited transaction takes about the transaction timeout divided by this.
-const SHARE: u64 = 5;
+const LIMIT_DIVISOR: u64 = 5;
 /// A commit is slow if it takes longer than the transaction timeout divided by this.
-const SLOW_SHARE: u32 = 8;
-/// The limit ends after this many transaction timeouts without a slow commit.
-const LASTS_TIMEOUTS: u32 = 30;
+const SLOW_COMMIT_DIVISOR: u32 = 8;
+/// The limit expires after this many transaction timeouts without a slow commit.
+const EXPIRY_TIMEOUTS: u32 = 30;
 
-/// Numbers of records. Input counts too, because record caches defer its output until the commit.
+/// The size of a transaction, in records. Input counts too, because record caches defer its output until the commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Size {
     processed: u64,
@@ -33,13 +33,13 @@ struct Transaction {
 pub struct TransactionLimit {
     timeout: Duration,
     open: Transaction,
-    /// The transaction that is being committed, and since when.
+    /// The transaction that is being committed, and when its commit began.
     committing: Option<(Transaction, Duration)>,
     /// The producer's record count when `open` was last updated.
     total_sent: u64,
-    /// The commits within the last timeout.
+    /// The time and size of each commit within the last transaction timeout.
     recent: VecDeque<(Duration, Size)>,
-    /// The limit, and when it ends.
+    /// The limit, and when it expires.
     limit: Option<(Size, Duration)>,
 }
 
@@ -91,14 +91,15 @@ impl TransactionLimit {
         };
         let duration = now.saturating_sub(since);
         self.recent.push_back((now, transaction.size));
-        // Keeping a size that was safe stops a latency that does not depend on the size from shrinking it for ever.
+        // The limit never drops below a size that was committed in time. Otherwise a latency that is independent of the
+        // size would shrink transactions indefinitely.
         let safe = if duration <= self.timeout / 2 {
             transaction.size
         } else {
             Size::default()
         };
         self.update(
-            duration > self.timeout / SLOW_SHARE && transaction.size.sent > 0,
+            duration > self.timeout / SLOW_COMMIT_DIVISOR && transaction.size.sent > 0,
             safe,
             now,
         );
@@ -124,12 +125,12 @@ impl TransactionLimit {
             );
         }
         let ends = match is_slow {
-            true => Some(now.saturating_add(self.timeout.saturating_mul(LASTS_TIMEOUTS))),
+            true => Some(now.saturating_add(self.timeout.saturating_mul(EXPIRY_TIMEOUTS))),
             false => self.limit.map(|(_, ends)| ends).filter(|ends| now < *ends),
         };
         let share = |count: fn(&Size) -> u64| {
             let total: u64 = self.recent.iter().map(|(_, size)| count(size)).sum();
-            (total / SHARE).max(count(&safe)).max(1)
+            (total / LIMIT_DIVISOR).max(count(&safe)).max(1)
         };
         let size = || Size {
             processed: share(|size| size.processed),

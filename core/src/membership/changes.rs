@@ -15,7 +15,7 @@ pub struct Changes {
 
 /// Returns the differences, or `None` if the topologies are equivalent.
 pub fn changes(old: &TopologyDescription, new: &TopologyDescription) -> Option<Changes> {
-    let (mut old, new) = (comparable(old), comparable(new));
+    let (mut old, new) = (normalized(old), normalized(new));
     forget_derived(&mut old, &new);
     if old == new {
         return None;
@@ -96,7 +96,8 @@ fn missing(of: &Topics<'_>, from: &Topics<'_>) -> Vec<String> {
     names.map(|name| (*name).to_owned()).collect()
 }
 
-/// Clears the partition counts that `new` leaves open. The coordinator of an active group reports derived ones.
+/// Clears the partition counts that `new` does not declare. For those, the coordinator of an active group reports the
+/// counts that it has derived.
 pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) {
     let (changelogs, repartitions) = (changelogs(new), repartitions(new));
     let is_derived = |topic: &TopicInfo| {
@@ -111,7 +112,7 @@ pub fn forget_derived(old: &mut TopologyDescription, new: &TopologyDescription) 
 }
 
 /// Normalizes a description, because coordinators preserve the order of lists and omit copartition groups.
-fn comparable(topology: &TopologyDescription) -> TopologyDescription {
+fn normalized(topology: &TopologyDescription) -> TopologyDescription {
     let mut topology = topology.clone();
     for s in &mut topology.subtopologies {
         s.copartition_groups.clear();

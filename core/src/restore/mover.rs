@@ -14,12 +14,13 @@ use crate::{
     task::{ChangelogWriter, MovePhase, Output, Task, partition_of},
 };
 
-/// The results that one step emits.
+/// The maximum number of results that one step emits.
 const RESULTS_PER_STEP: usize = 1_000;
 
 /// What the thread does before the next [`Mover::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {
+    /// Nothing: the next step can follow immediately.
     Again,
     /// Lets the task process its input, which ends at its limits.
     Process,
@@ -30,12 +31,12 @@ pub enum MoveStep {
     Reopen,
 }
 
-/// A store whose rows follow the records of a repartition topic.
+/// A store whose rows must be in the same partition as the records of a repartition topic that have their keys.
 pub struct MovingStore {
     keys: StoreKeys,
     rows: Rekeying,
     changelog: ChangelogWriter,
-    own: i32,
+    own_partition: i32,
     /// The partition count that decides where a row belongs.
     partitions: i32,
     sent: u64,
@@ -52,26 +53,30 @@ impl MovingStore {
         Self {
             keys,
             rows,
-            own: changelog.partition,
+            own_partition: changelog.partition,
             changelog: ChangelogWriter::new(output, changelog),
             partitions,
             sent: 0,
         }
     }
 
-    /// Copies or deletes further rows that belong elsewhere. Returns false at the end.
-    fn send_page(&mut self, deletes: bool) -> std::result::Result<bool, Failure> {
+    /// Copies or deletes the rows of the next page that belong to another partition. Returns false if no rows were
+    /// left.
+    fn send_page(&mut self, is_deleting: bool) -> std::result::Result<bool, Failure> {
         let page = self.rows.next_keys(PAGE_KEYS)?;
         for row in page.iter().filter(|row| unstaged(&row.key).is_none()) {
-            if self.keys.is_shared && !deletes {
-                let mut others = (0..self.partitions).filter(|partition| *partition != self.own);
+            if self.keys.is_shared && !is_deleting {
+                let mut others = (0..self.partitions).filter(|partition| *partition != self.own_partition);
                 others.try_for_each(|partition| self.rows.log_copy(row, None, self.changelog.to(partition)))?;
             }
             let bytes = self.keys.partition_key(&row.key)?;
             match bytes.map(|bytes| partition_of(&bytes, self.partitions)) {
-                Some(to) if to != self.own && deletes => self.rows.log_removal(row, self.changelog.to(self.own))?,
-                Some(to) if to != self.own => {
-                    self.rows.log_copy(row, Some(self.own), self.changelog.to(to))?;
+                Some(to) if to != self.own_partition && is_deleting => {
+                    self.rows.log_removal(row, self.changelog.to(self.own_partition))?
+                }
+                Some(to) if to != self.own_partition => {
+                    self.rows
+                        .log_copy(row, Some(self.own_partition), self.changelog.to(to))?;
                     self.sent += 1;
                 }
                 _ => {}
@@ -89,7 +94,7 @@ impl Peers<'_> {
         self.0.iter().map(|metadata| MovePhase::of_offset(metadata))
     }
 
-    /// A task without a phase has finished.
+    /// Returns whether all tasks have reached `phase`. A task without a phase has finished the move.
     fn have_reached(&self, phase: MovePhase) -> bool {
         self.phases().flatten().all(|reached| reached >= phase)
     }
@@ -114,10 +119,10 @@ pub struct Mover {
     /// The index of the store that is being sent.
     next: usize,
     /// Whether all copies are committed, so that the originals may be deleted.
-    deletes: bool,
+    is_deleting: bool,
     /// The clocks to which the task was last advanced.
     aligned_to: Option<Vec<[i64; 2]>>,
-    /// What follows the commit that is awaited.
+    /// The step to take once the pending commit has succeeded.
     after_commit: Option<MoveStep>,
 }
 
@@ -126,14 +131,14 @@ impl Mover {
         Self {
             stores,
             next: 0,
-            deletes: false,
+            is_deleting: false,
             aligned_to: None,
             after_commit: None,
         }
     }
 
-    /// Call it once the task's stored keys have the current encoding. `peers` has the offset metadata of the sub-topology's
-    /// repartition inputs, fetched after the task was opened.
+    /// Advances the move. The task's stored keys must already have the current encoding. `peers` has the offset
+    /// metadata of the sub-topology's repartition inputs, fetched after the task was opened.
     pub fn step(&mut self, task: &mut Task, peers: Option<&[String]>) -> Result<MoveStep> {
         match self.after_commit {
             Some(_) if task.is_dirty() => return Ok(MoveStep::Commit),
@@ -144,7 +149,7 @@ impl Mover {
             (Some(MovePhase::Drain), _) if !task.is_drained() => return Ok(MoveStep::Process),
             (Some(MovePhase::Drain), _) => return Ok(self.enter(task, Some(MovePhase::Align), MoveStep::Again)),
             (Some(MovePhase::Merge) | None, _) => {
-                // The next opening checks every key, and so verifies the move.
+                // Reopening the task checks every key, and so verifies the move.
                 task.keys_checked = false;
                 return Ok(self.enter(task, None, MoveStep::Reopen));
             }
@@ -158,7 +163,8 @@ impl Mover {
         }
         match phase {
             MovePhase::Align | MovePhase::Aligned if peers.have_reached(MovePhase::Align) => self.align(task, &peers),
-            // Before that, a task that is reopened would initialize its processors with staged rows in its stores.
+            // Wait for all tasks. Otherwise one that is reopened would initialize its processors with staged rows in
+            // its stores.
             MovePhase::Send if peers.have_reached(MovePhase::Send) => self.send(task),
             MovePhase::Sent if peers.have_reached(MovePhase::Sent) => {
                 task.keys_checked = false;
@@ -178,7 +184,8 @@ impl Mover {
         MoveStep::Commit
     }
 
-    /// Emitted results can advance a later operator's clock, so this repeats until all tasks agree.
+    /// Advances the task's clocks to the highest among all tasks. Emitted results can advance a downstream operator's
+    /// clock, so this repeats until all tasks agree.
     fn align(&mut self, task: &mut Task, peers: &Peers<'_>) -> Result<MoveStep> {
         let (clocks, are_equal) = peers.clocks(task);
         if self.aligned_to.as_ref() != Some(&clocks) {
@@ -196,7 +203,7 @@ impl Mover {
             return Ok(MoveStep::Wait);
         }
         for store in &self.stores {
-            let logged = store.rows.log_reload(store.changelog.to(store.own));
+            let logged = store.rows.log_reload(store.changelog.to(store.own_partition));
             logged.map_err(|error| Failure::from(error).in_store(&store.keys))?;
         }
         Ok(self.enter(task, Some(MovePhase::Send), MoveStep::Reopen))
@@ -205,9 +212,9 @@ impl Mover {
     fn send(&mut self, task: &mut Task) -> Result<MoveStep> {
         task.require_commit();
         if let Some(store) = self.stores.get_mut(self.next) {
-            let has_more = store.send_page(self.deletes);
+            let has_more = store.send_page(self.is_deleting);
             if !has_more.map_err(|failure| failure.in_store(&store.keys))? {
-                if !self.deletes {
+                if !self.is_deleting {
                     let (name, rows) = (&*store.keys.spec.name, store.sent);
                     tracing::info!(
                         task = &**task.name(),
@@ -221,7 +228,7 @@ impl Mover {
             }
             return Ok(MoveStep::Again);
         }
-        if std::mem::replace(&mut self.deletes, true) {
+        if std::mem::replace(&mut self.is_deleting, true) {
             return Ok(self.enter(task, Some(MovePhase::Sent), MoveStep::Again));
         }
         (self.next, self.after_commit) = (0, Some(MoveStep::Again));

@@ -64,10 +64,10 @@ impl SourceLog {
     pub fn accept_recreation(&self, partition: &TopicPartition) -> Result<()> {
         if self.kind == SourceKind::Repartition {
             let message = "the repartition topic was deleted and recreated, and any unprocessed records in it are lost";
-            return Err(self.stop(partition, message));
+            return Err(self.resume_error(partition, message));
         }
         if self.policy == Some(OffsetReset::None) {
-            return Err(self.stop(partition, "the source topic was deleted and recreated"));
+            return Err(self.resume_error(partition, "the source topic was deleted and recreated"));
         }
         let message = "the source topic was recreated; reading it from its beginning";
         repeats::warn(
@@ -77,7 +77,7 @@ impl SourceLog {
         Ok(())
     }
 
-    fn stop(&self, partition: &TopicPartition, message: &str) -> Error {
+    fn resume_error(&self, partition: &TopicPartition, message: &str) -> Error {
         let error = match self.policy {
             Some(OffsetReset::None) => Error::new(
                 ErrorKind::Configuration,
@@ -101,7 +101,7 @@ pub struct TaskLogs {
     /// The high watermark of each ordered input whose committed offset has no checkpoint for this cluster.
     pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
-    /// A position has jumped, and a crash before the next commit would lose that.
+    /// Whether a position has jumped and must be committed soon, because a crash would lose the jump.
     pub wants_commit: bool,
     pub wants_reopening: bool,
 }
@@ -109,10 +109,11 @@ pub struct TaskLogs {
 /// The action to take on a fetch result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resume {
+    /// Process the result.
     Use,
-    /// Discard it, and assign the partition at the task's position.
+    /// Discard the result, and assign the partition at the task's position.
     Reassign,
-    /// Discard it, and wait for the broker to learn that the topic was recreated.
+    /// Discard the result, and wait for the broker to learn that the topic was recreated.
     Wait,
 }
 
@@ -179,7 +180,8 @@ impl Task {
         self.inputs.iter().filter_map(Input::log_position).collect()
     }
 
-    /// Returns the lineage for the database, with these source positions. Those of the changelogs are as of the last commit.
+    /// Returns the lineage to store in the database: these source positions, and the last committed changelog
+    /// positions.
     pub(super) fn lineage_at(&self, sources: &[LogPosition]) -> Lineage {
         let opened = &self.logs.opened;
         let changelogs = self.logged.iter().filter_map(|store| {
@@ -211,7 +213,7 @@ impl Task {
         let relies_on_opening = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
         if is_back || (relies_on_opening && LogId::differ(log.opened_id, seen)) {
             if !is_back {
-                // Opening finds the old ID in the committed offset.
+                // When the task is reopened, it finds the old ID in the committed offset.
                 input.absence = None;
                 input.recommit = true;
             }
@@ -281,7 +283,7 @@ impl Task {
         let message =
             format!("the log was truncated at offset {end} after it had been processed up to offset {position}");
         if input.log.policy == Some(OffsetReset::None) {
-            return Err(input.log.stop(&input.partition, &message));
+            return Err(input.log.resume_error(&input.partition, &message));
         }
         warn(&input.partition, &message, end);
         // The epoch below `end` is at most this one, which is enough to detect a further truncation.
@@ -305,7 +307,7 @@ impl Task {
         let Some((first, end)) = bounds else {
             let message = format!("offset {position} does not exist (OFFSET_OUT_OF_RANGE)");
             if has_state && log.policy != Some(OffsetReset::Latest) {
-                return Err(log.stop(&input.partition, &message));
+                return Err(log.resume_error(&input.partition, &message));
             }
             let TopicPartition { topic, partition } = &input.partition;
             repeats::warn(
@@ -317,7 +319,7 @@ impl Task {
         };
         let is_deleted = position < first;
         if is_deleted && input.cut_over.is_some_and(|time| input.partition_time < time) {
-            // Opening finds out whether the history covers the deleted records.
+            // Reopening the task checks whether the warm-start history covers the deleted records.
             self.logs.wants_reopening = true;
             return Ok(());
         }
@@ -350,7 +352,7 @@ impl Task {
                 true => "; a source with offset_reset(OffsetReset::Earliest) accepts such gaps",
                 false => "",
             };
-            return Err(log.stop(&input.partition, &format!("{message}{hint}")));
+            return Err(log.resume_error(&input.partition, &format!("{message}{hint}")));
         };
         warn(&input.partition, &message, next);
         if next < position {

@@ -1,4 +1,4 @@
-//! The topologies, written as any user would.
+//! The topologies of the test applications, built with the public DSL.
 
 use std::time::Duration;
 
@@ -44,8 +44,8 @@ pub(crate) fn topology_with(
             .count_with(Materialized::named("counts"))
             .to_stream()
             .to(OUTPUT),
-        Application::WindowedCount => counted(&builder, GRACE).to_stream().map(named).to(OUTPUT),
-        Application::SuppressedCount => counted(&builder, Duration::ZERO)
+        Application::WindowedCount => windowed_counts(&builder, GRACE).to_stream().map(named).to(OUTPUT),
+        Application::SuppressedCount => windowed_counts(&builder, Duration::ZERO)
             .suppress(Suppressed::until_window_closes(BufferConfig::unbounded()))
             .to_stream()
             .map(named)
@@ -101,7 +101,7 @@ pub(crate) fn topology_with(
     builder.build()
 }
 
-fn counted(builder: &StreamsBuilder, grace: Duration) -> KTable<Windowed<String>, i64> {
+fn windowed_counts(builder: &StreamsBuilder, grace: Duration) -> KTable<Windowed<String>, i64> {
     builder
         .stream::<String, String>("in")
         .group_by_key()
@@ -120,7 +120,7 @@ fn named_session(session: &Windowed<String>, count: &Option<i64>) -> (String, i6
     (format!("{}@{start}-{end}", session.key), count.unwrap_or_default())
 }
 
-/// A number as text.
+/// A serde that writes a number as decimal text.
 pub(crate) struct Number;
 
 impl Serde<i64> for Number {

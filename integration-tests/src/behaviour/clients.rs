@@ -16,7 +16,7 @@ use millstream::{
     dsl::engine::RawHeaders,
 };
 
-/// Long enough for a loaded machine; a scenario that works never waits this long.
+/// The timeout of every wait. It is long enough for a loaded machine, and a passing scenario never reaches it.
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 
 /// Counts wake-ups.
@@ -36,7 +36,7 @@ impl Wakes {
 }
 
 /// Returns the error for a timeout in the scenario.
-pub(super) fn too_late(what: &str) -> ClusterError {
+pub(super) fn timeout_error(what: &str) -> ClusterError {
     ClusterError {
         class: ErrorClass::Fatal,
         code: -185,
@@ -46,14 +46,14 @@ pub(super) fn too_late(what: &str) -> ClusterError {
 }
 
 /// Polls until there is a result.
-pub(super) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+pub(super) fn eventually<T>(what: &str, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let start = Instant::now();
     loop {
-        if let Some(response) = ask()? {
+        if let Some(response) = poll()? {
             return Ok(response);
         }
         if start.elapsed() > LIMIT {
-            return Err(too_late(what));
+            return Err(timeout_error(what));
         }
         std::thread::sleep(Duration::from_millis(5));
     }
@@ -118,7 +118,7 @@ pub(super) fn producer(cluster: &dyn Cluster) -> Result<Box<dyn Producer>> {
     cluster.producer(&config, Arc::new(Wakes::default()))
 }
 
-/// A transactional producer that has been initialised.
+/// Creates and initialises a transactional producer.
 pub(super) fn transactional(cluster: &dyn Cluster, id: &str, timeout: Duration) -> Result<Box<dyn Producer>> {
     let config = ProducerConfig {
         client_id: "behaviour".into(),
@@ -180,7 +180,7 @@ pub(super) fn consumer_waking(
     cluster.consumer(&config, waker)
 }
 
-/// A record as it was read, owned.
+/// An owned copy of a consumed record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) offset: i64,
@@ -254,7 +254,7 @@ pub(super) fn ends(cluster: &dyn Cluster, partition: &TopicPartition) -> Result<
         response
             .first()
             .copied()
-            .ok_or_else(|| too_late("a response for the partition"))
+            .ok_or_else(|| timeout_error("a response for the partition"))
     };
     let (start, stable) = of(&mut *admin, Isolation::ReadCommitted)?;
     let (_, end) = of(&mut *admin, Isolation::ReadUncommitted)?;
@@ -273,7 +273,7 @@ pub(super) fn settled(cluster: &dyn Cluster, partition: &TopicPartition, end: i6
 }
 
 /// Sends one request and returns its response, without retries.
-pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
+pub(super) fn request_once(client: &mut dyn GroupClient, request: GroupRequest) -> Result<GroupResponse> {
     let id = client.send(request);
     eventually("a response from the coordinator", || {
         Ok(client.poll().filter(|(response_id, _)| *response_id == id))
@@ -282,6 +282,6 @@ pub(super) fn ask_once(client: &mut dyn GroupClient, request: GroupRequest) -> R
 }
 
 /// Sends a request, retrying on `Retry` while the coordinator is unknown or loading.
-pub(super) fn ask(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
-    retried("a response that is not Retry", || ask_once(client, request.clone()))
+pub(super) fn request_with_retries(client: &mut dyn GroupClient, request: &GroupRequest) -> Result<GroupResponse> {
+    retried("a response that is not Retry", || request_once(client, request.clone()))
 }

@@ -28,7 +28,7 @@ struct Mutation {
     /// The recovery bound, which can be short because the scenario is expected to fail.
     within: Duration,
     librdkafka: bool,
-    /// The number of runs of which one must detect the bug.
+    /// The maximum number of runs. At least one must detect the bug.
     attempts: u32,
 }
 
@@ -45,7 +45,7 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
     }
 }
 
-/// Ordered by scenario, so that each set of faults runs only once without a bug as a control.
+/// The mutations, ordered by scenario so that the control run (without a bug) of each set of faults is needed once.
 #[cfg(feature = "mutants")]
 const MUTATIONS: [Mutation; 15] = [
     mutation("OffsetTooHigh", "R01", 0, 3),
@@ -99,7 +99,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn chosen(names: &[String]) -> Attempt<Vec<Scenario>> {
+fn select_scenarios(names: &[String]) -> Attempt<Vec<Scenario>> {
     let all = Scenario::all();
     if names.is_empty() {
         return Ok(all);
@@ -122,7 +122,7 @@ fn run(options: &Options) -> Attempt<bool> {
         #[cfg(not(feature = "mutants"))]
         return Err("--mutants needs the feature `mutants`".into());
     }
-    let scenarios = chosen(&options.scenarios)?;
+    let scenarios = select_scenarios(&options.scenarios)?;
     let limit = Duration::from_secs(60 * options.minutes);
     let share = share_that_fits(&scenarios, limit);
     let planned = |scenario: &Scenario| options.count.unwrap_or_else(|| scenario.count_at(share)).max(1);
@@ -229,7 +229,10 @@ fn detects_mutants(world: &mut World, scenarios: &[String]) -> Attempt<bool> {
             librdkafka,
             attempts,
         } = **mutation;
-        let scenario = chosen(&[id.to_owned()])?.into_iter().next().ok_or("no such scenario")?;
+        let scenario = select_scenarios(&[id.to_owned()])?
+            .into_iter()
+            .next()
+            .ok_or("no such scenario")?;
         world.set_recovery_bound(within);
         world.use_native_client();
         if librdkafka {

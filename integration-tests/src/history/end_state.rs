@@ -154,11 +154,11 @@ pub(super) fn stores(history: &History, expected: &Expected, report: &mut Report
     }
     // A corrupt store that has not been reopened reports no rows, so it cannot be compared with the fold.
     complete.retain(|store, found| changes.keys().all(|(s, p)| s != store || found.contains_key(p)));
-    is_fold(&complete, expected, history.about.application, report);
+    compare_with_fold(&complete, expected, history.about.application, report);
 }
 
-/// Under at-least-once, two instances may briefly own a task, and neither reads the other's changelog writes. A row may
-/// then be older than the changelog.
+/// Returns whether the last write of `key` came from another producer than the last record. Under at-least-once, two
+/// instances may briefly own a task without reading each other's writes, so a row may be older than the changelog.
 fn another_wrote_last(below: &[Change<'_>], key: &[u8]) -> bool {
     let owner = below.last().and_then(|last| last.writer);
     let last = below.iter().rev().find(|change| change.key.0 == key);
@@ -176,7 +176,7 @@ fn replay(changes: &[Change<'_>]) -> Rows {
     rows
 }
 
-fn is_fold(
+fn compare_with_fold(
     complete: &BTreeMap<&str, BTreeMap<i32, &Rows>>,
     expected: &Expected,
     application: Application,
@@ -198,13 +198,13 @@ fn is_fold(
     }
 }
 
-/// Describes the first unexpected row, ignoring the keys that `any_will_do` accepts.
-fn difference(found: &Rows, expected: &Rows, any_will_do: impl Fn(&[u8]) -> bool) -> Option<String> {
+/// Describes the first unexpected row, skipping the keys for which `is_ignored` returns true.
+fn difference(found: &Rows, expected: &Rows, is_ignored: impl Fn(&[u8]) -> bool) -> Option<String> {
     let show = |value: Option<&Vec<u8>>| value.map_or("nothing".to_owned(), |v| Bytes(v.clone()).text());
     let keys = expected.keys().chain(found.keys());
     let key = keys
         .into_iter()
-        .find(|key| found.get(*key) != expected.get(*key) && !any_will_do(key))?;
+        .find(|key| found.get(*key) != expected.get(*key) && !is_ignored(key))?;
     Some(format!(
         "{} has {} instead of {}",
         Bytes(key.clone()).text(),

@@ -11,7 +11,7 @@ use super::observer::Observer;
 use millstream_test_broker::{Context, HarnessError, Result};
 
 const LIMIT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 
 /// The isolation level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,7 +151,7 @@ impl Observer {
         Ok(consumer)
     }
 
-    /// First offset and high watermark of each partition.
+    /// Returns the log start offset and the high watermark of each partition.
     pub fn watermarks(&self, topic: &str) -> Result<Vec<(i64, i64)>> {
         let consumer = self.consumer(false, "observer")?;
         let each = 0..self.partitions(topic)?;
@@ -176,7 +176,7 @@ impl Observer {
         Ok(held.map(|(_, partition)| partition).collect())
     }
 
-    /// Committed offset and metadata of each partition for a group; `None` where there is none.
+    /// Returns a group's committed offset and metadata for each partition, or `None` where it has none.
     pub fn committed(&self, group: &str, topic: &str) -> Result<Vec<Option<(i64, String)>>> {
         let consumer = self.consumer(false, group)?;
         let mut list = TopicPartitionList::new();
@@ -188,7 +188,7 @@ impl Observer {
         let response = loop {
             match consumer.committed_offsets(list.clone(), LIMIT) {
                 // Coordinator moves cause transient errors, even with a single broker on a slow machine.
-                Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(PAUSE),
+                Err(error) if is_moving(&error) && start.elapsed() < LIMIT => thread::sleep(RETRY_BACKOFF),
                 response => break response.context(what)?,
             }
         };

@@ -7,7 +7,8 @@ use crate::{
     cluster::{TaskId, TopicPartition},
 };
 
-pub(super) fn always(world: &World, plan: &Plan) {
+/// Checks the invariants that every plan must satisfy.
+pub(super) fn check_plan(world: &World, plan: &Plan) {
     assert!(plan.unreadable.is_empty());
     assert_eq!(
         plan.instructions.keys().collect::<Vec<_>>(),
@@ -87,7 +88,8 @@ pub(super) fn order_does_not_matter(world: &World) {
     assert_eq!(plan(&joined, &world.tasks, &world.settings, NOW_MS), world.plan());
 }
 
-pub(super) fn settled(world: &World) {
+/// Checks that a settled group is balanced, has all its standby replicas, and stays unchanged in another rebalance.
+pub(super) fn check_settled(world: &World) {
     let even = |what: &str, counts: Vec<usize>| {
         let (least, most) = (counts.iter().min().unwrap(), counts.iter().max().unwrap());
         assert!(most - least <= 1, "{what} of threads: {counts:?}");

@@ -56,7 +56,7 @@ pub(super) struct Thread {
 pub(super) struct World {
     pub(super) tasks: BTreeMap<TaskId, TaskFacts>,
     pub(super) settings: Settings,
-    /// By member ID.
+    /// The stream threads, by member ID.
     pub(super) threads: BTreeMap<String, Thread>,
     /// The changelog position of each task, by process.
     pub(super) disks: BTreeMap<u8, BTreeMap<TaskId, i64>>,
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Applies the assignments. Returns whether a member rejoins immediately.
-    pub(super) fn follow(&mut self, plan: &Plan) -> bool {
+    pub(super) fn apply_plan(&mut self, plan: &Plan) -> bool {
         self.generation += 1;
         let mut again = false;
         for (id, assignment) in &plan.instructions {
@@ -193,8 +193,8 @@ impl World {
     pub(super) fn rebalance(&mut self) -> (usize, Plan) {
         for number in 1..10 {
             let plan = self.plan();
-            rules::always(self, &plan);
-            if !self.follow(&plan) {
+            rules::check_plan(self, &plan);
+            if !self.apply_plan(&plan) {
                 return (number, plan);
             }
         }

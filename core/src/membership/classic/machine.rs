@@ -49,7 +49,7 @@ pub(super) enum Kind {
 pub(super) struct InFlight {
     pub(super) kind: Kind,
     pub(super) since_ms: i64,
-    /// Whether it belongs to a membership that has since ended.
+    /// Whether the request belongs to a membership that has since ended.
     pub(super) outdated: bool,
 }
 
@@ -68,9 +68,9 @@ pub(super) struct Planning {
 pub struct ClassicMembership {
     pub(super) config: ClassicConfig,
     pub(super) phase: Phase,
-    /// Assigned by the broker; empty if not a member.
+    /// The member ID that the broker assigned; empty if not a member.
     pub(super) member_id: String,
-    /// From the last join response, or -1.
+    /// The generation of the last join response, or -1.
     pub(super) generation: i32,
     pub(super) protocol: String,
     pub(super) leads: bool,
@@ -84,16 +84,17 @@ pub struct ClassicMembership {
     /// The last assignment, and its generation.
     pub(super) target: TaskLists,
     pub(super) assigned_in: i32,
-    /// When a join that may still arrive was abandoned: since the last assignment, and before it.
+    /// When a join that may still reach the broker was abandoned, if that happened since the last assignment.
     pub(super) abandoned_join_ms: Option<i64>,
+    /// The same for a join that was abandoned before the last assignment, and so may claim outdated tasks.
     pub(super) outdated_join_ms: Option<i64>,
-    /// Set if such a delayed join stood in for this member, which freed its tasks for others. Holds the generation in
-    /// which they were assigned.
+    /// Set if such a delayed join was accepted in place of a current one, which freed this member's tasks for others.
+    /// Holds the generation in which the tasks were assigned to this member.
     pub(super) overtaken: Option<i32>,
     /// The tasks that the last join reported as owned. No other member gets them until a later join omits them.
     pub(super) claimed: TaskLists,
     /// Whether the group is waiting for a claimed task, so that the member must rejoin once it is revoked.
-    pub(super) hands_over: bool,
+    pub(super) handover_pending: bool,
     /// Whether to rejoin as soon as no action is pending.
     pub(super) rejoin_requested: bool,
     pub(super) join_again_ms: i64,
@@ -108,14 +109,14 @@ pub struct ClassicMembership {
     /// The last two times that the member was fenced.
     pub(super) fenced_ms: [i64; 2],
     /// The number of consecutive assignments that omitted this member.
-    pub(super) left_out: u32,
+    pub(super) omissions: u32,
     /// The last time that the coordinator is known to have renewed the session.
     pub(super) session_renewed_ms: i64,
-    /// Since when the group has had members of another protocol.
+    /// When the member was first rejected because the group has members of another protocol.
     pub(super) rejected_since_ms: Option<i64>,
 
     pub(super) leaving: bool,
-    /// Since when a rebalance has been waiting for this member to leave.
+    /// When a rebalance began waiting for this member to leave.
     pub(super) blocking_since_ms: Option<i64>,
     /// When the first leave was sent.
     pub(super) leave_since_ms: Option<i64>,
@@ -143,7 +144,7 @@ impl ClassicMembership {
             outdated_join_ms: None,
             overtaken: None,
             claimed: TaskLists::default(),
-            hands_over: false,
+            handover_pending: false,
             rejoin_requested: false,
             join_again_ms: i64::MAX,
             in_flight: None,
@@ -151,7 +152,7 @@ impl ClassicMembership {
             failures: 0,
             in_doubt_until_ms: i64::MIN,
             fenced_ms: [i64::MIN; 2],
-            left_out: 0,
+            omissions: 0,
             session_renewed_ms: i64::MIN,
             rejected_since_ms: None,
             leaving: false,
@@ -196,7 +197,7 @@ impl ClassicMembership {
         };
         match plan {
             // After a coordinator change a generation number can repeat, with additional members that may own tasks.
-            Ok(assignments) if !is_for(&assignments, &planning.group) => {}
+            Ok(assignments) if !covers_all_members(&assignments, &planning.group) => {}
             Ok(assignments) => {
                 self.assignments = assignments;
                 self.planning = None;
@@ -264,7 +265,7 @@ impl ClassicMembership {
         self.phase == Phase::Stable
             && self.pending == Pending::Nothing
             && self.owned == self.target
-            && !self.hands_over
+            && !self.handover_pending
             && !self.leaving
     }
 
@@ -296,7 +297,7 @@ impl ClassicMembership {
     }
 }
 
-fn is_for(assignments: &[(String, Vec<u8>)], group: &JoinedGroup) -> bool {
+fn covers_all_members(assignments: &[(String, Vec<u8>)], group: &JoinedGroup) -> bool {
     let named = |id: &String| assignments.iter().any(|(member_id, _)| member_id == id);
     assignments.len() == group.members.len() && group.members.iter().all(|member| named(&member.member_id))
 }

@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use super::{Output, stopped};
+use super::{Output, abort_error};
 use crate::{
     cluster::{ErrorClass, GroupIdentity, OffsetToCommit, ProducerRecord, Result, Step},
     mutants::{Mutant, is_injected},
@@ -11,15 +11,15 @@ use crate::{
     task::held_changes::HeldRecords,
 };
 
-/// The maximum number of 1 ms waits for the commit by a record that needs the producer.
-const LONGEST_WAIT: u32 = 10_000;
+/// The maximum number of 1 ms waits for the commit when a record cannot be held.
+const MAX_COMMIT_WAITS: u32 = 10_000;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Phase {
     #[default]
     Off,
     Holding,
-    /// A record has waited for the commit. The next transaction is open, although the commit is not settled yet.
+    /// A record has waited for the commit. The next transaction is open, but the thread has yet to handle the outcome.
     Released,
     /// The producer was replaced, and records were lost with it.
     Lost,
@@ -62,14 +62,16 @@ impl Overlap {
 }
 
 impl Output {
-    /// Starts to hold records, up to a limit, instead of sending them. The arguments are those of the commit in flight.
+    /// Starts holding records, up to a limit, instead of sending them. Takes the offsets and the identity of the commit
+    /// in flight.
     pub fn begin_overlap(&self, (offsets, identity): (&[OffsetToCommit], &GroupIdentity), limit_bytes: usize) {
         self.overlap.phase.set(Phase::Holding);
         self.overlap.limit_bytes.set(limit_bytes);
         self.overlap.commit.set(Some((offsets.to_vec(), identity.clone())));
     }
 
-    /// Returns whether records may be held: rejected ones must be recognised while their input is processed.
+    /// Returns whether records may be held. They may not after a rejection, because a rejected record must be
+    /// recognised while its input is being reprocessed.
     pub fn can_overlap(&self) -> bool {
         self.rejections.is_empty()
     }
@@ -84,7 +86,9 @@ impl Output {
             Phase::Off | Phase::Released => Ok(()),
             Phase::Holding => self.release(),
             Phase::Lost if is_injected(Mutant::HeldOutputForgotten) => Ok(()),
-            Phase::Lost => Err(stopped("the producer was replaced while a transaction was committed")),
+            Phase::Lost => Err(abort_error(
+                "the producer was replaced while a transaction was committed",
+            )),
         }
     }
 
@@ -94,11 +98,11 @@ impl Output {
         self.overlap.phase.take();
     }
 
-    /// Returns false if the record has to be sent instead.
+    /// Holds a record. Returns false if it has to be sent instead.
     pub(super) fn hold(&self, record: &ProducerRecord<'_>) -> Result<bool> {
         let bytes = record.payload_bytes();
         if bytes > Admission::UNCHECKED_BYTES {
-            // The production handler needs the rejection now.
+            // An oversized record must be rejected now, so that the production handler sees it.
             self.with(|producer| producer.measure(record, usize::MAX))?;
         }
         if self.held_bytes() + bytes > self.overlap.limit_bytes.get() {
@@ -114,11 +118,15 @@ impl Output {
         if !self.overlap.is_holding() {
             return Ok(());
         }
-        let failed = || self.noting(Err(stopped("the commit of the previous transaction did not complete")));
+        let failed = || {
+            self.track_error(Err(abort_error(
+                "the commit of the previous transaction did not complete",
+            )))
+        };
         let Some((offsets, identity)) = self.overlap.commit.take() else {
             return failed();
         };
-        for _ in 0..LONGEST_WAIT {
+        for _ in 0..MAX_COMMIT_WAITS {
             match self.poll_commit(&offsets, &identity) {
                 Ok(Step::Pending) => self.wait()?,
                 Ok(Step::Done(())) => {
@@ -148,7 +156,7 @@ impl Output {
         records.clear();
         self.overlap.records.replace(records);
         // Processing has passed these records, so a handler can see a rejection only when their input is processed again.
-        self.noting(sent.map_err(|error| match error.class {
+        self.track_error(sent.map_err(|error| match error.class {
             ErrorClass::Refused | ErrorClass::Retry => error.of_class(ErrorClass::AbortTransaction),
             _ => error,
         }))

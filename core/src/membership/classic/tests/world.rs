@@ -60,7 +60,7 @@ pub(super) struct World {
     seed: u64,
     pub(super) now_ms: i64,
     pub(super) coordinator: Coordinator,
-    /// By number. A restarted process gets a new one.
+    /// The processes, by number. A restarted process gets a new number.
     pub(super) actors: BTreeMap<usize, Actor>,
     pub(super) random: Random,
     pub(super) faults: Faults,
@@ -167,7 +167,7 @@ impl World {
                 && entry.key().0 <= self.now_ms
             {
                 let (number, event) = entry.remove();
-                self.happen(number, event);
+                self.handle_event(number, event);
             }
         }
     }
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    fn happen(&mut self, number: usize, event: Event) {
+    fn handle_event(&mut self, number: usize, event: Event) {
         if let Event::Request(token, request) = event {
             let coordinator = &mut self.coordinator;
             match self.actors.get_mut(&number) {

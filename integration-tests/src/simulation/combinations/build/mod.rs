@@ -14,7 +14,7 @@ use super::plan::{Join, JoinType, Key, Node, Op, Plan, late_topic, partition};
 type Stream = KStream<i64, i64>;
 type Table = KTable<i64, i64>;
 
-/// No producer is slower than this.
+/// The `max_delay` of ordered topologies. No simulated producer lags by more than this.
 pub(super) const MAX_DELAY_MS: i64 = 50;
 const IDLE_DELAY_MS: i64 = 200;
 
@@ -25,8 +25,8 @@ enum Built {
     Windowed(KTable<Windowed<i64>, i64>),
 }
 
-/// What is needed to add a node.
-struct Site<'a> {
+/// The context in which one node of the plan is added to the topology.
+struct NodeBuilder<'a> {
     plan: &'a Plan,
     builder: &'a StreamsBuilder,
     rules: Option<&'a GlobalKTable<i64, i64>>,
@@ -73,7 +73,7 @@ fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Resu
     }
     let (rules, mut built) = (plan.ingress.rules(&builder), Vec::new());
     for node in &plan.nodes[..nodes] {
-        let site = Site {
+        let node_builder = NodeBuilder {
             plan,
             builder: &builder,
             rules: rules.as_ref(),
@@ -82,7 +82,7 @@ fn define(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Resu
             algebra: node.algebra,
             origin,
         };
-        let added = site
+        let added = node_builder
             .add()
             .ok_or_else(|| format!("{:?} has the wrong inputs", node.op))?;
         if output == Some(built.len()) {
@@ -117,12 +117,12 @@ fn write_output(plan: &Plan, last: &Built, origin: i64) {
     }
 }
 
-/// Keeps the windows of a key in the partition of its task.
+/// Partitions by the key without its window, so that all windows of a key stay in the partition of its task.
 fn by_id(_topic: &str, code: &i64, _value: &i64, count: i32) -> Option<Vec<i32>> {
     Some(vec![partition(Key::id_of(*code), count)])
 }
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     fn name(&self) -> String {
         format!("node-{}", self.built.len())
     }

@@ -6,7 +6,7 @@ use millstream::prelude::*;
 
 use super::super::functions::{Algebra, Event, LIST_LENGTH, Timers, map_field};
 use super::super::plan::Calls;
-use super::{Site, Stream, ms};
+use super::{NodeBuilder, Stream, ms};
 
 struct Fold(Algebra);
 
@@ -72,7 +72,7 @@ impl Processor<i64, i64, i64, i64> for Collections {
     }
 }
 
-impl Site<'_> {
+impl NodeBuilder<'_> {
     pub(super) fn timers(&self, timers: Timers) -> Option<Stream> {
         let (algebra, mut keyed) = (self.algebra, Keyed::named(self.name()));
         if let Some(ttl) = timers.ttl {
@@ -99,7 +99,7 @@ impl Site<'_> {
         )
     }
 
-    /// The simulator delays and loses responses, but no call fails for good.
+    /// Returns the options of async calls. The simulator delays and loses responses, but no call fails permanently.
     fn call_options<W: 'static>(&self, capacity: usize) -> Async<i64, i64, W> {
         let options = Async::named(self.name())
             .order(CallOrder::Input)
