@@ -354,8 +354,8 @@ enum Stage {
     Over,
 }
 
-/// Runs a stream thread and its replacements. Created on the OS thread that drives it, which a stream thread never
-/// leaves.
+/// Runs a stream thread and its replacements. It is created on the OS thread that drives it, because a stream thread
+/// cannot move between OS threads.
 pub(crate) struct StreamRunner {
     maker: ThreadMaker,
     stage: Stage,
@@ -476,7 +476,7 @@ impl ThreadMaker {
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
     }
 
-    /// Blocks the stream thread briefly, like the lookup of a sink's partitions. Only large records need it.
+    /// The lookup blocks the stream thread briefly, like that of a sink's partitions. Only large records need it.
     fn limit_lookup(&self) -> LimitLookup {
         const TIMEOUT: Duration = Duration::from_secs(2);
         let (cluster, client_id) = (self.b.cluster.clone(), format!("{}-admin", self.name));

@@ -13,11 +13,11 @@ pub(super) type Kill = dyn Fn() + Send + Sync;
 
 static RUNNING: Mutex<Vec<Weak<Kill>>> = Mutex::new(Vec::new());
 
-/// Makes `exit` call `kill` and wait until the result is dropped.
+/// Registers `kill` to run when the process exits. The exit then waits until the returned guard is dropped.
 pub(super) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<Kill> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        // Hooks run in reverse order, so RocksDB must have registered the one that stops its own threads.
+        // Hooks run in reverse order. RocksDB must register its own first, so that its threads stop after ours.
         crate::state::initialize_rocksdb();
         shutdown_hooks::add_shutdown_hook(stop_all);
     });

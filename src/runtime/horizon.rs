@@ -1,11 +1,12 @@
-//! Determines how far an idle source partition may promise in an ordered topology.
+//! Computes the *horizon* of an ordered topology: the event time up to which an idle source partition is complete.
 //!
-//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. The end offsets
-//! of that moment are the horizon. Tasks publish what they have seen with their offsets. So order depends neither on the clocks of
-//! the instances nor on the age of the data, and a partition that cannot be read is never mistaken for an idle one.
+//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. T and
+//! the end offsets at that moment are the horizon. Tasks publish the highest time they have seen in their offset
+//! metadata. The order therefore depends neither on the clocks of the instances nor on the age of the data, and a
+//! partition that cannot be read is never mistaken for an idle one.
 //!
-//! A source with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which does not pass the
-//! time that the source has committed.
+//! A source connector with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which
+//! does not pass the watermark that the source has committed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -39,11 +40,11 @@ const REFRESH: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
-/// Each source partition is in the end offsets of one of them.
+/// The current horizons. Each source partition is covered by exactly one of them.
 #[derive(Default)]
 pub(super) struct Horizons {
     common: Horizon,
-    /// One for each topic that has a source.
+    /// One horizon for each topic that a source connector writes.
     limited: Vec<Horizon>,
 }
 
@@ -85,14 +86,14 @@ impl SharedHorizon {
     }
 }
 
-/// Runs on the state updater's thread, which may wait for brokers.
+/// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
 pub(crate) struct HorizonTracker {
     topology: Topology,
     application_id: String,
     shared: Arc<SharedHorizon>,
     state: Arc<StateMachine>,
     connectors: Arc<Connectors>,
-    /// The times of the topics that have a source, at the last lookup.
+    /// The horizon times of the topics that source connectors write, at the last lookup.
     limited: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
@@ -103,7 +104,7 @@ pub(crate) struct HorizonTracker {
     step_at: Duration,
     refresh_at: Duration,
     seen: i64,
-    /// When `seen` last rose, if it was close to the clock then.
+    /// When `seen` last increased, if it was close to the wall clock then.
     live_at: Option<Duration>,
     /// Future horizon times, and when each takes effect.
     upcoming: VecDeque<(i64, Duration)>,
@@ -216,12 +217,13 @@ impl HorizonTracker {
         }
     }
 
-    /// Whether it must run even if the instance has no task.
+    /// Returns whether the warm start is incomplete, in which case the tracker must run even without tasks.
     pub(super) fn awaits_history(&self) -> bool {
         self.state.awaits_history()
     }
 
-    /// The instance becomes ready when all tasks of the application are done, because a query may need any of them.
+    /// Detects the end of the warm start. It waits for all tasks of the application, because a query may need any of
+    /// them.
     fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
         if !self.awaits_history() {
             return;
@@ -272,7 +274,8 @@ impl HorizonTracker {
             let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(seen)) <= slack;
             self.live_at = is_live.then_some(now.elapsed);
         }
-        // Otherwise the first record after a pause would be further ahead of the other writers than the slack.
+        // Advance with the clock after live input. Otherwise the first record after a pause would be further ahead of
+        // the other writers than the slack allows.
         let live = self
             .live_at
             .map(|at| coarse(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
@@ -336,7 +339,7 @@ impl HorizonTracker {
     }
 }
 
-/// Rounds a time that follows the clock, because each step costs a marker from every writer to every partition.
+/// Rounds down a clock-driven time, because each advance costs a marker from every writer to every partition.
 fn coarse(time: i64, tolerance: Duration) -> i64 {
     time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
 }

@@ -57,8 +57,8 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    /// Must precede the events of the same step: a thread may commit as soon as it is assigned tasks, and must not once it
-    /// has lost them.
+    /// Publishes the member's identity. Call it before sending the events of the same step: a thread may commit as soon
+    /// as it is assigned tasks, and must not once it has lost them.
     pub(crate) fn publish(&self, identity: Option<GroupIdentity>, settled: bool) {
         if self.shared.publish(identity, settled) {
             self.waker.wake();

@@ -69,7 +69,8 @@ impl Lookups {
             .collect())
     }
 
-    /// A source topic can have fewer partitions than its sub-topology has tasks.
+    /// Returns the same topic's partitions for the other tasks of the batch. A source topic can have fewer partitions
+    /// than its sub-topology has tasks.
     fn siblings(&self, own: &TopicPartition) -> impl Iterator<Item = TopicPartition> {
         let known = self.counts.values().flatten().find(|(topic, _)| **topic == *own.topic);
         let count = known.map_or(i32::MAX, |(_, count)| *count);

@@ -1,7 +1,8 @@
 //! Chooses the group protocol of an instance that has no setting for it.
 //!
-//! The group's coordinator supplies both facts that decide, so instances that start together agree. A group keeps its
-//! protocol while it is empty, so neither a broker upgrade nor an outage changes it.
+//! The choice depends only on the existing group and the brokers' features. The coordinator supplies both, so instances
+//! that start together agree. A group keeps its protocol while it is empty, so neither a broker upgrade nor an outage
+//! changes it.
 
 use std::time::Duration;
 
@@ -57,7 +58,7 @@ const UNKNOWN: Choice = Choice {
 };
 
 fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
-    // A new connection, because a broker reports its features only when one opens.
+    // Use a new connection, because a broker reports its features only when a connection opens.
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
     };

@@ -1,7 +1,8 @@
 //! Decides whether a table is restored from its source topic or from a changelog.
 //!
-//! The topology alone cannot tell: after the source-table optimisation is switched off, the source topic remains the place to restore
-//! from until a task has backfilled the changelog. The [`TableMarker`] in the committed offsets decides.
+//! The topology alone does not determine this: after the source-table optimisation is switched off, a table is still
+//! restored from its source topic until a task has backfilled the changelog. The [`TableMarker`] in the committed
+//! offsets decides.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,7 +20,7 @@ use crate::{
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
-/// The note in a task's database that lists, one `<store> <topic>` a line, the topics that its checkpointed offsets refer to.
+/// The note in a task's database that lists the topic of each store's checkpoint, as one `<store> <topic>` per line.
 const STORE_TOPICS: &str = "store-topics";
 
 /// One partition of a table that is filled from a source topic.
@@ -51,7 +52,8 @@ pub(super) fn source_changelogs(topology: &Topology) -> BTreeSet<Arc<str>> {
     stores.filter_map(|store| store.source_changelog.clone()).collect()
 }
 
-/// The coordinator of a streams group assigns standby tasks only for sub-topologies that have a changelog topic.
+/// Warns if standby replicas are configured but cannot be assigned: the coordinator of a streams group assigns them
+/// only for sub-topologies that have a changelog topic.
 pub(super) fn warn_of_missing_standbys(topology: &Topology, config: &StreamsConfig) {
     let wanted = config.group.standby_replicas.is_some_and(|replicas| replicas > 0);
     for s in topology.subtopologies() {
@@ -205,7 +207,7 @@ impl UpdaterParts {
             let table = tables.iter().find(|table| table.replay.store == changelog.store);
             let is_foreign = match &noted {
                 Some(noted) => !noted.lines().any(|known| known == line),
-                // The directory of an earlier release.
+                // An earlier release wrote this database, so it has no note.
                 None => table.is_some_and(|table| table.marker.switched),
             };
             if is_foreign && database.offset(changelog.store).is_some() {

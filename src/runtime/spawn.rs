@@ -89,7 +89,7 @@ pub(crate) struct Instance {
 
 impl Instance {
     pub(crate) fn start(blueprint: Blueprint, clock: Clock) -> Result<Self> {
-        // The calling thread ends with the start-up. Those that it spawns inherit the collector.
+        // The calling thread ends after start-up. The threads that it spawns inherit this warning collector.
         let warnings = Repeats::default();
         warnings.install();
         let [control_waker, updater_waker, leader_waker] = [(); 3].map(|()| Arc::new(ThreadWaker::default()));
@@ -270,7 +270,7 @@ fn log_stall(b: &Blueprint, now: Duration, check_at: &mut Duration) {
 struct StreamThreads {
     assembly: Assembly,
     clock: Clock,
-    /// By index. Trailing threads may have ended after a scale-down.
+    /// The threads, by index. Trailing ones may have ended after a scale-down.
     threads: Vec<JoinHandle<()>>,
     controls: ThreadControls,
 }

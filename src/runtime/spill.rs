@@ -16,7 +16,7 @@ pub(crate) struct Spill {
     directory: PathBuf,
     /// The remaining memory budget.
     room: Cell<usize>,
-    /// Exists while any of its blocks is in use.
+    /// The temporary file, which exists while any of its blocks is in use.
     file: RefCell<Option<Blocks>>,
 }
 

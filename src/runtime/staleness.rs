@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use crate::{cluster::TopicPartition, restore::Changelog, state::StoreIndex};
 
-/// Limits the targets that a lagging replica keeps.
+/// The maximum number of pending targets that a lagging replica keeps.
 const MAX_TARGETS: usize = 32;
 
 type Offsets = Vec<(StoreIndex, i64)>;

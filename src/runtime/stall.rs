@@ -154,7 +154,8 @@ impl ThreadProgress {
         self.responded_ms.store(millis(now), Relaxed);
     }
 
-    /// A thread that waits for brokers keeps polling. One that does not is stuck, and only a restart can free it.
+    /// Returns whether the thread has stopped polling. One that waits for brokers keeps polling, so this one is blocked
+    /// and needs a restart.
     pub(crate) fn is_stuck(&self, now: Duration, commit_interval: Duration) -> bool {
         now.saturating_sub(Duration::from_millis(self.responded_ms.load(Relaxed))) > commit_interval + STALL_THRESHOLD
     }

@@ -30,8 +30,9 @@ use crate::{
 
 /// How long a revoked replica stays open.
 const LINGER: Duration = Duration::from_secs(5);
-/// The backoffs after a retriable error and after any other.
+/// The backoff after a retriable error.
 const SOON: Duration = Duration::from_millis(100);
+/// The backoff after any other error.
 const LATER: Duration = Duration::from_secs(5);
 /// The poll interval when idle. New records wake the thread earlier.
 const IDLE: Duration = Duration::from_secs(1);
@@ -118,7 +119,7 @@ impl Standbys {
     /// Requests the end offsets of all followed changelogs, if that is due.
     fn probe(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         if let Some(began) = self.probed_at.take() {
-            // The request blocks, so a slow broker must leave most of the time to restoration.
+            // The request blocks, so space it out if the broker is slow, to leave most of the time for restoration.
             self.probe_at = began + (now.elapsed.saturating_sub(began) * 4).clamp(PROBE_INTERVAL, PROBE_TIMEOUT * 4);
         }
         if now.elapsed < self.probe_at {
@@ -132,7 +133,8 @@ impl Standbys {
         if replicas.is_empty() {
             return Next::WaitUntil(now.elapsed + IDLE);
         }
-        // One partition without a leader would fail the request for all.
+        // Skip replicas with an unreadable changelog, because one partition without a leader would fail the whole
+        // request.
         for unreadable in parts.metrics.unreadable() {
             replicas.retain(|replica| replica.changelogs.iter().all(|(_, log)| *log != unreadable.partition));
         }

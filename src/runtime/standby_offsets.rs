@@ -16,14 +16,14 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 enum Poll {
     DueAt(Duration),
-    /// With the time of the request, in milliseconds since the epoch.
+    /// The request, and the time at which it was sent in milliseconds since the epoch.
     InFlight(RequestId, i64),
     Done(Result<GroupResponse, ClusterError>, i64),
 }
 
 pub(crate) struct StandbyOffsets {
     connect: Box<dyn Fn() -> Result<Box<dyn GroupClient>, ClusterError> + Send>,
-    /// Connected on first use: most applications never need it.
+    /// The client is created on first use, because most applications never need it.
     client: Option<Box<dyn GroupClient>>,
     polls: BTreeMap<TaskId, Poll>,
 }

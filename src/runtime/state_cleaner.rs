@@ -1,7 +1,8 @@
 //! Deletes the local state of unassigned tasks after a delay, because it uses disk space and eventually misses
 //! tombstones.
 //!
-//! The delay runs only while the instance is `Running`. During an outage it has no tasks, but will get them back.
+//! The delay runs only while the instance is `Running`, because an instance that loses its tasks in an outage will get
+//! them back.
 
 use std::{collections::BTreeMap, time::Duration};
 

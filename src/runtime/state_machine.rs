@@ -91,7 +91,7 @@ struct Inner {
     coordinator_error: Option<String>,
 }
 
-/// Shared by all threads of the instance.
+/// The lifecycle state and the thread states of an instance, shared by all its threads.
 #[derive(Debug)]
 pub(crate) struct StateMachine {
     application: String,
@@ -243,7 +243,7 @@ impl StateMachine {
     pub(crate) fn listen(&self) -> UnboundedReceiver<State> {
         let (sender, receiver) = unbounded();
         let mut inner = self.lock();
-        // An instance can fail before its starter has subscribed, and no further transition would end the stream.
+        // An instance can fail before the caller of `start` has subscribed. No further transition would end the stream.
         match inner.state.is_final() {
             true => drop(sender.unbounded_send(inner.state)),
             false => inner.listeners.push(sender),

@@ -28,8 +28,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type Outcome<T = ()> = Result<T, ConnectError>;
 
-/// Handles its commands in order, until the first error. Dropping it cancels the current call, and drops the connection on
-/// the executor.
+/// The asynchronous task that runs an adapter. It handles commands in order until the first error. Dropping this handle
+/// cancels the current call, and drops the connection on the executor.
 pub(super) struct AdapterTask<C, R> {
     commands: UnboundedSender<C>,
     replies: Receiver<Outcome<R>>,
@@ -83,7 +83,7 @@ impl<C: Send + 'static, R: Send + 'static> AdapterTask<C, R> {
     }
 
     pub(super) fn send(&self, command: C) {
-        // If the task has ended, the next poll says why.
+        // If the task has ended, the next poll returns the cause.
         self.commands.unbounded_send(command).ok();
     }
 
@@ -157,7 +157,7 @@ pub(super) async fn read(
 }
 
 pub(super) enum FromWriter {
-    /// Has the offset that is stored in the target.
+    /// The writer is open. Contains the next offset, if the target stores one.
     Opened(Option<i64>),
     Written(Vec<SinkRecord>),
     Rejected(Vec<SinkRecord>, ConnectError),

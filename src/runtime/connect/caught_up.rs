@@ -1,4 +1,4 @@
-//! Finds out whether the sources or the sinks of all instances have caught up.
+//! Checks whether the sources or the sinks of all instances have caught up.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// One wait. Its methods block.
+/// The state of one wait for the sources or sinks to catch up. Its methods block.
 pub(crate) struct CatchUp {
     connectors: Arc<Connectors>,
     statuses: Statuses,
@@ -29,9 +29,9 @@ pub(crate) struct CatchUp {
     since_ms: i64,
     admin: Box<dyn Admin>,
     positions: PositionReader,
-    /// When each split, by its key, had last caught up according to the positions topic.
+    /// The time at which each split last caught up, by its key in the positions topic.
     stored: BTreeMap<Vec<u8>, Option<i64>>,
-    /// The offsets to reach. They are fixed once, so that live input cannot prolong the wait.
+    /// The offsets to reach. They are looked up only once, so that live input cannot prolong the wait.
     ends: Option<Vec<(TopicPartition, (i64, i64))>>,
     groups: BTreeMap<String, Box<dyn GroupClient>>,
     waker: Arc<ThreadWaker>,
@@ -59,7 +59,7 @@ impl CatchUp {
         })
     }
 
-    /// Returns what is still behind.
+    /// Returns a description of what is still behind, or `None` if everything has caught up.
     pub(crate) fn poll(&mut self, role: Role) -> Result<Option<String>> {
         let polled = match role {
             Role::Source => self.sources(),

@@ -1,6 +1,6 @@
-//! Follows how far the splits of a source are complete, whichever instances run them.
+//! Tracks the committed watermarks of a source's splits, whichever instances run them.
 //!
-//! A position is committed with its records. End offsets that are looked up after it was read therefore include them.
+//! A position is committed together with its records, so end offsets that are looked up after reading it include them.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,16 +22,16 @@ const BACKOFF: Duration = Duration::from_millis(500);
 pub(super) struct TimeFollower {
     plan: Arc<SourcePlan>,
     positions: TopicPartition,
-    /// When to assign the partition, unless it is assigned.
+    /// When to assign the positions partition to the consumer. `None` once it is assigned.
     assign_at: Option<Duration>,
-    /// In the order of the plan.
+    /// The watermarks, in the order of `plan.splits`.
     splits: Vec<SplitTime>,
 }
 
 struct SplitTime {
     key: String,
     complete_to: i64,
-    /// When `complete_to` last rose.
+    /// When `complete_to` last increased.
     since: Option<Duration>,
 }
 
@@ -50,7 +50,7 @@ impl TimeFollower {
         }
     }
 
-    /// Returns whether there is more to read at once.
+    /// Reads new positions and updates the source's watermark. Returns whether more can be read immediately.
     pub(super) fn step(&mut self, cx: &mut Context, now: Duration) -> Result<bool> {
         let has_more = match self.read(cx, now) {
             Ok(has_more) => has_more,
@@ -81,7 +81,7 @@ impl TimeFollower {
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
         match self.assign_at {
             Some(at) if now < at => return Ok(false),
-            // Times never decrease, so an old position only promises less.
+            // Watermarks never decrease, so it is safe to read old positions first.
             Some(_) => (consumer.assign(&self.positions, StartOffset::Earliest)).map_err(retry_if_missing)?,
             None => {}
         }

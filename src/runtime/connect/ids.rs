@@ -1,4 +1,4 @@
-//! The IDs of the stored messages that a system may deliver again.
+//! Remembers the IDs of committed messages, to detect those that the external system redelivers.
 //!
 //! Each batch has one record in the positions topic, which a later transaction deletes. The work for a batch is
 //! proportional to its size and to that of the batches that expire with it.
@@ -15,28 +15,28 @@ const VERSION: u8 = 1;
 const INHERITED_MS: i64 = 24 * 3_600_000;
 /// The number of a reader's last messages whose acknowledgement may not have arrived. It exceeds any prefetch limit.
 const IN_DOUBT: usize = 1 << 16;
-/// The number of a reader's last batches that outlast the window. An idle connection may be half open without any sign, and
-/// only further messages show that their acknowledgements have arrived.
+/// The number of a reader's last batches that are kept beyond the deduplication window. An idle connection may be half
+/// open without any sign, and only further messages show that their acknowledgements have arrived.
 const UNCONFIRMED: usize = 4;
-/// The most batches of each kind that one transaction deletes.
+/// The maximum number of acknowledged batches, and of inherited ones, that one transaction deletes.
 const MAX_EXPIRED: usize = 500;
 
-/// IDs have any length, and a publisher chooses them, so a collision must be infeasible.
+/// Hashes a message ID to a fixed size. Publishers choose the IDs, so a collision must be infeasible.
 pub(super) fn digest(id: &[u8]) -> u128 {
     let hash = Sha256::digest(id);
     hash.first_chunk().map_or(0, |half| u128::from_be_bytes(*half))
 }
 
-/// Returns what the keys of a split's batches start with. Their sequence follows.
+/// Returns the key prefix of a split's batches. The rest of a key is the batch's sequence number.
 pub(super) fn key_prefix(split_key: &str) -> Vec<u8> {
     [split_key.as_bytes(), &[0]].concat()
 }
 
 /// The IDs of one batch, including redelivered ones, because their next acknowledgement can be lost too.
 pub(super) struct BatchIds {
-    /// The sequence of its position.
+    /// The sequence number of the position that was committed with this batch.
     pub(super) sequence: u64,
-    /// Identifies the reader: the sequence that was stored when it was opened.
+    /// Identifies the reader by the sequence number that was stored when it was opened.
     pub(super) reader: u64,
     pub(super) written_ms: i64,
     pub(super) ids: Vec<u128>,
@@ -47,7 +47,7 @@ impl BatchIds {
         [key_prefix(split_key), self.sequence.to_be_bytes().to_vec()].concat()
     }
 
-    /// The version, then the reader, the time and the digests, big-endian.
+    /// Encodes the version, the reader, the time and the digests, in big-endian order.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.extend(self.reader.to_be_bytes());
@@ -73,14 +73,14 @@ impl BatchIds {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Expired(usize, usize);
 
-/// Changes only with a commit, so it equals the positions topic.
+/// The message IDs of a split. They change only with a commit, so they match the positions topic.
 #[derive(Default)]
 pub(super) struct StoredIds {
     window: Duration,
     /// The number of batches that have each ID.
     counts: FxHashMap<u128, u32>,
     unacknowledged: VecDeque<BatchIds>,
-    /// With the time at which each expires.
+    /// The acknowledged batches, each with its expiry time.
     acknowledged: VecDeque<(Duration, BatchIds)>,
     /// The last batches of previous readers.
     inherited: VecDeque<BatchIds>,
@@ -107,14 +107,14 @@ impl StoredIds {
         self.unacknowledged.push_back(batch);
     }
 
-    /// Starts the window of the oldest unacknowledged batch.
+    /// Marks the oldest unacknowledged batch as acknowledged, which starts its deduplication window.
     pub(super) fn acknowledge(&mut self, now: Duration) {
         let batch = self.unacknowledged.pop_front();
         self.acknowledged
             .extend(batch.map(|batch| (now.saturating_add(self.window), batch)));
     }
 
-    /// Call it for each new reader, while no transaction is open.
+    /// Takes over the batches of previous readers. Call it for each new reader, while no transaction is open.
     pub(super) fn inherit(&mut self, now: Duration) {
         let mut all: Vec<BatchIds> = self.inherited.drain(..).chain(self.unacknowledged.drain(..)).collect();
         all.extend(self.acknowledged.drain(..).map(|(_, batch)| batch));
@@ -134,8 +134,8 @@ impl StoredIds {
         self.opened_at = now;
     }
 
-    /// Returns what can be deleted with the batch of a read that began at this time. After a long downtime, an inherited
-    /// message may still be in the backlog, so its age is not enough.
+    /// Returns the batches that can be deleted when the read that started at `began` is committed. After a long
+    /// downtime, an inherited message may still be in the backlog, so age alone does not expire it.
     pub(super) fn expired(&self, began: Now, caught_up: bool) -> Expired {
         let is_drained = caught_up && began.elapsed >= self.opened_at.saturating_add(self.window);
         let is_old = |batch: &&BatchIds| is_drained && began.wall_ms.saturating_sub(batch.written_ms) > INHERITED_MS;

@@ -11,8 +11,8 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Ordered tasks wait for the source's event time, which only advances with a read. So one is allowed if the lag has not
-/// changed for this long.
+/// Ordered tasks wait for the source's event time, which only advances with a read. To avoid a deadlock, one read is
+/// allowed if the lag has not changed for this long.
 const ORDERED_STALL: Duration = Duration::from_secs(3);
 
 pub(super) struct LagLimit {
@@ -21,7 +21,7 @@ pub(super) struct LagLimit {
     partitions: Vec<TopicPartition>,
     request: Option<RequestId>,
     check_at: Duration,
-    /// The last known lag, and since when it has had that value.
+    /// The last known lag, and the time at which it reached that value.
     lag: Option<(u64, Duration)>,
     allows_one_read: bool,
 }
@@ -39,7 +39,7 @@ impl LagLimit {
         }
     }
 
-    /// An unknown lag counts as too high.
+    /// Returns whether the source must pause. An unknown lag counts as too high.
     pub(super) fn is_exceeded(&mut self, cx: &mut Context, now: Duration) -> Result<bool> {
         match self.check(cx, now) {
             Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),

@@ -1,4 +1,4 @@
-//! Turns a message into a record, or finds why it is invalid.
+//! Validates the messages of a source and converts them to records.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -52,7 +52,7 @@ impl TimeLimits {
     }
 }
 
-/// Returns the record, and why it is invalid. An invalid one keeps the key of its message.
+/// Returns the record and, if the message is invalid, the reason. An invalid message keeps its original key.
 pub(super) fn convert(
     options: &SourceOptions,
     limits: TimeLimits,
@@ -81,7 +81,8 @@ pub(super) fn convert(
     (record, problem)
 }
 
-/// The ID lets an operator find the message in its system. A publisher may have chosen it.
+/// Appends the message ID, so that users can find the message in its system. The ID is untrusted, so it is truncated
+/// and escaped.
 fn with_id(problem: String, id: Option<&[u8]>) -> String {
     match id {
         Some(id) if !id.is_empty() => format!("{problem} (message ID {})", id[..id.len().min(80)].escape_ascii()),

@@ -42,8 +42,8 @@ pub(crate) struct Connectors {
 }
 
 impl Connectors {
-    /// Returns the event time up to which its sources have filled a topic, or -1 while that is unknown. Returns `None` if no
-    /// source holds back its time. Look up the end offsets afterwards.
+    /// Returns the event time up to which the sources of a topic have filled it, or -1 while that is unknown. Returns
+    /// `None` if no source limits the topic's event time. Callers must look up the end offsets afterwards.
     pub(crate) fn complete_to(&self, topic: &str) -> Option<i64> {
         let sources = self
             .sources
@@ -64,12 +64,12 @@ impl Connectors {
     }
 }
 
-/// What sources and sinks have in common.
+/// The properties that sources and sinks share.
 pub(crate) struct Endpoint {
     pub(crate) name: String,
     pub(crate) topic: String,
     pub(crate) description: String,
-    /// The sub-topology whose tasks it moves with.
+    /// The sub-topology whose task assignment decides which instance runs each split or partition.
     subtopology: u32,
     executor: Arc<dyn Spawn>,
 }
@@ -77,11 +77,11 @@ pub(crate) struct Endpoint {
 pub(crate) struct SourcePlan {
     pub(crate) endpoint: Endpoint,
     options: SourceOptions,
-    /// In the same order on every instance.
+    /// The split names, in the same order on every instance.
     pub(crate) splits: Vec<String>,
-    /// Whether the topology reads its topic, and lets time advance without records.
+    /// Whether the source limits event time: the topology reads its topic, and lets time advance without records.
     holds_time: bool,
-    /// The lowest committed time of its splits, if it holds time.
+    /// The lowest committed watermark of the splits, if `holds_time` is set.
     complete_to: AtomicI64,
 }
 
@@ -90,7 +90,8 @@ impl SourcePlan {
         self.complete_to.store(time, SeqCst);
     }
 
-    /// Returns the key of a split in the positions topic. That of a history is a topic name, which has no slash.
+    /// Returns the key of a split in the positions topic. It cannot collide with the key of a warm-start history, which
+    /// is a topic name and has no slash.
     pub(crate) fn key(&self, split: &str) -> String {
         format!("{}/{split}", self.endpoint.name)
     }
@@ -99,6 +100,6 @@ impl SourcePlan {
 pub(crate) struct SinkPlan {
     pub(crate) endpoint: Endpoint,
     adapter: Arc<dyn Sink>,
-    /// The group that has its offsets.
+    /// The consumer group that stores the sink's offsets.
     pub(crate) group: String,
 }

@@ -1,8 +1,8 @@
 //! Sends records, and turns those that are invalid or that Kafka rejects into dead letters.
 //!
-//! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer fails. The outbox remembers
-//! what was rejected for the next producer. Each attempt takes a record one step further: it is sent alone, as a dead
-//! letter, without its value, and without key and headers. So the attempts end.
+//! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer fails. The outbox
+//! remembers what was rejected for the next producer. Each retry uses the next fallback: the record is sent alone, then
+//! as a dead letter, then without its value, then without key and headers. This bounds the number of retries.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(super) enum Target {
     Positions,
 }
 
-/// Where the records go, and what their dead letters say.
+/// The destination topics of the records, and the metadata for their dead letters.
 pub(super) struct Route {
     pub(super) topic: String,
     pub(super) dead_letters: Option<String>,
@@ -54,14 +54,14 @@ impl Route {
 struct Item {
     target: Target,
     record: SourceRecord,
-    /// Why it cannot be sent in its current form.
+    /// Why the record cannot be sent in its current form.
     problem: Option<String>,
     is_alone: bool,
     omissions: u8,
 }
 
 impl Item {
-    /// Gives a record with a problem its next form.
+    /// Applies the next fallback to a record that has a problem. Fails if none is left.
     fn divert(&mut self, route: &Route) -> Result<()> {
         let Some(problem) = &self.problem else { return Ok(()) };
         let record = &mut self.record;
@@ -80,7 +80,7 @@ impl Item {
                 let origin = route.origin.iter().map(|(name, value)| (*name, value));
                 let all = origin.chain([("message", problem), ("topic", &route.topic)]);
                 (record.headers).extend(all.map(|(name, value)| header(format!("{ERROR_PREFIX}{name}"), value)));
-                // Its own timestamp may be the problem.
+                // The original timestamp may have caused the rejection.
                 (self.target, record.timestamp) = (Target::DeadLetters, route.now_ms);
             }
             (Target::Topic, _) => {
@@ -116,10 +116,10 @@ impl Item {
 pub(super) struct Outbox {
     route: Route,
     items: Vec<Item>,
-    /// The number of items that the current producer has.
+    /// The number of items that were passed to the current producer.
     sent: usize,
     follows_lone_item: bool,
-    /// Whether the current producer has refused a record that has no further form.
+    /// Whether the current producer has rejected a record that has no fallback left.
     has_refused: bool,
     /// The handles of the current producer, with the partition counts.
     handles: BTreeMap<Target, (TopicHandle, i32)>,
@@ -151,11 +151,11 @@ impl Outbox {
         self.items.iter().filter(|item| item.target == target).count() as u64
     }
 
-    /// Succeeds once the producer has all records.
+    /// Sends the remaining records. Succeeds once the producer has accepted all of them.
     pub(super) fn poll(&mut self, producer: &mut dyn Producer) -> Attempt {
         let route = &self.route;
         if self.sent == 0 {
-            // Before anything is sent, so that a failure leaves no transaction open.
+            // Divert invalid records before anything is sent, so that a failure leaves no transaction open.
             let diverted = self.items.iter_mut().try_for_each(|item| item.divert(route));
             diverted.map_err(Failure::Fatal)?;
         }

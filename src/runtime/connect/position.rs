@@ -7,7 +7,7 @@ use crate::{
 
 const VERSION: u8 = 1;
 
-/// The default is that of a split without a commit.
+/// The committed progress of a split. The default value means that it has never committed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Position {
     /// Counts the commits of all owners.
@@ -21,7 +21,7 @@ pub(crate) struct Position {
 }
 
 impl Position {
-    /// The version; the sequence and both times, big-endian, with -1 for none; whether the adapter's position follows.
+    /// Encodes the version, the sequence, both times (big-endian, -1 for `None`), and a flag followed by `resume`.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.extend(self.sequence.to_be_bytes());

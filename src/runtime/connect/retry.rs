@@ -17,7 +17,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Retry {
-    /// The failures since the last progress.
+    /// The number of failures since the last progress.
     pub(super) failures: u32,
     /// When the next attempt is due.
     pub(super) at: Duration,
@@ -32,7 +32,7 @@ impl Retry {
     }
 }
 
-/// Counts and logs an error that the split or partition survives.
+/// Counts and logs a non-fatal error of a split or partition.
 pub(super) fn report(status: &StatusEntry, error: &Error) {
     let (key, error) = (&status.key, error.message());
     status.update(|status| {
@@ -53,7 +53,7 @@ pub(super) fn of_adapter(error: ConnectError, kind: ErrorKind) -> Error {
         .caused_by(error)
 }
 
-/// `kind` is that of the error that stops the instance.
+/// Classifies an adapter's error as retriable or fatal, and wraps it in an `Error` of the given `kind`.
 pub(super) fn adapter_failure(error: ConnectError, kind: ErrorKind) -> Failure {
     match error.kind() {
         ConnectErrorKind::Unavailable => Failure::Retriable(of_adapter(error, kind)),

@@ -1,7 +1,7 @@
-//! Starts and stops the splits of one source, or the partitions of one sink, as their tasks come and go.
+//! Starts and stops the splits of one source, or the partitions of one sink, as their tasks are assigned and revoked.
 //!
-//! Part `i` runs where task `i mod n` of its sub-topology is active. This only decides who works: two owners at once are
-//! safe, because the protocols fence.
+//! A *part* is a split or a sink partition. Part `i` runs where task `i mod n` of its sub-topology is active. This only
+//! distributes the work: two simultaneous owners are safe, because the protocols use fencing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,11 +22,11 @@ use crate::{
     runtime::{Next, REQUEST_LIMIT, State, assembly::Blueprint, stream::UncaughtAction},
 };
 
-/// The interval at which the assignment is looked at.
+/// The interval at which the assignment is checked.
 const TICK: Duration = Duration::from_millis(100);
 /// The interval at which partition counts are looked up. Instances must agree on them soon after a change.
 const REFRESH: Duration = Duration::from_secs(10);
-/// How long a worker may take to complete what it has begun.
+/// How long a stopping worker may take to complete its work in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A split of a source, or a partition of a sink.
@@ -34,16 +34,17 @@ pub(super) trait Worker: Send {
     /// Returns `Stopped` only when it is asked to stop. An error stops the instance.
     fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next>;
 
-    /// Releases what it has in the shared clients.
+    /// Releases the worker's resources in the shared clients.
     fn release(&mut self, _cx: &mut Context) {}
 }
 
+/// The arguments for one step of a [`Worker`].
 #[derive(Clone, Copy)]
 pub(super) struct Turn {
     pub(super) now: Now,
-    /// The task that the worker moves with.
+    /// The task whose assignment the worker follows.
     pub(super) task: TaskId,
-    /// Whether it must complete what it has begun, and stop.
+    /// Whether the worker must complete its work in flight and then stop.
     pub(super) is_stopping: bool,
 }
 
@@ -53,12 +54,12 @@ pub(super) struct Context {
     pub(super) client_id: String,
     pub(super) waker: Arc<dyn Waker>,
     pub(super) admin: Box<dyn Admin>,
-    /// For the group of the sink, or that of the application.
+    /// The client for the sink's consumer group or, for a source, the application's group.
     pub(super) group: Box<dyn GroupClient>,
     /// The responses that have arrived for this step.
     responses: Vec<(RequestId, cluster::Result<GroupResponse>)>,
     consumer: Option<Box<dyn Consumer>>,
-    /// For the next dead letter of a sink.
+    /// A producer that is kept for the next dead letter of a sink.
     pub(super) idle_producer: Option<Box<dyn Producer>>,
 }
 
@@ -106,7 +107,7 @@ pub(crate) struct Runner {
     plan: Plan,
     cx: Context,
     slots: BTreeMap<usize, Slot>,
-    /// Runs on every instance, because all tasks depend on it.
+    /// Tracks the source's watermark. It runs on every instance, because all tasks depend on it.
     time: Option<TimeFollower>,
     /// The numbers of parts and of tasks.
     counts: Option<(usize, usize)>,
@@ -115,7 +116,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// Returns one for each source and sink, with its waker.
+    /// Returns a runner for each source and sink, with its waker.
     pub(crate) fn all<W: Waker + Default + 'static>(
         b: &Arc<Blueprint>,
         client_id: &str,
@@ -224,7 +225,7 @@ impl Runner {
             wake_at = now.elapsed;
             false
         });
-        // The other workers stop in order.
+        // `fail` only requests a stop, so the other workers shut down cleanly.
         errors.into_iter().for_each(|error| self.fail(error));
         Ok(match wake_at <= now.elapsed {
             true => Next::Again,
@@ -301,7 +302,8 @@ impl Runner {
         }
     }
 
-    /// It is never replaced, because the same message would be delivered and fail again.
+    /// Stops the instance. A failed worker is never replaced, because the same message would be redelivered and fail
+    /// again.
     fn fail(&self, error: Error) {
         let (b, (role, endpoint)) = (&self.cx.b, self.plan.endpoint());
         let what = format!("the {role} {} ({}) has failed", endpoint.name, endpoint.description);

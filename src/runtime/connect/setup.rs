@@ -25,7 +25,7 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(200);
-/// How long the brokers get to create a missing topic.
+/// How long to wait for the brokers to create a missing topic.
 const TOPIC_CREATION: Duration = Duration::from_secs(2);
 
 /// The sources and sinks of a builder, with their topics.
@@ -35,7 +35,8 @@ pub(crate) struct Declared {
     pub(crate) sinks: Vec<(String, SinkOptions)>,
 }
 
-/// Its steps return `None` when they are done, or else the backoff before the next one.
+/// The start-up checks of sources and sinks. Each step returns `None` when it is done, or the backoff before the next
+/// call.
 pub(crate) struct Setup {
     config: StreamsConfig,
     is_ordered: bool,
@@ -206,7 +207,8 @@ impl Setup {
         Ok(())
     }
 
-    /// Splits that share a partition interleave in it as they are read, and ordering cannot undo that.
+    /// Checks that each split can have its own partition, if that was requested. Otherwise warns in an ordered
+    /// topology: splits that share a partition interleave in it as they are read, and ordering cannot undo that.
     fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> Attempt {
         let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
         if source.options.partition_per_split {
@@ -253,7 +255,7 @@ fn holds_time(topology: &Topology, topic: &str) -> bool {
     is_read && (time.ordering_slack().is_some() || time.idle_delay().is_some())
 }
 
-/// Returns the first sub-topology that reads or writes the topic, or else the first of all.
+/// Validates a source or sink. Returns the first sub-topology that reads or writes its topic, or else the first one.
 fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &str), is_first: bool) -> Result<u32> {
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
     if name.is_empty() || !name.chars().all(is_legal) {

@@ -1,8 +1,8 @@
 //! Publishes one partition of a topic.
 //!
 //! The worker reads its group's offset, opens a writer, and resumes from that offset or the target's. It collects the next
-//! batch while one is written, and commits only what has been written. After a failure it starts over, and holds no record
-//! until the target is back.
+//! batch while one is written, and commits only what has been written. After a failure it starts over, and buffers no
+//! records until the target is available again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -46,7 +46,7 @@ enum Stage {
     Backoff,
     /// Fetches the group's offset.
     Fetching(Option<RequestId>),
-    /// Has the ID of the topic.
+    /// Waits for the writer to open. The string is the topic ID.
     Opening(Writer, String),
     Publishing(Box<Pipeline>),
 }
@@ -54,10 +54,10 @@ enum Stage {
 struct Pipeline {
     writer: Writer,
     is_writing: bool,
-    /// The rest of a rejected batch, with the first part at the end.
+    /// The remaining parts of a rejected batch, which is bisected to find the bad record. The last one is written next.
     parts: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
-    /// The next batch, with its size.
+    /// The next batch, with its size in bytes.
     next: (Vec<SinkRecord>, usize),
     /// The consumer's position.
     position: i64,
@@ -94,7 +94,7 @@ impl SinkWorker {
         }
     }
 
-    /// Returns whether there is more to do at once.
+    /// Advances the current stage. Returns whether there is more to do immediately.
     fn advance(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
         match &mut self.stage {
             Stage::Publishing(_) => return self.publish(cx, turn),
@@ -144,7 +144,7 @@ impl SinkWorker {
             topic_id: topic_id.clone(),
             partition: self.partition.partition,
         };
-        // Committed while the target is down, so that it is an error if retention deletes these records.
+        // Commit a start offset even while the target is down, so that records lost to retention cause an error.
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
@@ -217,7 +217,7 @@ impl SinkWorker {
             }
             if pipeline.is_writing {
                 pipeline.writer.send(records);
-                // Nothing may wake the worker before the write ends.
+                // Start collecting the next batch now, because the worker may not be woken before the write ends.
                 pipeline.fetch(cx, &self.partition)?;
             } else if end.is_some_and(|end| end <= offset.next) {
                 self.retry.failures = 0;
@@ -231,7 +231,7 @@ impl SinkWorker {
         Ok(false)
     }
 
-    /// Returns when the next commit is due, if the offset is not committed yet.
+    /// Commits the offset if that is due. Returns when to call again, or `None` if the offset is committed.
     fn commit(&mut self, cx: &mut Context, turn: Turn) -> Result<Option<Duration>> {
         let now = turn.now.elapsed;
         let has_failed = match cx.response(&mut self.commit) {
@@ -252,7 +252,7 @@ impl SinkWorker {
         let due = match is_new {
             true if turn.is_stopping && !has_failed => now,
             true => self.commit_sent_at + COMMIT_INTERVAL,
-            // While it fails, it may be a zombie.
+            // Only a publishing worker recommits, because a failing one may be a zombie.
             false if matches!(self.stage, Stage::Publishing(_)) && !turn.is_stopping => {
                 self.commit_sent_at + RECOMMIT_INTERVAL
             }

@@ -9,15 +9,15 @@ const PREFIX: &str = "millstream-sink:1:";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SinkOffset {
-    /// Empty for an offset that an operator has set.
+    /// The ID of the topic. Empty if the offset was set manually.
     pub(super) topic_id: String,
     /// The offset after the last written record.
     pub(super) written: i64,
-    /// The next offset to read. From `written` up to it there are only markers, aborted records and skipped ones.
+    /// The next offset to read. `written..next` contains only transaction markers, aborted records and skipped records.
     pub(super) next: i64,
 }
 
-/// Falls back on the name for brokers that have no IDs.
+/// Formats a topic ID. Falls back to the topic name for brokers that have no IDs.
 pub(super) fn topic_id(id: Option<TopicId>, topic: &str) -> String {
     id.map_or_else(|| topic.to_owned(), |id| format!("{:032x}", id.bits()))
 }
@@ -48,7 +48,7 @@ impl SinkOffset {
         self.topic_id.is_empty() || self.topic_id == topic_id
     }
 
-    /// `stored` is the offset in the target, and `first..end` the log.
+    /// Chooses where a writer resumes. `stored` is the offset in the target, and `log` the log's start and end offsets.
     pub(super) fn resume(known: Option<&Self>, stored: Option<i64>, topic_id: &str, log: (i64, i64)) -> Result<Self> {
         let (first, end) = log;
         let (written, next) = match (stored, known) {

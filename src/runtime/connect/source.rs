@@ -2,7 +2,7 @@
 //!
 //! The worker fences the previous owner, reads what is stored, and opens a reader. It commits one batch while it reads the
 //! next, and acknowledges a batch after its commit. If the outcome of a commit is unknown it starts over: the stored
-//! position or IDs then say which messages are new.
+//! position or IDs then determine which messages are new.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -37,23 +37,24 @@ use crate::{
 const BATCH_MESSAGES: usize = 10_000;
 const BATCH_BYTES: usize = 4 << 20;
 const IDLE_WAIT: Duration = Duration::from_millis(200);
-/// The wait of a read during a commit, and the least duration of an empty one. The acknowledgement is queued behind it.
+/// How long a read may wait during a commit, because the acknowledgement is queued behind it. Also the minimum interval
+/// between empty reads.
 const SHORT_WAIT: Duration = Duration::from_millis(2);
 /// The longest pause after a batch that has emptied the split, so that a trickle does not cost a transaction per message.
 const LINGER: Duration = Duration::from_millis(100);
 /// The interval at which an idle source commits its position, if event time depends on it.
 const EVENT_TIME_INTERVAL: Duration = Duration::from_millis(500);
-/// Otherwise it only tells `until_caught_up` on other instances, and finds out whether it has been fenced.
+/// The same interval otherwise. Such a commit only serves `until_caught_up` on other instances, and detects fencing.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
-/// The scan of the positions topic has no waker.
+/// The poll interval for the scan of the positions topic, which has no waker.
 const SCAN_POLL: Duration = Duration::from_millis(5);
 const POLL: Duration = Duration::from_millis(50);
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
-/// A scan of the positions topic.
+/// The scan of the positions topic with which a new owner reads the split's stored state.
 struct Claim {
     positions: PositionReader,
-    /// The encoded IDs, by the end of their key.
+    /// The encoded message IDs of each batch, by its sequence number.
     ids: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -73,18 +74,18 @@ pub(super) struct SourceWorker {
     split: Split,
     status: StatusEntry,
     writer: Option<SourceWriter>,
-    /// Until the writer may be used.
+    /// Present while the split is being claimed. The writer must not be used until that has finished.
     claim: Option<Claim>,
     stored: Option<Stored>,
-    /// A new one is opened only without a transaction, so a transaction belongs to this reader if there is one.
+    /// A reader is opened only while there is no transaction, so any transaction belongs to the current reader.
     reader: Option<Reader>,
     transaction: Option<Transaction>,
     lag: Option<LagLimit>,
     retry: Retry,
-    /// Since when Kafka's response is pending.
+    /// When the worker started to wait for Kafka's response.
     pending_since: Option<Duration>,
-    /// The group must accept a heartbeat from after this time before the split is claimed again. Otherwise a zombie and the
-    /// new owner would keep fencing each other.
+    /// When the ownership of the split came into doubt. The group must accept a later heartbeat before the split is
+    /// claimed again. Otherwise a zombie and the new owner would keep fencing each other.
     doubted_at: Option<Duration>,
     idle_commit_at: Duration,
 }
@@ -145,7 +146,7 @@ impl SourceWorker {
         Ok(())
     }
 
-    /// Succeeds once it has a writer that is ready, and no batch to commit.
+    /// Claims the split and commits the batches that have been read. Succeeds once none is left.
     fn write(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
         loop {
             self.claim(cx, turn)?;
@@ -201,7 +202,7 @@ impl SourceWorker {
         });
         self.status
             .update(|status| status.complete_to_ms = position.complete_to);
-        // If nothing was committed meanwhile, the batches in hand are still the next ones.
+        // If nothing was committed meanwhile, the batches that were already read are still the next ones.
         if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
             let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
                 Recovery::Redelivery { window } => window,
@@ -216,7 +217,7 @@ impl SourceWorker {
         Ok(())
     }
 
-    /// Makes a transaction of the next batch, unless there is nothing to store.
+    /// Starts a transaction for the next batch, unless there is nothing to store.
     fn begin(&mut self, now: Now) -> Attempt {
         let (Some(reader), Some(stored)) = (&mut self.reader, &self.stored) else {
             return Ok(());
@@ -257,7 +258,7 @@ impl SourceWorker {
 
     /// Handles a failure of [`write`](Self::write). Returns how long to wait.
     fn recover(&mut self, cx: &Context, failure: Failure, now: Now) -> Result<Duration> {
-        // By then the coordinator has aborted the transaction, and the new owner may need the messages.
+        // After this timeout the coordinator has aborted the transaction, and a new owner may need the messages.
         let timeout = cx.b.config.transaction_timeout + TIMEOUT_MARGIN;
         let (error, is_fatal) = match failure {
             Failure::Unfinished(wait) => {
@@ -273,7 +274,7 @@ impl SourceWorker {
         let refused = self.writer.take().map(SourceWriter::into_refused).unwrap_or_default();
         (self.claim, self.pending_since) = (None, None);
         if self.transaction.as_mut().is_some_and(|t| t.outbox.rewind(&refused)) {
-            // The reader stays, because the system would only deliver the same message again.
+            // Keep the reader, because the external system would only deliver the same message again.
             report(&self.status, &error);
             return Ok(Duration::ZERO);
         }
@@ -288,7 +289,7 @@ impl SourceWorker {
         Ok(POLL)
     }
 
-    /// Opens a reader or requests a read, if one is due. Returns when to look again.
+    /// Opens a reader or requests a read, if one is due. Returns when to call again.
     fn read(&mut self, cx: &mut Context, now: Now) -> Result<Duration> {
         let later = now.elapsed + IDLE_INTERVAL;
         let Some(stored) = self

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// What the positions topic has for a split.
+/// The committed state of a split in the positions topic.
 #[derive(Default)]
 pub(super) struct Stored {
     pub(super) position: Position,
@@ -38,13 +38,13 @@ pub(super) struct Read {
     pub(super) reader: u64,
 }
 
-/// What stays the same for all batches of a split.
+/// The settings that all batches of a split share.
 pub(super) struct Split {
     pub(super) plan: std::sync::Arc<SourcePlan>,
     pub(super) application_id: String,
     pub(super) name: String,
     pub(super) key: String,
-    /// The partition of all its records, unless their keys decide.
+    /// The partition of all the split's records, or `None` to partition them by key.
     pub(super) partition: Option<i32>,
     pub(super) limits: TimeLimits,
 }
@@ -54,10 +54,11 @@ pub(super) struct Transaction {
     position: Position,
     ids: Option<BatchIds>,
     expired: Expired,
-    /// Including duplicates and invalid ones.
+    /// The number of messages in the batch, including duplicates and invalid ones.
     pub(super) messages: u64,
     backlog: Option<u64>,
-    /// Otherwise the position has an earlier time of catching up, which may be from the clock of another instance.
+    /// Whether this batch has emptied the split. If not, `position.caught_up_ms` is older, and may come from another
+    /// instance's clock.
     caught_up: bool,
     is_sent: bool,
 }
@@ -135,7 +136,7 @@ impl Transaction {
         })
     }
 
-    /// Succeeds once it is committed.
+    /// Sends the records and commits them. Succeeds once the transaction is committed.
     pub(super) fn poll(&mut self, writer: &mut SourceWriter) -> Attempt {
         let producer = writer.transaction()?;
         self.outbox.poll(producer)?;

@@ -2,8 +2,8 @@
 //!
 //! The coordinator admits a member only if its description matches the group's, list by list, but does not reveal the
 //! copartition groups. Kafka Streams sends them in the order of its hash sets, and Millstream 0.1 sorted them. A
-//! rejected member tries the next order. Kafka Streams also omits some groups, such as that of a repartitioned cogroup, so
-//! a new group gets its list only if that is complete.
+//! rejected member tries the next order. Kafka Streams also omits some copartition groups, such as that of a
+//! repartitioned cogroup, so a new group is created with Kafka Streams' list only if that list is complete.
 
 use std::{collections::BTreeSet, sync::Arc};
 

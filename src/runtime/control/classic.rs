@@ -48,13 +48,13 @@ use crate::{
 const PROTOCOL: &str = "millstream";
 /// Kafka Streams' name for the same protocol.
 const PROTOCOL_OF_JAVA: &str = "stream";
-/// Short, because only heartbeats announce a rebalance, and they are cheap for brokers.
+/// The interval is short, because only heartbeats announce a rebalance, and they are cheap for brokers.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the first join waits for the scan of the state directory.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member that requests an application shutdown waits for the request to reach the others.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
+/// How many times a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
 /// predecessor, and a broker may not know a new internal topic yet.
 const REJOINS: u32 = 3;
 
@@ -103,7 +103,7 @@ struct Member {
     joining: Joining,
     membership: ClassicMembership,
     client: Box<dyn ClassicMember>,
-    /// The input partitions of its past, current and pending tasks.
+    /// The input partitions of the member's past, current and pending tasks.
     inputs: BTreeMap<TaskId, Vec<TopicPartition>>,
     running: Vec<TaskId>,
     /// The source of [`Subscription::unique`].
@@ -115,12 +115,13 @@ struct Member {
     /// An assignment that is being verified, and the result once it is known.
     unverified: Option<Instructions>,
     verdict: Option<Result<(), ClusterError>>,
-    /// Consecutive assignments that were rejected.
+    /// The number of consecutive assignments that were rejected.
     rejections: u32,
     address_checked: bool,
     monitor: StatusMonitor,
     heartbeats: Heartbeats,
-    /// Set while this member requests an application shutdown. It leaves once the group confirms that, or at this time.
+    /// Set while this member requests an application shutdown. The member leaves once the group confirms the request,
+    /// or at this deadline.
     shutdown_deadline: Option<Duration>,
     finished: bool,
 }

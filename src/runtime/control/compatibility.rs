@@ -26,7 +26,8 @@ use crate::{
 
 /// The client tag that carries the fingerprint.
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
-/// The group status of a member that gets no tasks because of its topology. Brokers use small numbers; earlier releases log it.
+/// The group status of a member that gets no tasks because of its topology. It cannot collide with the brokers' codes,
+/// which are small. Earlier releases only log it.
 const EXCLUDED: i8 = 100;
 const DIFFERS: &str = "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
 const UNVERIFIED: &str =

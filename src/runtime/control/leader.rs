@@ -29,7 +29,8 @@ use crate::{
     runtime::{Next, REQUEST_LIMIT, patterns::Patterns},
 };
 
-/// The whole group waits for the leader, and committed offsets only improve its plan.
+/// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and the
+/// offsets only improve the plan.
 const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The interval of metadata checks while topics are missing or misconfigured.
@@ -427,7 +428,8 @@ impl GroupLeader {
         }
     }
 
-    /// A source table is complete at its committed offset. Where that is unavailable, the end of the log is an upper bound.
+    /// Returns the committed offsets, if there are source tables. Such a table is complete at its committed offset.
+    /// Where that is unavailable, the caller uses the end of the log as an upper bound.
     fn committed_of_tables(&mut self) -> BTreeMap<TopicPartition, i64> {
         let groups = self
             .parts

@@ -43,7 +43,7 @@ fn millis(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Waits for the next deadline of a member, or for a response. The limit of one second serves status timeouts.
+/// Waits for the next deadline of a member, or for a response. Wakes at least once a second to check status timeouts.
 fn wait_until(wake_ms: i64, now: Now) -> Next {
     let wake_at = u64::try_from(wake_ms.max(0)).map_or(Duration::ZERO, Duration::from_millis);
     Next::WaitUntil(wake_at.min(now.elapsed + Duration::from_secs(1)))

@@ -54,7 +54,7 @@ impl StatusMonitor {
         let mut shutdown = false;
         let mut pending = None;
         for s in status {
-            // Every member of a new group passes through these.
+            // These statuses are normal while a new group starts.
             if matches!(
                 s.code,
                 StatusCode::AssignmentDelayed | StatusCode::MissingInternalTopics

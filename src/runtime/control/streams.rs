@@ -42,7 +42,7 @@ struct Member {
     describing: bool,
     monitor: StatusMonitor,
     heartbeats: Heartbeats,
-    /// The index into [`Topologies::arrangements`] with which it joined.
+    /// The index of the description in [`Topologies::arrangements`] with which the member joined.
     arrangement: usize,
     /// The number of consecutive arrangements that the group has rejected.
     rejections: usize,

@@ -13,11 +13,11 @@ use crate::{
     runtime::{assembly::Blueprint, state_machine::StateMachine, stream::StopFlags},
 };
 
-/// The request blocks heartbeats, which need the same coordinator.
+/// The timeout is short, because the request blocks the control thread's heartbeats.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The part of a member ID before the thread number. In a classic group, the ID is the `group.instance.id`.
+/// Returns the part of a member ID before the thread number. In a classic group, the ID is the `group.instance.id`.
 pub(crate) fn member_prefix(config: &StreamsConfig, process_id: &str) -> String {
     match &config.group.instance_name {
         None => format!("{process_id}-"),
@@ -103,12 +103,13 @@ impl Takeover {
         self.due = Some(Duration::ZERO);
         self.joined = true;
         if !is_member {
-            // A predecessor may have restarted and removed this process. Removing it in turn would never end.
+            // A predecessor may have restarted and removed this process. Do not remove it in turn, or the two would
+            // keep removing each other.
             self.predecessors = Some(Vec::new());
         }
     }
 
-    /// Call before members send their heartbeats.
+    /// Runs the check if it is due. Call it before the members send their heartbeats.
     pub(super) fn step(&mut self, group: &mut dyn GroupClient, now: Duration) {
         if self.stop.requested() || self.due.take_if(|due| *due <= now).is_none() {
             return;
@@ -142,7 +143,8 @@ impl Takeover {
         }
     }
 
-    /// Bypasses the error handler: a replacement thread would keep fencing the producers of the other process.
+    /// Stops the instance without calling the error handler, because a replacement thread would keep fencing the
+    /// producers of the other process.
     fn fail(&mut self, error: Error, is_member: bool) {
         tracing::error!(%error, "stopping this instance");
         self.state.fail(error);

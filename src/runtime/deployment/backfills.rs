@@ -1,6 +1,8 @@
-//! Finds an added operator that cannot start from the rows of its table, from offsets and changelog bounds alone.
+//! Detects at start-up that an added operator cannot be back-filled from its table, using only offsets and changelog
+//! bounds.
 //!
-//! Tasks find this too, but only those with rows. The others would run meanwhile, and their records prevent a rollback.
+//! Tasks detect this too, but only those that have rows. The others would run meanwhile, and their records would
+//! prevent a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +29,7 @@ pub(super) struct DryRun<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a StreamsConfig,
     pub(super) offsets: &'a [OffsetToCommit],
-    /// The number of rows of some changelogs. Any other has rows wherever it has records.
+    /// The row counts of the changelogs that have been scanned. Any other is assumed to have rows if it has records.
     pub(super) rows: &'a BTreeMap<String, usize>,
 }
 

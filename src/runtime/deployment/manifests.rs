@@ -1,7 +1,7 @@
 //! The topic that holds the manifests of an application.
 //!
-//! A version appends its manifest as the next generation. If two do so at once, the first record counts, and the other
-//! version compares itself with that. Keys are unique, so compaction cannot change which one is first.
+//! A version appends its manifest as the next generation. If two do so concurrently, the first record wins, and the
+//! other version is compared with it. Keys are unique, so compaction cannot change which one is first.
 
 use std::{sync::Arc, time::Duration};
 
@@ -99,7 +99,8 @@ fn is_forbidden(error: &Error) -> bool {
 #[derive(Clone)]
 pub(crate) struct Unrecorded {
     pub(super) manifest: Manifest,
-    /// The application has run without a manifest. Its upgrade must not fail here, so the write ends after [`WRITE_LIMIT`].
+    /// Whether the application has already run without a manifest. Its upgrade must not fail here, so the writer gives
+    /// up after [`WRITE_LIMIT`].
     pub(super) is_adopted: bool,
 }
 
@@ -115,7 +116,7 @@ pub(crate) struct ManifestWriter {
     /// Why the write is not complete.
     obstacle: String,
     is_optional: bool,
-    /// It has taken longer than [`WRITE_LIMIT`].
+    /// Whether the write has taken longer than [`WRITE_LIMIT`].
     pub(super) is_overdue: bool,
     pub(super) is_written: bool,
 }
@@ -146,7 +147,7 @@ impl ManifestWriter {
         }
     }
 
-    /// Returns `None` once it has succeeded or given up, or else the backoff before the next step.
+    /// Returns `None` once the write has succeeded or been abandoned, or else the backoff before the next step.
     pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
         let topic = manifest::topic(&self.config.application_id);
         let in_time = now < *self.began.get_or_insert(now) + WRITE_LIMIT;
@@ -219,7 +220,7 @@ impl ManifestWriter {
 
 fn is_temporary(error: &cluster::ClusterError) -> bool {
     let is_final = matches!(error.class, ErrorClass::Fatal | ErrorClass::Refused) || FORBIDDEN.contains(&error.code);
-    // Brokers learn of a new topic one by one.
+    // The metadata of a new topic takes time to reach all brokers.
     error.is_unknown_topic() || !is_final
 }
 
@@ -231,7 +232,7 @@ fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster:
 
 /// Creates a topic unless it exists.
 pub(in crate::runtime) fn create_topic(admin: &mut dyn Admin, topic: TopicInfo) -> cluster::Result<()> {
-    // An administrator may have created it for a principal that cannot.
+    // An administrator may have created the topic for a principal that lacks the CREATE ACL.
     if !admin
         .partition_counts(std::slice::from_ref(&topic.name), REQUEST_LIMIT)?
         .is_empty()

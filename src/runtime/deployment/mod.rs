@@ -58,7 +58,7 @@ pub(super) enum Failure {
     Retriable(Error),
     /// Like `Retriable`, while a client awaits a response.
     Pending(Error),
-    /// The work advances, so the timeout starts again. It continues after this time.
+    /// The work is making progress, so the timeout restarts. Continue after this delay.
     Unfinished(Duration),
     Fatal(Error),
 }
@@ -74,19 +74,19 @@ impl From<ClusterError> for Failure {
 
 pub(super) type Attempt<T = ()> = std::result::Result<T, Failure>;
 
-/// A failed stage is repeated, and starts by reading the cluster's current state.
+/// The stages of a deployment. A failed stage is retried, and starts by reading the cluster's current state.
 enum Stage {
     /// Waits until the group can admit this version.
     Inspect,
     Read(ManifestReader),
     Review(Box<Review>),
-    /// Reports a rejection if the manifest still has the reviewed generation. Otherwise the members or rows that it names may
-    /// be those of this version, whose other instances were faster.
+    /// Reports a rejection if the manifest still has the reviewed generation. Otherwise the members or rows that caused
+    /// the rejection may belong to faster instances of this same version.
     Reject(ManifestReader, u64, Error),
-    /// Has the manifest to record, if there is a new one.
+    /// Prepares the group. Holds the manifest to record, if there is a new one.
     PrepareGroup(Option<Record>),
     Write(ManifestWriter),
-    /// Finds out whether another version has recorded its manifest first.
+    /// Checks whether another version has recorded its manifest first.
     Confirm(ManifestReader),
     Done,
 }
@@ -94,7 +94,8 @@ enum Stage {
 /// A manifest that has passed its review.
 struct Record {
     unrecorded: Unrecorded,
-    /// The leader of a classic group may yet reject this instance, and the running version must then be able to restart.
+    /// Whether to record the manifest only once the instance has a task. The leader of a classic group may still reject
+    /// this instance, and the running version must then be able to restart.
     awaits_tasks: bool,
     /// The changelogs of the stores that have changed.
     altered: Vec<String>,
@@ -110,12 +111,12 @@ pub(crate) struct Deployment {
     stage: Stage,
     /// The streams group at the last inspection.
     group: Option<GroupDescription>,
-    /// Whether the keyed operators have passed their check.
+    /// Whether the partition counts of the keyed operators' topics have been checked.
     is_partitioned: bool,
-    /// Whether a version that started at the same time has had the time to join.
+    /// Whether start-up has waited for another version that may be starting concurrently to join the group.
     has_waited: bool,
     unrecorded: Option<Unrecorded>,
-    /// As in the stored manifest.
+    /// The `reads_compact_offsets` flag of the stored manifest.
     reads_compact_offsets: bool,
     /// The description of the topology.
     declared: Arc<TopologyDescription>,
@@ -128,7 +129,7 @@ pub(crate) struct Deployment {
     repeats_since: Option<Duration>,
     /// Whether the group's configuration has been applied.
     configured: bool,
-    /// Members with another topology were found in the group.
+    /// Whether members with another topology were found in the group.
     pub(super) met_previous_version: bool,
 }
 
@@ -166,7 +167,8 @@ impl Deployment {
         self.unrecorded.clone()
     }
 
-    /// Other topologies keep the form that Kafka Streams can take over.
+    /// Returns whether tasks write compact offset metadata. Unordered topologies keep the format that Kafka Streams can
+    /// take over.
     pub(crate) fn compact_offsets(&self) -> bool {
         self.manifest.ordered && self.reads_compact_offsets
     }
@@ -195,7 +197,7 @@ impl Deployment {
         Ok(None)
     }
 
-    /// Returns the next stage.
+    /// Runs the current stage, and returns the next one.
     fn attempt(&mut self, operator: &mut Operator<'_>, now: Now) -> Attempt<Stage> {
         let (cluster, config) = (self.cluster.clone(), self.config.clone());
         match &mut self.stage {

@@ -12,7 +12,8 @@ use crate::{
     error::{Error, ErrorKind},
 };
 
-/// An operator that already has state only warns: its results are right if the topics have no key in common.
+/// Fails if the partition counts differ. An operator that already has state only causes a warning, because its results
+/// are correct if the topics have no key in common.
 pub(super) fn check(
     topology: &Topology,
     application_id: &str,

@@ -6,7 +6,8 @@ use crate::cluster::{Admin, Result, TopicInfo, TopologyDescription};
 /// The settings that keep the rows of window, session and versioned stores.
 const SETTINGS: [&str; 2] = ["retention.ms", "min.compaction.lag.ms"];
 
-/// Never shortens it, because the previous version may still be running. A failure is only logged.
+/// Extends the retention of `changelogs`, but never shortens it, because the previous version may still be running. A
+/// failure is only logged.
 pub(super) fn extend(admin: &mut dyn Admin, description: &TopologyDescription, changelogs: &[String]) {
     let topics = description.subtopologies.iter().flat_map(|s| &s.state_changelog_topics);
     for topic in topics.filter(|topic| changelogs.contains(&topic.name)) {

@@ -1,7 +1,7 @@
-//! Removes from the committed offsets what they still say about operators that were removed and now return.
+//! Removes stale offset metadata of operators that were removed earlier and are now added again.
 //!
-//! No task commits a topic that the topology does not read. Its old metadata would report a discarded changelog as lost, and a
-//! back-fill as done.
+//! No task commits a topic that the topology does not read, so its metadata stays unchanged. It would report a
+//! discarded changelog as lost, and a back-fill as done.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::{
 /// A committed offset, and the metadata to commit it with.
 pub(super) type Correction = (OffsetToCommit, String);
 
-/// `offsets` must have been read before this call. A missing changelog then proves that no task of this version wrote them.
+/// Returns the offsets whose metadata must be corrected. `offsets` must have been read before this call, so that a
+/// missing changelog proves that no task of this version wrote them.
 pub(super) fn corrections(
     operator: &mut Operator<'_>,
     topology: &Topology,
@@ -55,7 +56,8 @@ pub(super) fn corrections(
 }
 
 impl Deployment {
-    /// Precedes the new manifest, so that the next start repeats it after a crash.
+    /// Commits the corrections. This runs before the new manifest is written, so that the next start repeats it after a
+    /// crash.
     pub(super) fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
         let corrections = match &self.stage {
             Stage::PrepareGroup(Some(record)) if !record.corrections.is_empty() => record.corrections.clone(),

@@ -34,7 +34,7 @@ use crate::{
     },
 };
 
-/// The records at the end of each changelog partition whose keys are checked, and the unread records that are counted.
+/// The maximum number of records to check at the end of each changelog partition, and of unread records to count.
 const SAMPLE: i64 = 10_000;
 const MAX_LISTED: usize = 8;
 
@@ -48,15 +48,15 @@ pub(super) struct Review {
     old: Manifest,
     new: Manifest,
     changes: Vec<Change>,
-    /// The result of `find_unrollable`, which every poll needs.
+    /// The cached result of `find_unrollable`: a change that rules out a rolling upgrade.
     unrollable: Option<Change>,
     /// The changes below this index have been examined.
     examined: usize,
     rejections: Vec<(String, String)>,
-    /// Known from the start in a streams group.
+    /// The number of group members. It is known from the start in a streams group, and otherwise fetched on demand.
     members: Option<usize>,
     offsets: Option<Vec<OffsetToCommit>>,
-    /// Once they are known, `offsets` includes them.
+    /// The corrections of the offset metadata. Once they are computed, they are also applied to `offsets`.
     corrections: Option<Vec<Correction>>,
     /// The scan for the current change, and hashes of the rows that it has found.
     scan: Option<(Scan, HashSet<u64>)>,
@@ -64,7 +64,7 @@ pub(super) struct Review {
     planned: usize,
     /// The number of rows in the changelogs of `suppress` that have been scanned.
     buffered: BTreeMap<String, usize>,
-    /// A change was accepted because the store is empty and the group has no members.
+    /// Whether a change was accepted only because the store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
 }
 
@@ -184,7 +184,7 @@ impl Review {
             ) && self.old.stores.contains_key(&change.name)
         });
         self.changes.iter().find(|change| match change.verdict {
-            // `find_history` knows when members matter.
+            // `find_history` checks for running members itself.
             Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
             _ => rollback.iter().any(|back| back.name == change.name),
         })
@@ -256,7 +256,7 @@ impl Review {
         Ok(())
     }
 
-    /// The removal is compatible, but only the previous version can complete a warm start that has begun.
+    /// Rejects the removal of a history during a warm start, which only the previous version can complete.
     fn check_removed_history(&mut self, operator: &mut Operator<'_>) -> Attempt {
         let removed = self
             .old
@@ -294,7 +294,8 @@ impl Review {
         let is_loaded = operator.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
         let is_known = matches!(self.stored, Stored::Manifest(_));
         let offsets = self.offsets(operator)?;
-        // After a rollback of its removal, or if the manifest is missing. The loader compares the cut-over.
+        // The history is already in use: its removal was rolled back, or the manifest is missing. The loader compares
+        // the cut-over.
         if risk == Risk::ProcessedInput && offsets.iter().any(|o| *o.partition.topic == topic) {
             return Ok(None);
         }
@@ -360,7 +361,8 @@ impl Review {
         }))
     }
 
-    /// An earlier release may be a member of the group, or return in a rollback of the deployment that adopts a manifest.
+    /// Returns whether compact offset metadata may be enabled. An earlier release cannot read it, and may be a member
+    /// of the group, or return in a rollback of the deployment that records the first manifest.
     fn may_start_compacting(&mut self, operator: &mut Operator<'_>) -> Attempt<bool> {
         let (is_alone, has_manifest) = (self.members(operator)? == 0, self.generation() > 0);
         let offsets = self.offsets(operator)?;
@@ -470,7 +472,7 @@ impl Review {
         Ok(*self.members.insert(group.map_or(0, |group| group.members.len())))
     }
 
-    /// Includes those that an interrupted deployment has yet to copy back.
+    /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
     fn offsets(&mut self, operator: &mut Operator<'_>) -> Attempt<&[OffsetToCommit]> {
         if self.offsets.is_none() {
             let id = &self.config.application_id;
@@ -518,7 +520,8 @@ impl Review {
         Ok(counts.first().map_or(1, |(_, count)| *count))
     }
 
-    /// Counts the rows of a changelog: all, or those of a store's sample that belong to another of so many partitions.
+    /// Counts the rows of a changelog. If `misplaced` gives a store and a partition count, counts only the rows in a
+    /// sample that would belong to another partition.
     fn rows(&mut self, operator: &mut Operator<'_>, topic: &str, misplaced: Option<(&str, i32)>) -> Attempt<usize> {
         let topology = self.topology.clone();
         let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE));
@@ -540,7 +543,8 @@ impl Review {
         })
     }
 
-    /// Markers, aborted records and the markers of transactions do not count.
+    /// Counts the unprocessed records of `topics`. Ordering markers, aborted records and transaction markers are
+    /// excluded.
     fn unread_records(&mut self, operator: &mut Operator<'_>, topics: &[String]) -> Attempt<usize> {
         let offsets = self.offsets(operator)?.to_vec();
         let ranges = |operator: &mut Operator<'_>| {
@@ -583,7 +587,7 @@ impl Review {
     }
 }
 
-/// Adds what a streams group knows, which is all there is after a version that recorded no manifest.
+/// Completes the manifest from a streams group's topology, the only source after a version that recorded no manifest.
 fn include_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
     let topology = group.and_then(|group| group.topology.as_ref());
     for part in topology.iter().flat_map(|topology| &topology.subtopologies) {
@@ -623,7 +627,7 @@ fn has_rows(operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {
     Ok(!operator.with_records(&topics)?.is_empty())
 }
 
-/// No topics stand for all.
+/// Returns the offsets of `topics`, or all offsets if `topics` is empty.
 fn of_topics<'a>(
     offsets: &'a [OffsetToCommit],
     topics: &'a BTreeSet<String>,

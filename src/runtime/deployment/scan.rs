@@ -80,7 +80,8 @@ impl Scan {
     }
 }
 
-/// Records and topics can be deleted during a scan, and brokers learn of a new topic one by one.
+/// Makes errors about missing data retriable: records and topics can be deleted during a scan, and the metadata of a
+/// new topic takes time to reach all brokers.
 pub(in crate::runtime) fn retry_if_missing(error: ClusterError) -> Failure {
     match error.is_unknown_topic() || error.class == ErrorClass::Corrupted {
         true => error.of_class(ErrorClass::Retry).into(),

@@ -1,5 +1,5 @@
-//! The only output of the global thread: dead letters. Those for a source's own topic are written [once](super::once), and
-//! the others by every instance, without a transaction.
+//! Writes dead letters, the only output of the global thread. Those of a source with its own dead-letter topic are
+//! written [once](super::once). The others are written by every instance, without a transaction.
 //!
 //! A dead letter that cannot be written is logged and does not stop the instance, because its record stays in the
 //! global topic.
@@ -28,7 +28,7 @@ pub(super) struct DeadLetters {
     /// Created for the first dead letter, and again after an error.
     producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
     once: RefCell<Once>,
-    /// Set while letters that could not be written once are sent directly.
+    /// Set while dead letters whose transaction has failed are sent without one.
     falls_back: Cell<bool>,
 }
 
@@ -42,7 +42,7 @@ impl DeadLetters {
         }
     }
 
-    /// Prefers duplicates to missing dead letters.
+    /// Sends the pending dead letters without a transaction, because duplicates are better than a loss.
     fn fall_back(&self, error: &dyn Display) {
         tracing::warn!(
             %error,
@@ -58,7 +58,8 @@ impl DeadLetters {
         self.falls_back.set(false);
     }
 
-    /// Returns whether the source of a dead letter has a topic of its own for it.
+    /// Returns whether the dead letter must be deduplicated, which is the case if its source has its own dead-letter
+    /// topic.
     fn is_written_once(&self, letter: &Letter) -> bool {
         let topics = self.maker.b.topology.dead_letter_topics();
         !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())

@@ -63,7 +63,7 @@ impl Input {
         }
     }
 
-    /// Retries a position that is not known to be outside the log, and fails otherwise.
+    /// Handles a rejected fetch position. Retries it unless it is known to be outside the log, and fails otherwise.
     fn rejected(&self, state: &GlobalState, consumer: &mut dyn Consumer, error: ClusterError) -> Result<()> {
         let is_inside = |(first, end)| (first..=end).contains(&self.position);
         if error.code == ClusterError::OFFSET_OUT_OF_RANGE
@@ -247,7 +247,7 @@ impl Filler {
         Ok(())
     }
 
-    /// Tells the tasks up to which time the versioned tables are complete. Returns when to call again.
+    /// Publishes the time up to which the versioned tables are complete. Returns when to call again.
     pub(super) fn track_versions(&mut self, clients: &mut Clients, now: Now) -> Result<Duration> {
         let Some(completeness) = &mut self.completeness else {
             return Ok(Duration::MAX);
@@ -462,7 +462,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
 /// A store that does not match its topic is emptied, because records it needs have been deleted or the topic was
 /// recreated.
 ///
-/// `forgets` is true if the rows are older than the topic's tombstone retention.
+/// `may_miss_tombstones` returns whether the rows are older than the topic's tombstone retention.
 fn positions(
     state: &GlobalState,
     topic: &Topic,

@@ -1,7 +1,7 @@
-//! Writes one dead letter for a record of a global table, however many instances read it and however often.
+//! Writes exactly one dead letter per failed record of a global table, although every instance reads that record.
 //!
-//! All instances use the same transactional ID, and commit the letters together with the offsets of their records, in a
-//! group of their own. An instance first fences the others and then reads those offsets, so it skips what they wrote.
+//! All instances use the same transactional ID, and commit the dead letters together with the offsets of their records,
+//! in a dedicated group. An instance first fences the others and then reads those offsets, so it skips what they wrote.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 const ATTEMPTS: u32 = 6;
-/// Grows with each attempt, so that the instance that fenced this one can finish.
+/// The backoff is multiplied by the number of failures, so that the instance that fenced this one can finish.
 const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
 
@@ -34,7 +34,7 @@ pub(super) struct Letter {
 }
 
 impl Letter {
-    /// Copies a dead letter that names its source record.
+    /// Copies a dead letter. Returns `None` if its headers do not identify the source record.
     pub(super) fn of(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
         let header = |name: &str| {
             let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
@@ -86,7 +86,7 @@ struct Attempt {
 
 #[derive(Default)]
 pub(super) struct Once {
-    /// No letter may be added until [`poll`](Self::poll) is done.
+    /// The pending dead letters. None may be added until [`poll`](Self::poll) is done.
     pub(super) letters: Vec<Letter>,
     attempt: Option<Attempt>,
     failures: u32,

@@ -41,7 +41,7 @@ impl Position {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        // It has only numbers, so this cannot fail.
+        // The struct has only numbers and a flag, so serialization cannot fail.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
@@ -58,14 +58,15 @@ impl Position {
         self.hash(record.value.as_deref());
     }
 
-    /// Adds the length and the bytes. Part of the stored format.
+    /// Adds the length and the bytes to the digest. This is part of the stored format.
     fn hash(&mut self, bytes: Option<&[u8]>) {
         let length = bytes.map_or(u32::MAX, |bytes| bytes.len() as u32).to_be_bytes();
         self.digest = fnv::extend(self.digest, length.iter().chain(bytes.unwrap_or_default()).copied());
     }
 }
 
-/// An input can be read only once, so a batch stays here until it is known to be committed, by whichever instance.
+/// Splits a history into batches. The input can be read only once, so a batch is kept until this or another instance
+/// has committed it.
 pub(super) struct Batches {
     records: Records,
     /// The position before `batch`.
@@ -117,7 +118,7 @@ impl Batches {
         Ok(true)
     }
 
-    /// Passes the rows before `position`. Returns whether it has got there.
+    /// Skips the rows before `position`, and verifies their digest. Returns whether the position was reached.
     fn skip_to(&mut self, position: &Position) -> Result<bool> {
         for _ in 0..SKIPPED_PER_STEP {
             if self.done.rows >= position.rows || (self.is_exhausted && self.batch.is_empty()) {
@@ -143,7 +144,7 @@ impl Batches {
         Ok(false)
     }
 
-    /// States that the batch has been committed with this position.
+    /// Records that the batch has been committed with this position.
     pub(super) fn committed(&mut self, position: Position) {
         self.batch.clear();
         (self.done, self.bytes) = (position, 0);

@@ -1,4 +1,4 @@
-//! Checks that a history and its source topic fit together, and creates the topics of a load.
+//! Checks that a history and its source topic leave no gap, and creates the topics for loading the history.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,11 +15,11 @@ use crate::{
     task::partition_of,
 };
 
-/// The records at the end of each source partition whose keys are checked.
+/// The number of records at the end of each source partition whose keys are checked.
 const SAMPLE: i64 = 200;
 const RESET: &str = "run `millstream reset`, which also deletes what has been loaded";
 
-/// Returns the partition count of the source topic.
+/// Checks that the source topic has all records from the cut-over on. Returns its partition count.
 pub(super) fn source_is_complete(
     operator: &mut Operator<'_>,
     source: &str,
@@ -60,7 +60,7 @@ pub(super) fn history_covers_deleted(
     if oldest.is_some() && first_since(cut_over)?.pop().flatten() != oldest {
         return Ok(true);
     }
-    // A quiet partition has no older record left, so only the settings can tell.
+    // No record from before the cut-over is left, which is normal in a quiet partition. Decide by the topic's settings.
     let mut setting = |name| match admin.topic_setting(&[partition.topic.to_string()], name, REQUEST_LIMIT) {
         Err(error) if error.class == ErrorClass::Fatal => Ok(None),
         found => found.map(|mut values| values.pop().flatten()),
@@ -86,7 +86,8 @@ pub(super) fn gap(partition: &TopicPartition, first: i64, cut_over: i64) -> Erro
         )
 }
 
-/// `has_begun`: there is a position, so the history topic must exist.
+/// Creates the history and positions topics. If `has_begun`, a position is stored, so the history topic must already
+/// exist.
 pub(super) fn create_topics(
     operator: &mut Operator<'_>,
     config: &StreamsConfig,
@@ -111,14 +112,14 @@ pub(super) fn create_topics(
         name: topic.to_owned(),
         partitions,
         replication_factor: config.replication_factor.unwrap_or(-1),
-        // Like a repartition topic, it has no retention, which would go by the age of the rows.
+        // Retention is unlimited, as for a repartition topic, because it would delete rows by their old timestamps.
         configs: InternalTopic::repartition(topic, None).config,
     };
     create_topic(operator.admin, info)?;
     Ok(create_positions_topic(operator.admin, config)?)
 }
 
-/// Checks, for a load that has no position, that it is the first input of the application.
+/// Checks, before a load starts, that the application has neither loaded history nor processed input.
 pub(super) fn nothing_precedes(operator: &mut Operator<'_>, application_id: &str, topic: &str) -> Attempt {
     let bounds = operator.bounds(topic).map_err(retry_if_missing)?;
     let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
@@ -183,7 +184,8 @@ impl KeySample {
             return Ok(());
         }
         let is_default = |key: &[u8], partition: i32| partition_of(key, self.partitions) == partition;
-        // Without keys in common, the default partitioner still predicts where the history has a live key.
+        // If the history uses the default partitioner, every live key can be checked. Otherwise only the common keys
+        // can.
         let misplaced: Vec<bool> = match keyed().all(|(key, partition)| is_default(key, partition)) {
             true => self.keys.iter().map(|(key, live)| !is_default(key, *live)).collect(),
             false => keyed()
@@ -191,7 +193,7 @@ impl KeySample {
                 .collect(),
         };
         let (count, all) = (misplaced.iter().filter(|is| **is).count(), misplaced.len());
-        // A few may have been written manually.
+        // Tolerate up to 10%, because a few records may have been written manually.
         if count * 10 <= all {
             return Ok(());
         }

@@ -60,7 +60,8 @@ impl HistoryInputs {
         Ok(first)
     }
 
-    /// Retention keeps deleting the oldest records while the history is processed.
+    /// Looks up the start of a source partition and checks for a gap, because retention keeps deleting the oldest
+    /// records while the history is processed.
     fn look_up_source(
         &mut self,
         parts: &mut UpdaterParts,

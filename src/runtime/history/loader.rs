@@ -1,7 +1,7 @@
-//! Brings the history of one source topic into its history topic.
+//! Loads the history of one source topic into its history topic.
 //!
-//! Any instance may load, and the transactional ID makes that safe. So that they do not fence each other for ever, an
-//! instance claims the load only if the position has stalled for a while.
+//! Any instance may load it, and the transactional ID makes that safe. An instance claims the load only if the position
+//! has stalled for a while, so that instances do not keep fencing each other.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -36,7 +36,8 @@ enum Stage {
     /// Follows the position of another instance.
     Watch,
     Claim(SourceWriter),
-    /// Commits a position without records: a heartbeat, or the first one. So a history topic with records always has one.
+    /// Commits a position without records, either as a heartbeat or as the initial position. A history topic with
+    /// records therefore always has a position.
     Mark(SourceWriter, Position),
     /// Reads the batch after a position, until a heartbeat is due at this time.
     Read(SourceWriter, Position, Duration),
@@ -54,17 +55,17 @@ pub(super) struct Loader {
     cut_over: i64,
     /// The partition count, once the topics have been checked and created.
     partitions: Option<i32>,
-    /// Until it is opened.
+    /// The history to load. It is taken when it is opened.
     history: Option<History>,
     batches: Option<Batches>,
     batch_rows: usize,
     sample: KeySample,
     positions: PositionReader,
     stage: Stage,
-    /// The offset of the last position, and since when this instance has known it.
+    /// The offset of the last position record, and when this instance first saw it.
     standing: Option<(Option<i64>, Duration)>,
     failures: u32,
-    /// Since when requests have been failing or pending.
+    /// When the current run of failed or pending requests started.
     waiting_since: Option<Duration>,
     log_at: Duration,
 }
@@ -208,14 +209,14 @@ impl Loader {
             )));
         }
         match self.partitions {
-            // The claim comes after another look at the position, because this takes time.
+            // Preparation takes time, so the next step reads the position again before it claims the load.
             None => self.partitions = Some(self.prepare(operator, stored.is_some(), now)?),
             Some(_) => self.stage = self.claim()?,
         }
         Ok(())
     }
 
-    /// Returns the partition count.
+    /// Checks the source topic and creates the topics of the load. Returns the partition count.
     fn prepare(&mut self, operator: &mut Operator<'_>, has_begun: bool, now: Now) -> Attempt<i32> {
         if self.topology.keeps_state_by_partition(&self.source) {
             self.sample

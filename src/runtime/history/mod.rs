@@ -22,11 +22,11 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// The records of a history before the cut-over, in the order in which they are loaded. `None`: the next is not ready.
+/// The records of a history before the cut-over, in load order. `Ok(None)` means that the next one is not ready yet.
 pub(crate) type Records = Box<dyn Iterator<Item = Result<Option<SourceRecord>>>>;
 /// Opens a history, given the partition count of its topic. It is called only if something is left to load.
 pub(crate) type History = Box<dyn FnOnce(i32) -> Result<Records> + Send>;
-/// By source topic.
+/// The histories, by source topic.
 pub(crate) type Histories = BTreeMap<String, History>;
 
 /// Loads the histories one after another, or waits while another instance does.

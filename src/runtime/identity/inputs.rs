@@ -15,16 +15,16 @@ use crate::{
 enum Missing {
     New,
     Recreated,
-    /// With the last offset that is known.
+    /// The offset has expired or was deleted. Holds the last known offset.
     Lost(Option<i64>),
 }
 
 /// What a task's state reveals about its earlier input.
 struct History<'a> {
     local: Option<&'a Lineage>,
-    /// No other instance has written to the changelogs since the local lineage was recorded.
+    /// Whether no other instance has written to the changelogs since the local lineage was recorded.
     local_is_current: bool,
-    /// The stores keep the effect of earlier input, wherever reading begins.
+    /// Whether the stores contain the effects of earlier input, regardless of where reading starts.
     holds_input: bool,
     has_offsets: bool,
 }
@@ -147,7 +147,7 @@ impl Survey<'_> {
         }
     }
 
-    /// Applies the reset policy to new inputs, and returns the offsets to commit. `lineage` has the changelogs.
+    /// Applies the reset policy to new inputs, and returns the offsets to commit. `lineage` must list the changelogs.
     pub(super) fn starts(
         &self,
         inputs: &mut [CommittedInput],

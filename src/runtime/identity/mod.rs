@@ -19,7 +19,7 @@ use crate::{
     task::{CommittedInput, Lineage, LogId, LogPosition, Origin, SourceLog, TaskLogs, order::has_checkpoint},
 };
 
-/// Returns whether any task has a store. A task without one may feed it through a topic.
+/// Returns whether any task has a store. Stateless tasks matter then too, because they may feed it through a topic.
 pub(super) fn has_state(topology: &Topology) -> bool {
     topology.subtopologies().iter().any(|s| !s.stores.is_empty())
 }
@@ -63,9 +63,9 @@ pub(crate) struct Identified {
     pub(super) starts: Vec<OffsetToCommit>,
     /// Inputs whose committed offset has no topic ID, although the topic has one.
     pub(super) unconfirmed: Vec<TopicPartition>,
-    /// The high watermarks of its history partitions and their source partitions.
+    /// The high watermarks of the task's history partitions and their source partitions.
     pub(super) history_ends: BTreeMap<TopicPartition, i64>,
-    /// Local state was discarded.
+    /// Whether local state was discarded.
     pub(super) is_wiped: bool,
 }
 
@@ -84,7 +84,7 @@ pub(super) struct Survey<'a> {
 }
 
 impl<'a> Survey<'a> {
-    /// Sends all requests, so that none can fail while the database is open.
+    /// Fetches all metadata up front, so that no request can fail while the database is open.
     pub(super) fn take(
         parts: &mut UpdaterParts,
         request: &'a OpenRequest,
@@ -149,7 +149,7 @@ impl<'a> Survey<'a> {
             .zip(&sources)
             .filter(|(_, log)| log.origin == Origin::Recreated)
         {
-            // The metadata stays: it also holds the values of processors.
+            // Keep the metadata, because it also holds the values of processors.
             if let Some((offset, _)) = &mut input.committed {
                 *offset = 0;
             }

@@ -24,7 +24,7 @@ impl Survey<'_> {
             .filter_map(|lineage| lineage.changelog(store, topic))
         {
             let is_recreated = LogId::differ(known.id, self.ids.of(topic));
-            // A task stops when its changelog is truncated, so it cannot have written this much itself.
+            // A task stops when its changelog is truncated, so it cannot have written these records: they were copied.
             if is_recreated && end >= known.offset.max(1) {
                 repeats::warn(
                     &format!(
@@ -115,13 +115,13 @@ pub(super) fn discard_foreign(
         );
         database.wipe(*store)?;
     }
-    // A store in memory restarts empty, and so may its changelog.
+    // A store without a checkpoint, such as an in-memory one, restarts empty, and so may its changelog.
     for changelog in changelogs {
         if database.offset(changelog.store).is_none() {
             database.forget_clocks(changelog.store)?;
         }
     }
-    // The notes come last: a crash must not leave old rows under a new ID.
+    // Write the notes last, so that a crash cannot leave old rows under a new ID.
     if was_reset {
         database.write_note(Lineage::NOTE, &[])?;
         database.set_whole_at_ms(now_ms)?;

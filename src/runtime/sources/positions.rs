@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: &StreamsConfig) -> cluster::Result<()> {
-    // A new owner reads the whole topic, and only closed segments are compacted.
+    // Keep segments small, because a new owner reads the whole topic, and only closed segments are compacted.
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "52428800"),
@@ -49,8 +49,8 @@ impl PositionReader {
         self.scan = None;
     }
 
-    /// Succeeds once it has read the committed positions up to the end of the topic. Under `ReadCommitted` that end is the
-    /// last stable offset, which never waits but can miss the last commit.
+    /// Succeeds once the committed positions have been read up to the end of the topic. Under `ReadCommitted` that end
+    /// is the last stable offset, so the read never waits but can miss the last commit.
     pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
         self.poll_with(cluster, admin, end, |_, _| {})
     }

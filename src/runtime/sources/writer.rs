@@ -44,8 +44,9 @@ impl SourceRecord {
     }
 }
 
-/// The owner of a source. Its methods are polled while they fail with `Pending` or `Unfinished`. After any other failure the
-/// outcome is unknown, and another instance may be the owner: drop it, and claim the source with a new one.
+/// The transactional producer that owns a source. Poll its methods again while they fail with `Pending` or
+/// `Unfinished`. After any other failure the outcome is unknown, and another instance may be the owner: drop the
+/// writer, and claim the source with a new one.
 pub(in crate::runtime) struct SourceWriter {
     application_id: String,
     source: String,
@@ -53,7 +54,7 @@ pub(in crate::runtime) struct SourceWriter {
     producer: Box<dyn Producer>,
     /// The topic and the positions topic, once earlier owners are fenced.
     handles: Option<[TopicHandle; 2]>,
-    /// The number of records that the open transaction has, including its position.
+    /// The number of records sent in the open transaction, including the position record.
     sent: Option<usize>,
 }
 
@@ -107,7 +108,7 @@ impl SourceWriter {
         positions.poll(cluster, admin, Isolation::ReadUncommitted)
     }
 
-    /// The first half of `claim`.
+    /// Fences the previous owner. This is the first half of `claim`.
     pub(in crate::runtime) fn fence(&mut self, positions: &mut PositionReader) -> Attempt {
         if self.handles.is_none() {
             let positions_topic = HistoryPlan::positions_topic(&self.application_id);
@@ -180,13 +181,13 @@ impl SourceWriter {
         }
     }
 
-    /// Whether it may begin another transaction after a successful commit.
+    /// Returns whether the writer may begin another transaction after a successful commit.
     pub(in crate::runtime) fn is_reusable(&self) -> bool {
         self.producer.is_settled()
     }
 }
 
-/// Brokers learn of a new topic one by one.
+/// Returns the handle of a topic. An unknown topic is `Pending`, because metadata takes time to reach all brokers.
 pub(in crate::runtime) fn resolve(producer: &mut dyn Producer, name: &str) -> Attempt<TopicHandle> {
     let handle = producer.topic(name)?;
     match producer.partition_count(handle) {

@@ -1,7 +1,7 @@
-//! Keeps the partitions of an upgraded application whose rows cannot move.
+//! Keeps the old partitioning of an upgraded application whose rows cannot move.
 //!
-//! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. If a sub-topology depends
-//! on that, it continues so, and its tasks record the decision in their offsets.
+//! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. A
+//! sub-topology that depends on that partitioning keeps it, and its tasks record the decision in their offsets.
 
 use super::{REQUEST_LIMIT, Request, reader::Offsets, survey::Survey};
 use crate::{
@@ -23,7 +23,7 @@ impl Request<'_> {
         if !is_open || candidates.is_empty() || (!candidates.iter().any(is_tied) && unlogged.is_empty()) {
             return Ok(());
         }
-        // The wrong partitioning would lose joins, so the start fails unless this is decided.
+        // The wrong partitioning would lose join results, so start-up fails if this check cannot complete.
         let was_required = std::mem::replace(&mut self.is_required, true);
         let partitions = self.reader.admin.partitions(&candidates, REQUEST_LIMIT).map_err(soft)?;
         let committed = match partitions.is_empty() {

@@ -1,8 +1,9 @@
 //! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets.
 //!
-//! The request precedes the first record with the new partitioning and has the end offsets of the repartition topics, so tasks
-//! can tell the records before the move from those after it. Brokers accept it only while the group has no members. Everything
-//! that can prevent a move is checked before. The tasks then [move the rows](crate::restore::Mover).
+//! The request is committed before the first record with the new partitioning, and contains the end offsets of the
+//! repartition topics, so tasks can tell the records before the move from those after it. Brokers accept the commit
+//! only while the group has no members. Everything that can prevent a move is checked first. The tasks then [move the
+//! rows](crate::restore::Mover).
 
 pub(crate) mod growth;
 mod input_partitioning;
@@ -86,7 +87,7 @@ struct Request<'a> {
     topology: Topology,
     engine: &'a StateEngine,
     met_members: bool,
-    /// Whether the instance must not start without the result.
+    /// Whether start-up must fail if the check cannot complete.
     is_required: bool,
 }
 
@@ -94,12 +95,14 @@ impl Request<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
-        // First for all, because the decision for one sub-topology also keeps the rows of those upstream in place.
+        // Decide this for all sub-topologies first, because the decision for one also keeps the rows of those upstream
+        // in place.
         for part in topology.subtopologies() {
             self.keep_partitions(part)?;
         }
         for part in topology.subtopologies() {
-            // Ordered tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
+            // Skip ordered topologies: their tasks cannot drain their input while upstream tasks send no markers. They
+            // report misplaced rows themselves.
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }

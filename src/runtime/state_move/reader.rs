@@ -27,7 +27,7 @@ const BATCH: usize = 1_000;
 
 pub(super) type Offsets = BTreeMap<TopicPartition, OffsetToCommit>;
 
-/// Its errors have the kind `Retry` if another attempt can succeed.
+/// Reads offsets and records. Its errors have the kind `Retry` if another attempt can succeed.
 pub(super) struct Reader<'a> {
     pub(super) steps: &'a Startup<'a>,
     pub(super) cluster: &'a dyn Cluster,

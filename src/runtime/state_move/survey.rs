@@ -1,7 +1,8 @@
-//! Finds the repartition topics of a sub-topology whose keys now lead to other partitions than their rows.
+//! Finds the repartition topics of a sub-topology whose keys now hash to other partitions than those that hold their
+//! rows.
 //!
-//! A partition whose task has never checked its keys is read in full. Of the others, the last records are enough, because a
-//! new schema changes every key.
+//! A partition whose task has never checked its keys is read in full. For the others, the last records are enough,
+//! because a new schema changes every key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +27,7 @@ use crate::{
 
 const SAMPLE_RECORDS: i64 = 64;
 const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
-/// Bounds the memory of full scans.
+/// The maximum number of concurrent full scans, which bounds their memory.
 const SCANS_AT_ONCE: usize = 16;
 
 /// A changelog partition, with the store's keys.
@@ -37,7 +38,7 @@ pub(super) struct Survey<'a> {
     part: &'a Subtopology,
     /// The logged stores that have a route, each with its changelog.
     stores: &'a [(StoreKeys, String)],
-    /// Those of the inputs and the changelogs.
+    /// The offset ranges of the inputs and the changelogs.
     bounds: BTreeMap<TopicPartition, Range<i64>>,
     committed: &'a Offsets,
 }
@@ -99,7 +100,8 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Unless `with_checked` is set, the partitions of tasks that have checked their keys are left out.
+    /// Scans for misplaced rows and records. Unless `with_checked` is set, skips the partitions of tasks that have
+    /// checked their keys.
     pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
         let routes = self.topology.input_routes(self.part, &reader.config.application_id);
@@ -144,7 +146,7 @@ impl<'a> Survey<'a> {
         if changelogs.any(|(_, range)| !range.is_empty()) {
             return Ok(false);
         }
-        // No row shows it, so the producers decide: those of the joined topics if there are any.
+        // There are no rows to examine, so sample the keys of the joined source topics, or else of the upstream ones.
         let id = &reader.config.application_id;
         let joined = self.part.sources.iter().filter(|t| matches!(t, TopicRef::External(_)));
         let mut sources: Vec<String> = joined.map(|topic| topic.full_name(id)).collect();
@@ -221,9 +223,10 @@ impl<'a> Survey<'a> {
         Ok(is_misplaced)
     }
 
-    /// Returns whether a custom store has a row exactly where the original bytes of a recent input key lead.
+    /// Returns whether a custom store has a row in the partition that the original bytes of a recent input key hash to.
     ///
-    /// Its keys always had the application's encoding, and need not be those of its records, so they prove nothing alone.
+    /// Such a store's keys always had the application's encoding, and may differ from the record keys, so they alone
+    /// prove nothing.
     fn confirms_doubts(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
         let Some(doubts) = findings.doubts.get(&route.topic) else {
             return Ok(false);
@@ -269,7 +272,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// The key can be of another type, or one that a task would pass to the deserialization handler.
+/// Returns the bytes by which `key` is partitioned now, or `None` if it has another type or cannot be deserialized.
 fn partition_key(route: &KeyRoute, key: &[u8]) -> Option<Vec<u8>> {
     catch_unwind(AssertUnwindSafe(|| route.partition_key(key))).ok()?.ok()?
 }

@@ -1,4 +1,4 @@
-//! What the parts of a stream thread share.
+//! The resources that the parts of a stream thread share.
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 

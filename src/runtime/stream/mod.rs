@@ -194,7 +194,7 @@ impl StreamThread {
         Ok((work, at))
     }
 
-    /// Runs one round if the commit allows it. `next` is the commit's own wake-up.
+    /// Runs one round if the commit allows it. `next` is the wake-up time that the commit needs.
     fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
         match self.overlap_round(now) {

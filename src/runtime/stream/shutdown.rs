@@ -41,7 +41,7 @@ const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 /// failure.
 const STOP_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(10);
 
-/// How far a thread has stopped.
+/// The shutdown state of a stream thread.
 pub(super) struct Shutdown {
     output: Rc<Output>,
     cx: Rc<ThreadContext>,

@@ -132,6 +132,7 @@ impl UpdaterHandle {
     }
 }
 
+/// The clients and shared state that the state updater uses for both active tasks and standby replicas.
 pub(crate) struct UpdaterParts {
     pub(crate) application_id: String,
     pub(crate) topology: Topology,
@@ -170,7 +171,7 @@ struct Prepared {
     standby: Option<Vec<(StoreIndex, i64)>>,
     /// When the changelogs' end offsets were requested, in milliseconds since the epoch.
     since_ms: i64,
-    /// Covers the restoration.
+    /// The tracing span of the restoration.
     span: tracing::Span,
 }
 
@@ -285,8 +286,9 @@ impl StateUpdater {
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 let restoring = |task, prepared, next| (Ok(Some(Stage::Restoring(task, prepared))), next);
                 match progress {
-                    // If the task committed first and the process died, the next version would be compared with the
-                    // previous one, and could drop the pending work of this one.
+                    // Hold the task until the manifest is recorded. If it committed first and the process died, the
+                    // next version would be compared with the previous one, and could drop the pending work of this
+                    // one.
                     Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
                         let pause = if std::mem::replace(&mut self.opened, true) {
                             BACKOFF

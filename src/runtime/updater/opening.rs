@@ -18,13 +18,13 @@ use crate::{
 };
 
 const BATCH_TASKS: usize = 64;
-/// Opening RocksDB mostly waits for the disk.
+/// The number of threads that open databases. Opening RocksDB mostly waits for the disk.
 const OPENING_THREADS: usize = 4;
 /// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
 /// watermark yet.
 const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
 
-/// What the brokers have reported about a task.
+/// The offsets and metadata that were fetched for a task before it is opened.
 struct Planned<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
@@ -106,7 +106,8 @@ impl StateUpdater {
         })
     }
 
-    /// Errors are ignored, because `open` tries again and handles them. The database of a standby replica is locked.
+    /// Opens the databases in parallel. Errors, such as the lock of a standby replica, are ignored, because `open`
+    /// tries again and handles them.
     fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
         let specs = store_specs(subtopology);
         let engine = &self.parts.engine;
@@ -178,7 +179,8 @@ impl StateUpdater {
         history.apply(&mut inputs);
         identified.history_ends = history.ends;
         for table in &mut tables {
-            // No record of a recreated topic has been processed.
+            // If the source topic was recreated, the survey has reset the limit, because none of its records is
+            // processed.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
@@ -273,7 +275,7 @@ fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIn
     changelogs.iter().map(of).collect()
 }
 
-/// Extends the retention of stores, and empties those that have to be restored with it. Returns whether there was one.
+/// Extends the retention of stores, and wipes those that must be restored with it. Returns whether any was wiped.
 fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
     let mut is_wiped = false;
     for results in retained {

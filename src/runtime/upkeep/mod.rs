@@ -15,7 +15,7 @@ use replicas::Replicas;
 use super::{Next, assembly::Blueprint, deployment::ManifestWriter, updater::sooner};
 use crate::cluster::Admin;
 
-/// Short, because a request blocks restoration.
+/// The timeout is short, because a request blocks restoration.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 
 /// A periodic timer.

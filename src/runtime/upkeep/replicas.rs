@@ -5,7 +5,7 @@ use crate::{cluster::Admin, dsl::engine::Topology};
 
 /// A one-time check for changelogs with a single replica.
 pub(super) struct Replicas {
-    /// Empty after the check.
+    /// The changelogs to check. Empty after the check.
     changelogs: Vec<String>,
 }
 

@@ -21,7 +21,7 @@ use crate::{
     task::retention_tombstone_key,
 };
 
-/// The key in the positions topic. No topic or source has such a name.
+/// The key of the progress record in the positions topic. It cannot collide with a topic or source name.
 const SOURCE: &str = "@state-move";
 const VERSION: u32 = 1;
 const BATCH_RECORDS: usize = 10_000;
@@ -29,7 +29,7 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The offsets of a commit form one record batch, which brokers limit to 1 MiB.
 const BATCH_OFFSETS: usize = 200;
 
-/// Stored as JSON.
+/// The progress of a move, stored as JSON.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Progress {
     version: u32,
@@ -37,20 +37,20 @@ pub(super) struct Progress {
     fingerprint: u64,
     /// The index of the store, the old partition and the offset to copy next. Derived rows count as one more partition.
     next: (usize, usize, i64),
-    /// The number of records that each new partition of that store has.
+    /// The number of records written to each new partition of that store.
     written: Vec<u64>,
-    /// From then on, the group may have offsets.
+    /// Whether the copy has been verified. From then on, the new group may have offsets.
     pub(super) is_verified: bool,
     pub(super) is_done: bool,
 }
 
 impl Progress {
-    /// Never waits, but can miss the last commit.
+    /// Reads the stored progress without waiting for open transactions, so it can miss the last commit.
     pub(super) fn read(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
         Self::read_to(reader, Isolation::ReadCommitted)
     }
 
-    /// Waits for open transactions.
+    /// Reads the stored progress after open transactions have completed.
     pub(super) fn read_latest(reader: &mut Reader<'_>) -> Attempt<Option<Self>> {
         let topic = crate::dsl::topology::HistoryPlan::positions_topic(&reader.config.application_id);
         match reader
@@ -128,7 +128,8 @@ impl Writer {
             batch: VecDeque::new(),
             bytes: 0,
         };
-        // Without it, the records of an aborted first batch would look like those of an application that has run.
+        // Commit an initial progress record. Otherwise an aborted first batch would look as if this application had
+        // run.
         if positions.last.is_none() {
             writer.commit(reader, &[])?;
         }
@@ -177,7 +178,8 @@ impl Writer {
             store.plan.spec.kind,
             StoreKind::Window { .. } | StoreKind::Session { .. }
         ) {
-            // The copies keep their event time, by which the broker could delete them immediately.
+            // The copies keep their old timestamps, so retention could delete them immediately. A current record
+            // prevents that.
             let now = reader.steps.clock.now().wall_ms;
             let guards = (0..store.plan.growth.new).map(|n| plain(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);
@@ -199,7 +201,8 @@ impl Writer {
     }
 
     pub(super) fn finish(&mut self, reader: &Reader<'_>, offsets: &[OffsetToCommit]) -> Attempt {
-        // Separately, so that the next instance after a crash need not read offsets that an open transaction blocks.
+        // Commit this flag first, so that after a crash the next instance need not read offsets that an open
+        // transaction blocks.
         self.progress.is_verified = true;
         self.commit(reader, &[])?;
         let mut batches = offsets.chunks(BATCH_OFFSETS).peekable();

@@ -9,7 +9,7 @@ use crate::{
     state::{ChangelogFormat, StoreKind},
 };
 
-/// Bounds the memory. Of more rows, it covers a sample that depends only on their keys.
+/// The maximum number of rows in memory. Beyond it, the digest covers a sample that depends only on the keys.
 const MAX_ROWS: usize = 900_000;
 
 /// The rows that are compared.

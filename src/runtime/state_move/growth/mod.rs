@@ -1,7 +1,8 @@
 //! Moves the state of a stopped application to this one, which has more partitions.
 //!
-//! Records go from changelog to changelog, so the move needs no disk, and the old application is only read. Everything that can
-//! prevent it is checked before the first write. The offsets come last, after the copy has been verified.
+//! Records are copied from changelog to changelog, so the move needs no disk, and the old application is only read.
+//! Everything that can prevent the move is checked before the first write. The offsets come last, after the copy has
+//! been verified.
 
 mod copy;
 mod digest;
@@ -149,7 +150,8 @@ impl Move<'_> {
             store.verify(&mut self.reader)?;
         }
         if self.topology.has_requests() {
-            // A request with the old count would miss its state. The next plan finds those that were sent until now.
+            // A request that is partitioned with the old count would miss its state. Wait until clients have refreshed
+            // their metadata, so that the next plan finds all such requests.
             clock.sleep_until(began + 2 * METADATA_MAX_AGE);
         }
         // This plan also has the IDs of the new topics, and shows whether the old application has run meanwhile.
@@ -188,7 +190,8 @@ impl Move<'_> {
         }
     }
 
-    /// A dry run continues, so that it can check the rows of a running application.
+    /// Reports that the old application is not drained and stopped. A dry run only records this and continues, so that
+    /// it can check the rows of a running application.
     fn require_rest(&mut self, failure: Failure) -> Attempt {
         match failure {
             Failure::Fatal(error) | Failure::Retriable(error) if self.reader.config.move_dry_run => {

@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// The processed records of each source partition that show its partitioner, where no stored key does.
+/// The number of processed records per source partition that are sampled to identify the partitioner, if no stored key
+/// reveals it.
 const SAMPLE: i64 = 200;
 const DRAIN: &str =
     "pause the producers, and run the old application until its lag is zero; see docs/more-partitions.md";
@@ -124,7 +125,8 @@ impl Move<'_> {
         }
     }
 
-    /// Records cannot move within a source topic, so each unprocessed one must already be where its rows are going.
+    /// Checks that each unprocessed source record is already in the new partition of its key, because records cannot
+    /// move within a source topic.
     fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> Attempt {
         let next = |partition| old.committed.get(partition).map_or(0, |o: &OffsetToCommit| o.offset);
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
@@ -165,7 +167,8 @@ impl Move<'_> {
     }
 }
 
-/// The new offsets get the current topic IDs, which would hide a loss from the checks of the tasks.
+/// Checks that no input or changelog was lost. The tasks could not detect that later, because the new offsets get the
+/// current topic IDs.
 fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores: &[Store], ids: &TopicIds) -> Attempt {
     let name = format!("{}-{}", input.topic, input.partition);
     let end = |topic: &str| {

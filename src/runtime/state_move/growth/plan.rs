@@ -35,14 +35,14 @@ pub(super) struct Plan {
     topics: Vec<TopicInfo>,
     pub(super) stores: Vec<Store>,
     pub(super) offsets: Vec<OffsetToCommit>,
-    /// Changes with the old state and with the new partition counts.
+    /// A hash of the old application's offsets and the new partition counts, to detect changes during the move.
     pub(super) fingerprint: u64,
 }
 
-/// What the brokers have of the old application, and the partition counts of the inputs of this one.
+/// The offsets and topics of the old application, and the partition counts of the new application's inputs.
 pub(super) struct Inventory {
     pub(super) committed: Offsets,
-    /// Those of the source topics and the old internal topics.
+    /// The offset ranges of the source topics and the old internal topics.
     pub(super) bounds: BTreeMap<TopicPartition, Range<i64>>,
     pub(super) new_counts: BTreeMap<String, i32>,
 }
@@ -57,7 +57,8 @@ pub(super) fn lineage(offset: &OffsetToCommit) -> Option<Lineage> {
 }
 
 impl Inventory {
-    /// Returns how many partitions of an input the old application has read. Offsets also vouch for those that have expired.
+    /// Returns how many partitions of an input the old application has read. A partition whose offset has expired
+    /// counts if the metadata of another offset covers it.
     pub(super) fn old_count(&self, topic: &str) -> i32 {
         let covered = self
             .committed
@@ -273,7 +274,7 @@ impl Move<'_> {
         Ok(stores)
     }
 
-    /// Fails if this application has anything that is not from this move.
+    /// Fails if this application has records, offsets or members that do not come from this move.
     pub(super) fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> Attempt {
         let id = &self.reader.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;

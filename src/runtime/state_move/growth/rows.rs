@@ -26,7 +26,7 @@ use crate::{
 
 /// A changelog keeps a window for a day longer than its store. Half of that is left for the move.
 const EXPIRY_MARGIN_MS: i64 = 12 * 3_600_000;
-/// Bounds the memory for misplaced rows that a later tombstone may yet delete.
+/// The maximum number of misplaced rows to keep in memory, in case a later tombstone deletes them.
 const MAX_MISPLACED: usize = 1_000_000;
 const PROGRESS_RECORDS: u64 = 1_000_000;
 const MISPLACED: Obstacle = Obstacle(
@@ -40,8 +40,8 @@ pub(super) struct Store {
     /// The old changelog and the new one.
     pub(super) source: String,
     pub(super) target: String,
-    /// The survey finds the remaining fields. This one has the partitions of `source`, each with the offsets of its rows if only
-    /// those are copied.
+    /// The partitions of `source`, each with the offsets of its live rows if only those are copied. `survey` fills in
+    /// this field and the following ones.
     pub(super) partitions: Vec<(TopicPartition, Option<BTreeSet<i64>>)>,
     pub(super) derived: Vec<SourceRecord>,
     expected: (Scope, (u64, u64)),
@@ -78,7 +78,7 @@ pub(super) fn read(
             );
         }
         count += 1;
-        // The clocks move with the offsets.
+        // Skip clock records, because the clocks are carried over in the offset metadata.
         let Some(key) = record.key.filter(|_| !TaskDatabase::is_clock_record(record.key)) else {
             return Ok(());
         };
@@ -195,7 +195,8 @@ impl Store {
         Ok(true)
     }
 
-    /// An LRU store would get its evicted rows back, and the tombstones of a buffer would miss its renumbered rows.
+    /// Returns the offsets of the live rows, if only those may be copied. Otherwise an LRU store would get its evicted
+    /// rows back, and the tombstones of a buffer would miss its renumbered rows.
     fn live_offsets(&self, reader: &mut Reader<'_>, partition: &TopicPartition) -> Attempt<Option<BTreeSet<i64>>> {
         if !matches!(self.plan.spec.kind, StoreKind::Lru { .. } | StoreKind::RecordBuffer) {
             return Ok(None);

@@ -48,8 +48,9 @@ impl IdleCommit {
 }
 
 impl Committer {
-    /// Records that miss the next commit would wait for a whole further one, and the coordinator rejects that commit anyway until
-    /// they are visible.
+    /// Makes the next idle commit wait for the records that the last one wrote to this thread's own inputs. Otherwise
+    /// they would be delayed by a further commit, and the coordinator rejects the next commit anyway until they are
+    /// visible.
     pub(super) fn await_repartitioned(&mut self, tasks: &TaskManager) {
         if self.cx.config.commit_when_idle {
             let written = |input: &TopicPartition| {
@@ -79,14 +80,14 @@ impl Committer {
         let IdleCommit { unread, not_before, .. } = &mut self.idle_commit;
         if !unread.is_empty() && now.elapsed < *not_before + READ_BACK_TIMEOUT {
             unread.retain(|(input, offset)| tasks.consumer().end(input).is_some_and(|end| end <= *offset));
-            // The last of them may have arrived after the turn of their task.
+            // Run another round, because the last of these records may have arrived after their task's turn.
             work.any |= unread.is_empty();
             work.wake_by(*not_before + READ_BACK_TIMEOUT);
             return false;
         }
         // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.
         let is_idle = !work.any || executor.is_paused(now);
-        // On a backlog, a thread also runs out of records while it waits for a fetch.
+        // A thread with a backlog also runs out of records while it waits for a fetch, so check the lag.
         let mut running = tasks.running();
         is_idle && !running.any(|task| task.lags_by_more_than(BATCH as i64, tasks.consumer()))
     }

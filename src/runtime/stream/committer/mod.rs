@@ -78,7 +78,7 @@ pub(super) struct Committer {
     aborts_in_a_row: u32,
     /// The identity under which the group rejected the last commit.
     rejected_as: Option<GroupIdentity>,
-    /// The signature of the last commit.
+    /// The signature of the last commit. It identifies the commit in the offset metadata if the outcome is unknown.
     signature: i64,
     /// The longest step since the last commit or abort.
     longest_step: Duration,
@@ -174,8 +174,8 @@ impl Committer {
         needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
-    /// Lets changelogs catch up with the output while the thread is idle. A table that is restored behind its output
-    /// retracts old values a second time.
+    /// Sends held changelog records while the thread is idle, so that changelogs catch up with the output. A table that
+    /// is restored to a state behind its output would retract old values a second time.
     pub(super) fn log_held_changes(&self, tasks: &TaskManager, now: Now) -> Result<()> {
         if self.output.accepts_changes(now.elapsed) {
             tasks.running().try_for_each(|task| task.release_sent_changes())?;
@@ -301,7 +301,8 @@ impl Committer {
                     wrote |= task.output_acknowledged()?;
                 }
                 if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
-                    // Otherwise the next owner would repeat the output of the rows that were just deleted.
+                    // Commit again before revoking, or the next owner would repeat the output of the rows that were
+                    // just deleted.
                     let purpose = std::mem::replace(&mut self.purpose, Purpose::Regular);
                     return self.begin(purpose, Participants { tasks, executor, notes }, now);
                 }

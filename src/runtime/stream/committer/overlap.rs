@@ -1,7 +1,7 @@
 //! Processes records while an exactly-once commit is in flight.
 //!
 //! The tasks stage the store writes of that commit, and the output of later records is held. Both are dropped if the commit
-//! fails, so the thread never depends on more than one open outcome.
+//! fails, so the thread never depends on more than one unresolved commit.
 
 use super::{Committer, Purpose};
 use crate::{
@@ -11,8 +11,8 @@ use crate::{
     task::Task,
 };
 
-/// Work that a commit cannot interrupt may take the transaction timeout divided by this. Longer steps could make it
-/// expire.
+/// Processing overlaps a commit only while the longest step is below the transaction timeout divided by this. Longer
+/// steps could make the transaction expire.
 const TIMEOUT_SHARE: u32 = 20;
 
 /// The response to an error.
@@ -24,7 +24,8 @@ pub(in crate::runtime::stream) enum Recovery {
 #[derive(Default)]
 pub(super) struct Overlap {
     is_staged: bool,
-    /// An error of the later records waits for the outcome, because the earlier ones may be committed already.
+    /// The recovery from an error in the overlapping work. It is deferred, because the commit in flight may already
+    /// have succeeded.
     recovery: Option<Recovery>,
 }
 
@@ -34,7 +35,7 @@ impl Committer {
         self.commit.in_flight().is_some() && self.overlap.recovery.is_none()
     }
 
-    /// Keeps the recovery from an error of that work until the outcome is known.
+    /// Defers the recovery from an error in the overlapping work until the outcome of the commit is known.
     pub(in crate::runtime::stream) fn defer(&mut self, recovery: Recovery) {
         self.overlap.recovery = Some(recovery);
     }
@@ -43,7 +44,8 @@ impl Committer {
         self.overlap.recovery.take()
     }
 
-    /// Only plain processing overlaps. The first commit after an abort does not, so that each abort is followed by progress.
+    /// Returns whether processing may continue during this commit. That requires a regular commit that is not the first
+    /// after an abort, so that each abort is followed by progress.
     pub(in crate::runtime::stream) fn may_overlap(&self, tasks: &TaskManager) -> bool {
         let config = &self.cx.config;
         let is_plain = matches!(self.purpose, Purpose::Regular) && !tasks.has_preparations();

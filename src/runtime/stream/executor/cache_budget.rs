@@ -68,7 +68,7 @@ impl Cost {
 pub(super) struct CacheBudget {
     seconds: f64,
     pace: Arc<dyn Pace>,
-    /// By sub-topology, in the order of [`TaskGraph::table_caches`].
+    /// The costs by sub-topology, in the order of [`TaskGraph::table_caches`].
     costs: BTreeMap<u32, Vec<Cost>>,
     /// The current task's part of [`Cost::waiting`].
     counted: Vec<usize>,
@@ -81,8 +81,8 @@ impl CacheBudget {
             available = available.saturating_sub(config.effective_commit_interval());
         }
         Self {
-            // A smaller share would cost deduplication where it saves most. The rest is for a cache that overflows just before
-            // the commit, and for the commit itself.
+            // Use a third of the time. A smaller share would reduce deduplication where it saves the most work. The
+            // rest is reserved for a cache that overflows just before the commit, and for the commit itself.
             seconds: (available / 3).max(LONGEST).as_secs_f64(),
             pace,
             costs: BTreeMap::new(),
@@ -123,7 +123,7 @@ impl CacheBudget {
             .zip(self.costs.get(&task.id().subtopology).into_iter().flatten())
     }
 
-    /// Negative if the budget is exceeded.
+    /// Returns the unused part of the budget, which is negative if the budget is exceeded.
     fn seconds_left(&self) -> f64 {
         self.seconds
             - self
@@ -151,7 +151,7 @@ impl CacheBudget {
             .map(|room| cached_updates(task.graph()) + room)
     }
 
-    /// Flushes samples, and what exceeds the budget of time or memory.
+    /// Flushes the updates that are due as samples, and those that exceed the time or memory budget.
     pub(super) fn relieve(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
         if !task.is_dirty() {
             return Ok(());
@@ -170,7 +170,7 @@ impl CacheBudget {
         Ok(())
     }
 
-    /// Chooses a cache and a number of its updates.
+    /// Returns the index of the next cache to flush, and the number of updates to flush from it.
     fn next_flush(&self, task: &Task) -> Option<(usize, usize)> {
         let waiting: usize = self.caches(task).map(|(_, cost)| cost.waiting).sum();
         let filled = || {

@@ -114,7 +114,8 @@ fn check(
     Ok(Ok(Fetched::Nothing))
 }
 
-/// Handles OFFSET_OUT_OF_RANGE. During a leader change a broker may reject an offset that exists, so the bounds of the log decide.
+/// Handles `OFFSET_OUT_OF_RANGE`. Checks the log's bounds first, because a broker may reject a valid offset during a
+/// leader change.
 fn offset_rejected(
     task: &mut Task,
     consumer: &mut dyn Consumer,

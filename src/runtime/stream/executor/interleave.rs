@@ -28,8 +28,8 @@ use crate::{
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
 };
 
-/// How long a fetch is awaited if other threads have tasks too. They do not wait, so a longer wait would make this
-/// thread's records late.
+/// How long to wait for a fetch if other threads have tasks too. Those threads keep processing, so a longer wait would
+/// make this thread's records late.
 const SHARED_FETCH_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a record may take from its commit to the consumer.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(in crate::runtime::stream) struct Interleaving {
 struct Group {
     plan: InterleavingPlan,
     sources: Vec<SourceProgress>,
-    /// A task that cannot process yet, and since when there has been one.
+    /// A task that cannot process yet, and when the group started to wait for such a task.
     restoring: Option<(TaskId, Duration)>,
     /// Rotates the tasks, so that none starves when timestamps are equal.
     rounds: usize,
@@ -223,7 +223,8 @@ impl TaskExecutor {
         Ok((processed, now))
     }
 
-    /// Returns whether tasks wait for each other indefinitely, which helps only if this thread has all of them.
+    /// Returns whether tasks wait for each other indefinitely, and the timeouts. Such waiting helps only if this thread
+    /// has all tasks.
     fn waiting_policy(&self, manager: &TaskManager) -> (bool, Timeouts) {
         let (config, topology) = (&self.cx.config, &self.cx.topology);
         let has_all_tasks = topology.subtopologies().iter().all(|part| {
@@ -330,7 +331,7 @@ impl Pass<'_> {
         }
         self.caches.begin_turn(task);
         if self.caches.blocks(task) {
-            // The task's regular turn flushes them.
+            // The task's regular turn will flush its caches.
             return Ok(0);
         }
         let limit = self.caches.limit(task);

@@ -102,8 +102,8 @@ impl TaskExecutor {
         Ok(Some(self.next_round))
     }
 
-    /// Gives each task one bounded turn until the round's time is up, or it has processed `room` records. Also returns the time
-    /// at the end of the round.
+    /// Gives each task one bounded turn, until the round's time is up or `room` records have been processed. Also
+    /// returns the time at the end of the round.
     pub(super) fn work(
         &mut self,
         manager: &mut TaskManager,
@@ -179,7 +179,7 @@ impl TaskExecutor {
         Ok((work, at))
     }
 
-    /// `finished_at` is the end of a round that has given every task its turn.
+    /// Updates the metrics and schedules the next round. `finished_at` is the end time, if every task had its turn.
     fn end_round(
         &mut self,
         notes: &mut Notes,

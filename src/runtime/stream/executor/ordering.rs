@@ -14,7 +14,7 @@ const MARKER_INTERVAL: Duration = Duration::from_millis(100);
 const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 impl TaskExecutor {
-    /// Runs after each round. Returns the time by which a commit must publish what it has written.
+    /// Sends due markers after each round. Returns the deadline for a commit that other tasks are waiting for.
     pub(in crate::runtime::stream) fn keep_order(
         &mut self,
         manager: &mut TaskManager,

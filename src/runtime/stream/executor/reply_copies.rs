@@ -1,6 +1,7 @@
-//! Under `commit_when_idle`, lets the tasks of a reply store collect the copies of replies for a moment.
+//! Under `commit_when_idle`, briefly delays the tasks of a reply store, so that they store replies in batches.
 //!
-//! No first attempt waits for these tasks, but each would add a changelog partition and an offset to every transaction.
+//! Only retries wait for these tasks, and without the delay each task would add a changelog partition and an offset to
+//! every transaction.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +16,7 @@ const STAGGER_MS: u64 = 9;
 pub(super) struct ReplyCopies {
     /// The topic of retries, by sub-topology.
     retries: BTreeMap<u32, String>,
-    /// An entry stays until its task has no input, so a backlog waits only once.
+    /// When each task resumes. An entry stays until its task has no input, so a backlog is delayed only once.
     resume_at: BTreeMap<TaskId, Duration>,
     buffered_records: usize,
 }

@@ -39,7 +39,7 @@ pub(super) struct Round<'a> {
     seen: u64,
     length: Duration,
     ends_at: Duration,
-    /// The number of records that it may still process.
+    /// The number of records that the round may still process.
     room: usize,
     /// The latest known time.
     pub(super) at: Duration,
@@ -60,7 +60,7 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// Returns the most records that a task may process in one call.
+    /// Returns the maximum number of records that a task may process in one call.
     pub(super) fn batch(&self) -> usize {
         BATCH.min(self.room)
     }
@@ -84,8 +84,8 @@ impl<'a> Round<'a> {
         !self.is_over
     }
 
-    /// Like `has_time`, with the length of a round counted from now. On a backlog, records use up every round, which would
-    /// leave time for only one wall-clock timer or expiry per turn.
+    /// Returns a check like `has_time`, with a full round length counted from now. On a backlog, records use up every
+    /// round, which would otherwise leave time for only one wall-clock timer or expiry per turn.
     pub(super) fn own_budget(&mut self) -> impl FnMut() -> bool {
         let ends_at = self.at + self.length;
         move || self.has_time() || (self.at < ends_at && !self.stop.requested())

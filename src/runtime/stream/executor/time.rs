@@ -16,7 +16,7 @@ const LOOKUP_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Durat
 /// Lookups block the thread, so they are limited to about `1 / LOOKUP_SHARE` of its time.
 const LOOKUP_SHARE: u32 = 10;
 
-/// `tasks` is the number of tasks of the thread. Returns whether work is left.
+/// Advances the time of a task, and returns whether work is left. `tasks` is the number of tasks of the thread.
 pub(super) fn advance(
     task: &mut Task,
     consumer: &mut dyn Consumer,

@@ -12,12 +12,12 @@ const STALE: &str = "tasks wait because a versioned global table has not been re
 const AHEAD: &str = "a record from the future waits until a versioned global table is complete for its time, and blocks \
     its task; reject such records with a Consumed::max_ahead of at most half the lead time";
 
-/// Since when some task has been waiting.
+/// The time since which at least one task has been waiting.
 #[derive(Default)]
 pub(super) struct VersionWait(Option<Duration>);
 
 impl TaskExecutor {
-    /// Runs after each round.
+    /// Schedules a wake-up while a task waits, and warns about a long wait. Runs after each round.
     pub(super) fn watch_versions(&mut self, manager: &TaskManager, now: Now, work: &mut Work) {
         let mut tasks = manager.running();
         let waiting = tasks.find(|task| task.graph().has_stale_versions() || task.graph().awaited_version().is_some());

@@ -19,7 +19,8 @@ use crate::{
     task::{TableMarker, Task, TaskCollector},
 };
 
-/// The commits of a backfill reset the thread's count of aborts, so a row that the changelog always rejects needs a limit of its own.
+/// The maximum number of attempts per changelog partition. The commits of a backfill reset the thread's abort count, so
+/// a row that the changelog always rejects would otherwise be retried forever.
 const MAX_ATTEMPTS: u32 = 10;
 
 enum Stage {
@@ -41,7 +42,7 @@ struct Backfill {
     changelog: TopicPartition,
     stale_end: i64,
     logger: Rc<TaskCollector>,
-    /// Keys whose deletion is part of the replayed history, with its true timestamp.
+    /// The keys whose tombstones were already replayed from the source topic, with their original timestamps.
     deleted: BTreeSet<Vec<u8>>,
     stage: Stage,
 }
@@ -84,7 +85,7 @@ impl Backfills {
         self.pending.get(&task).is_some_and(|pending| !pending.is_empty())
     }
 
-    /// Returns the stores that a task has restored from their source topics for lack of a changelog.
+    /// Returns the stores that a task has restored from their source topics because they have no changelog yet.
     pub(super) fn stores(&self, task: TaskId) -> Vec<Arc<str>> {
         let pending = self.pending.get(&task).into_iter().flatten();
         pending.map(|backfill| backfill.replay.store_name.clone()).collect()

@@ -1,8 +1,8 @@
 //! Keeps the offsets of idle partitions from expiring, and makes an expiry detectable.
 //!
 //! A stateless task remembers only its offset, yet its output may be part of the state downstream. Each thread
-//! therefore probes which source partitions of the application have an offset (the coverage), and spreads that over
-//! the metadata of its offsets.
+//! therefore probes which source partitions of the application have an offset (the *coverage*), and records that in the
+//! metadata of its own offsets.
 //!
 //! Offsets are recommitted only after a successful probe, because a commit would fail during an outage that an idle
 //! application can otherwise survive.
@@ -39,7 +39,7 @@ pub(super) struct Expiry {
     missing: BTreeSet<TopicPartition>,
     /// The result of the last probe.
     pub(super) offsets: Vec<OffsetToCommit>,
-    /// The coverage is known, so tasks may be opened.
+    /// Whether the coverage is known. No task is opened until it is.
     pub(super) is_informed: bool,
 }
 
@@ -156,7 +156,7 @@ impl TaskManager {
                 tracing::debug!(%error, "could not read the group's offsets; retrying");
                 expiry.probe_at = now.elapsed + BACKOFF;
             }
-            // Opening a task or committing reports a fatal error.
+            // Ignore a fatal error here: opening a task or committing will report it.
             _ => self.probed(&[], recommits, now),
         }
     }
@@ -177,7 +177,8 @@ impl TaskManager {
             let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).collect();
             let missed = std::mem::take(&mut expiry.missing);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-                // A missing offset waits one interval: its topic may just have been deleted, and brokers would reject the commit.
+                // Recommit a missing offset only after one more interval: its topic may just have been deleted, and
+                // brokers would reject the commit.
                 task.recommit(|p| found.contains(p) || missed.contains(p));
                 task.repeat_markers();
                 expiry

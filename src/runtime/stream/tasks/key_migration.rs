@@ -40,16 +40,17 @@ pub(super) struct Pending {
     view: Option<CommittedView>,
     /// The sub-topologies whose rows are placed by the keys that this task writes.
     downstream: Vec<u32>,
-    /// With the input partitions of all tasks that take part.
+    /// The task's mover, and the input partitions of all tasks that take part in the move.
     mover: Option<(Mover, Vec<TopicPartition>)>,
-    /// Only the marker shows that such rows were copied, so without it every start would request another move.
+    /// Whether rows are shared between partitions. Only the marker shows that they were copied, so it must be
+    /// committed, or every start would request another move.
     has_shared_rows: bool,
     /// Whether the task processes the input from before a move.
     pub(super) is_draining: bool,
 }
 
 impl Pending {
-    /// Returns whether it should be called again immediately.
+    /// Advances the key migration. Returns whether to call again immediately.
     fn step(&mut self, task: &mut Task, commit: &mut bool, now: Now) -> Result<bool> {
         let checked = if self.mover.is_some() {
             Stage::Transfer
@@ -110,7 +111,7 @@ impl TaskManager {
             return view;
         }
         let stage = match task.move_phase() {
-            // The changelogs are not the task's own to write.
+            // In these phases, the task must not write to its own changelogs.
             Some(MovePhase::Send | MovePhase::Sent) => Stage::Transfer,
             None if stores.is_empty() => Stage::Checked,
             _ => Stage::Sample,

@@ -1,7 +1,7 @@
-//! Migrates a task whose state was written under other settings, after its keys and changelogs are in order.
+//! Migrates a task whose state was written under other settings, after any key migration and changelog backfill.
 //!
-//! A migration needs the task opened in another way, so the task commits and is reopened before and after it. Its progress is
-//! part of the task's commits, so any later owner continues it.
+//! A migration needs the task to be opened in a special mode, so the task commits and is reopened before and after it.
+//! The progress is part of the task's commits, so any later owner continues it.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,7 +25,7 @@ const BACKFILL_STEP: Duration = Duration::from_millis(20);
 enum Opening {
     #[default]
     Plain,
-    /// With a retention that covers these results, which it then emits like any others.
+    /// With a retention that covers these expired results, so that the task emits them normally.
     Retaining(Vec<ExpiredResults>),
     /// Only to send the rows of its tables to new operators.
     Backfilling,
@@ -60,7 +60,7 @@ impl Migrations {
         self.0.get(&id).is_some_and(Migration::blocks_input)
     }
 
-    /// Whether a task owes results that its committed offsets do not reveal.
+    /// Returns whether a task still has results to emit that its committed offsets do not reveal.
     pub(super) fn owes_results(&self) -> bool {
         (self.0.values()).any(|migration| migration.blocks_input() || matches!(migration.opening, Opening::Reranking))
     }
@@ -214,7 +214,8 @@ fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
     Ok(task.graph().needs_backfill())
 }
 
-/// Returns the highest value of a mark among the offsets of a topic. The partition time stands in for a missing mark.
+/// Returns the highest value of the metadata entry `name` among the offsets of a topic. An offset without that entry
+/// counts with its partition time.
 fn highest_mark(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
     let mark = |offset: &OffsetToCommit| {
         let metadata = CommittedMetadata::decode(&offset.metadata);

@@ -1,4 +1,5 @@
-//! Takes an assigned task to its first record: reads its committed offsets, has it restored, and builds it.
+//! Starts an assigned task: fetches its committed offsets, passes it to the state updater for restoration, and builds
+//! it.
 
 use std::{rc::Rc, sync::Arc, time::Instant};
 
@@ -112,7 +113,8 @@ impl TaskManager {
         Ok(())
     }
 
-    /// A transaction that the brokers never complete would otherwise block these tasks without any sign.
+    /// Reports unstable offsets as a read failure. A transaction that never completes would otherwise block these tasks
+    /// silently.
     fn report_unstable_offsets(&self, tasks: &[TaskId], error: &ClusterError) {
         const CAUSE: &str = "an open transaction holds committed offsets (UNSTABLE_OFFSET_COMMIT); if it outlasts the \
                              transaction timeout, find and abort it with kafka-transactions.sh";

@@ -1,4 +1,4 @@
-//! The view of the tasks that processing and commits get.
+//! The view of a thread's tasks that is used for processing and commits.
 
 use std::{collections::BTreeMap, ops::RangeBounds};
 
@@ -32,7 +32,7 @@ impl Slots<'_> {
     }
 }
 
-/// What running tasks have to complete before they take input.
+/// The migrations and backfills that running tasks must complete before they process input.
 pub(in crate::runtime::stream) struct Preparations<'a> {
     backfills: &'a mut Backfills,
     key_migrations: &'a BTreeMap<TaskId, Pending>,
@@ -46,7 +46,8 @@ impl Preparations<'_> {
         self.key_migrations.contains_key(&id)
     }
 
-    /// Returns whether such a task takes no input. Before its rows move, it processes the records from before the request.
+    /// Returns whether a key migration blocks a task's input. Before its rows move, a task still processes the records
+    /// from before the move request.
     pub(in crate::runtime::stream) fn is_blocked_by_keys(&self, id: TaskId) -> bool {
         self.key_migrations.get(&id).is_some_and(|pending| !pending.is_draining)
     }

@@ -18,7 +18,7 @@ use crate::{
 /// Restored tasks that wait for the commit of their start positions.
 #[derive(Default)]
 pub(super) struct Starts {
-    /// With the ticket of each.
+    /// The waiting tasks, each with its ticket.
     pub(super) waiting: Vec<(u64, TaskId, OpenedTask)>,
     /// Tasks whose offsets are being read a second time.
     confirming: Vec<(u64, TaskId, OpenedTask, RequestId)>,
@@ -29,15 +29,16 @@ pub(super) struct Starts {
 
 /// A commit that must precede further processing.
 pub(in crate::runtime::stream) enum FirstCommit {
-    /// That of the running tasks.
+    /// A regular commit of the running tasks.
     Regular,
-    /// Only the start positions of tasks that wait for it.
+    /// A commit of only the start positions of the waiting tasks.
     Starts(Vec<OffsetToCommit>),
 }
 
 impl TaskManager {
-    /// A task's offsets are read before its topic IDs. If a topic was recreated in between, an offset without an ID would pass for
-    /// one of the new topic. Brokers delete offsets with their topic, so an offset that still exists belongs to the ID.
+    /// Fetches a task's offsets again, because they were read before its topic IDs. If a topic was recreated in
+    /// between, an offset without an ID would be mistaken for one of the new topic. Brokers delete offsets with their
+    /// topic, so an offset that still exists belongs to the current ID.
     pub(super) fn confirm_offsets(&mut self, ticket: u64, task: TaskId, opened: OpenedTask) {
         let request = self
             .offsets
@@ -65,9 +66,9 @@ impl TaskManager {
         }
     }
 
-    /// The task is built like any other, or closed if its ticket is no longer wanted.
+    /// Queues the task again, so that it is built like any other, or closed if its ticket is outdated.
     fn proceed(&self, ticket: u64, task: TaskId, opened: OpenedTask) {
-        // This thread owns the receiver.
+        // The send cannot fail, because this thread owns the receiver.
         let _never = self.opened.0.send(Opened {
             ticket,
             task,
@@ -75,7 +76,8 @@ impl TaskManager {
         });
     }
 
-    /// The caller must start the commit that it returns.
+    /// Reopens tasks whose input may have been recreated. Returns a commit that the caller must start before
+    /// processing.
     pub(in crate::runtime::stream) fn secure_positions(&mut self, now: Now) -> Option<FirstCommit> {
         let mut reopen = Vec::new();
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {

@@ -99,7 +99,7 @@ impl TaskManager {
         Some((Mover::new(stores.collect()), inputs))
     }
 
-    /// Handles the last response, and asks for the offsets of `wanted` again. Returns whether there was a response.
+    /// Handles the last response, or fetches the offsets of `wanted` again. Returns whether there was a response.
     pub(super) fn watch_peers(&mut self, mut wanted: Vec<TopicPartition>, now: Now) -> Result<bool> {
         if let Some((request, asked)) = self.peers.request.take() {
             match self.offsets.response(request) {
