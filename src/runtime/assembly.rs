@@ -54,10 +54,10 @@ use crate::{
 pub(crate) type ErrorHandler = Arc<dyn Fn(&Error) -> UncaughtAction + Send + Sync>;
 
 /// The backoff before a thread is replaced, so that a recurring error cannot cause a busy loop.
-const BEFORE_REPLACEMENT: Duration = Duration::from_millis(200);
+const REPLACEMENT_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The interval at which a stream thread checks whether the global stores are loaded.
-const BEFORE_GLOBALS: Duration = Duration::from_millis(10);
+const GLOBALS_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The configuration and shared state from which all state machines are built.
 pub(crate) struct Blueprint {
@@ -166,7 +166,7 @@ impl Assembly {
         let client_id = format!("{}-global", self.client_id);
         let consumer = consumer_config(&self.b, format!("{client_id}-consumer"));
         self.globals
-            .attend(waker.clone())
+            .register_waker(waker.clone())
             .then(|| GlobalMaker::new(self.b.clone(), self.globals.clone(), consumer, client_id, waker))
     }
 
@@ -206,9 +206,9 @@ fn client_id(b: &Blueprint) -> String {
     configured.unwrap_or_else(|| format!("{}-{instance}", b.config.application_id))
 }
 
-type MadeControl = (ControlHandle, Control, Option<GroupLeader>);
+type ControlComponents = (ControlHandle, Control, Option<GroupLeader>);
 
-fn make_control(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> Result<MadeControl> {
+fn make_control(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> Result<ControlComponents> {
     warn_of_missing_standbys(&b.topology, &b.config);
     let group = b
         .cluster
@@ -239,7 +239,7 @@ fn make_classic_control(
     positions: &Arc<Positions>,
     waker: Arc<dyn Waker>,
     leader_waker: Arc<dyn Waker>,
-) -> Result<MadeControl> {
+) -> Result<ControlComponents> {
     let group = &b.config.group;
     let compatibility = Compatibility::new(&b.topology, &b.config.application_id, b.patterns.clone());
     let fingerprint = compatibility.fingerprint().to_owned();
@@ -347,11 +347,11 @@ pub(crate) struct ThreadMaker {
 }
 
 enum Stage {
-    Making,
+    Starting,
     Running(Box<StreamThread>),
     /// The thread has failed and is replaced at this time.
-    Replaced(Duration),
-    Over,
+    AwaitingReplacement(Duration),
+    Finished,
 }
 
 /// Runs a stream thread and its replacements. It is created on the OS thread that drives it, because a stream thread
@@ -365,7 +365,7 @@ impl StreamRunner {
     pub(crate) fn new(maker: ThreadMaker) -> Self {
         Self {
             maker,
-            stage: Stage::Making,
+            stage: Stage::Starting,
         }
     }
 
@@ -385,13 +385,13 @@ impl StreamRunner {
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
         match &mut self.stage {
-            Stage::Making if !self.maker.globals.are_ready() => {
+            Stage::Starting if !self.maker.globals.are_ready() => {
                 if self.maker.b.stop.requested() {
                     return Ok(self.ended(None, now));
                 }
-                Ok(Next::WaitUntil(now.elapsed + BEFORE_GLOBALS))
+                Ok(Next::WaitUntil(now.elapsed + GLOBALS_POLL_INTERVAL))
             }
-            Stage::Making => {
+            Stage::Starting => {
                 self.stage = Stage::Running(Box::new(self.maker.make(now)?));
                 Ok(Next::Again)
             }
@@ -402,12 +402,12 @@ impl StreamRunner {
                 }
                 next => Ok(next),
             },
-            Stage::Replaced(at) if now.elapsed < *at => Ok(Next::WaitUntil(*at)),
-            Stage::Replaced(_) => {
-                self.stage = Stage::Making;
+            Stage::AwaitingReplacement(at) if now.elapsed < *at => Ok(Next::WaitUntil(*at)),
+            Stage::AwaitingReplacement(_) => {
+                self.stage = Stage::Starting;
                 Ok(Next::Again)
             }
-            Stage::Over => Ok(Next::Stopped),
+            Stage::Finished => Ok(Next::Stopped),
         }
     }
 
@@ -416,8 +416,8 @@ impl StreamRunner {
         match failure {
             Some((error, UncaughtAction::ReplaceThread)) if !b.stop.requested() => {
                 tracing::warn!(thread = self.maker.name, %error, "the stream thread is replaced");
-                let at = now.elapsed + BEFORE_REPLACEMENT;
-                self.stage = Stage::Replaced(at);
+                let at = now.elapsed + REPLACEMENT_BACKOFF;
+                self.stage = Stage::AwaitingReplacement(at);
                 return Next::WaitUntil(at);
             }
             Some((error, _)) => {
@@ -427,7 +427,7 @@ impl StreamRunner {
             None => {}
         }
         b.state.thread(self.maker.index, ThreadState::Dead);
-        self.stage = Stage::Over;
+        self.stage = Stage::Finished;
         Next::Stopped
     }
 }
@@ -447,7 +447,7 @@ impl ThreadMaker {
         let output = Output::new(
             self.producer_factory(),
             b.config.exactly_once(),
-            self.room_waiter(),
+            self.producer_buffer_waiter(),
             limits,
         )?;
         let output = b.with_dead_letter_topics(output.sharing(b.counts.clone()));
@@ -510,7 +510,7 @@ impl ThreadMaker {
         Box::new(move || cluster.producer(&config, waker.clone()))
     }
 
-    fn room_waiter(&self) -> Box<dyn FnMut() -> bool> {
+    fn producer_buffer_waiter(&self) -> Box<dyn FnMut() -> bool> {
         let (waker, stop) = (self.waker.clone(), self.b.stop.clone());
         let (state, pace, index) = (self.b.state.clone(), self.b.pace.clone(), self.index);
         Box::new(move || {

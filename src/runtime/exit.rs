@@ -7,7 +7,7 @@ use std::{
 };
 
 /// Bounds the wait for a thread that is blocked, or that has itself called `exit`.
-const LIMIT: Duration = Duration::from_secs(3);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) type Kill = dyn Fn() + Send + Sync;
 
@@ -32,7 +32,7 @@ extern "C" fn stop_all() {
     let running = std::mem::take(&mut *RUNNING.lock().unwrap_or_else(PoisonError::into_inner));
     running.iter().filter_map(Weak::upgrade).for_each(|kill| kill());
     let start = Instant::now();
-    while running.iter().any(|instance| instance.strong_count() > 0) && start.elapsed() < LIMIT {
+    while running.iter().any(|instance| instance.strong_count() > 0) && start.elapsed() < EXIT_TIMEOUT {
         std::thread::sleep(Duration::from_millis(2));
     }
 }

@@ -61,7 +61,7 @@ impl Globals {
     }
 
     /// Registers the waker that signals shutdown, and returns whether a global thread is needed.
-    pub(super) fn attend(&self, waker: Arc<dyn Waker>) -> bool {
+    pub(super) fn register_waker(&self, waker: Arc<dyn Waker>) -> bool {
         self.waker.get_or_init(|| waker);
         self.needed
     }
@@ -118,7 +118,7 @@ struct Clients {
 }
 
 enum Stage {
-    Making,
+    Starting,
     /// Looking up the partitions and their offsets.
     Opening(Clients, Duration),
     /// Loading up to the initial end offsets. Holds the time of the last progress.
@@ -127,7 +127,7 @@ enum Stage {
     Following(Box<Filler>, Clients, Duration),
     /// Waiting for shutdown, because readers may still be using the stores.
     Failed(Option<Box<Filler>>, bool),
-    Over,
+    Finished,
 }
 
 /// Loads the global stores and keeps them up to date.
@@ -140,7 +140,7 @@ impl GlobalRunner {
     pub(crate) fn new(maker: GlobalMaker) -> Self {
         Self {
             maker,
-            stage: Stage::Making,
+            stage: Stage::Starting,
         }
     }
 
@@ -161,7 +161,7 @@ impl GlobalRunner {
         let b = &self.maker.b;
         let later = Next::WaitUntil(now.elapsed + b.config.poll_interval);
         match &mut self.stage {
-            Stage::Making => {
+            Stage::Starting => {
                 let clients = Clients {
                     consumer: b.consumer(&self.maker.consumer, self.maker.waker.clone())?,
                     admin: b.cluster.admin(&format!("{}-admin", self.maker.client_id))?,
@@ -171,7 +171,7 @@ impl GlobalRunner {
             }
             Stage::Opening(clients, since) => match Filler::open(&self.maker, clients, now) {
                 Ok(filler) => {
-                    let Stage::Opening(clients, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
+                    let Stage::Opening(clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
                         return Ok(Next::Again);
                     };
                     self.stage = Stage::Filling(Box::new(filler), clients, now.elapsed);
@@ -195,14 +195,14 @@ impl GlobalRunner {
                     return Ok(Next::Again);
                 }
                 if now.elapsed >= *since + b.config.startup_timeout {
-                    return Err(filler.stuck(b.config.startup_timeout));
+                    return Err(filler.stall_error(b.config.startup_timeout));
                 }
                 Ok(later)
             }
-            Stage::Following(filler, clients, look_at) => {
-                if now.elapsed >= *look_at {
+            Stage::Following(filler, clients, check_at) => {
+                if now.elapsed >= *check_at {
                     filler.take_new_partitions(clients)?;
-                    *look_at = now.elapsed + b.config.metadata_max_age;
+                    *check_at = now.elapsed + b.config.metadata_max_age;
                 }
                 let moved = filler.round(clients, now, b)?;
                 let at = filler
@@ -211,12 +211,12 @@ impl GlobalRunner {
                 Ok(if moved { Next::Again } else { Next::WaitUntil(at) })
             }
             Stage::Failed(..) => Ok(later),
-            Stage::Over => Ok(Next::Stopped),
+            Stage::Finished => Ok(Next::Stopped),
         }
     }
 
     fn filled(&mut self, now: Now) -> Result<Next> {
-        let Stage::Filling(filler, clients, _) = std::mem::replace(&mut self.stage, Stage::Over) else {
+        let Stage::Filling(filler, clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
             return Ok(Next::Again);
         };
         tracing::info!(records = filler.records(), "the global stores are loaded");
@@ -224,8 +224,8 @@ impl GlobalRunner {
         if let Some(view) = filler.view()? {
             self.maker.b.views.show_globals(view);
         }
-        let look_at = now.elapsed + self.maker.b.config.metadata_max_age;
-        self.stage = Stage::Following(filler, clients, look_at);
+        let check_at = now.elapsed + self.maker.b.config.metadata_max_age;
+        self.stage = Stage::Following(filler, clients, check_at);
         self.maker.globals.reader.get_or_init(|| reader);
         self.maker.globals.state.globals_ready();
         Ok(Next::Again)
@@ -241,7 +241,7 @@ impl GlobalRunner {
         if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
             b.stop.request_of_all();
         }
-        let filler = match std::mem::replace(&mut self.stage, Stage::Over) {
+        let filler = match std::mem::replace(&mut self.stage, Stage::Finished) {
             Stage::Filling(filler, ..) | Stage::Following(filler, ..) => Some(filler),
             _ => None,
         };
@@ -251,10 +251,10 @@ impl GlobalRunner {
     }
 
     fn close(&mut self) {
-        let (filler, is_corrupt) = match std::mem::replace(&mut self.stage, Stage::Over) {
+        let (filler, is_corrupt) = match std::mem::replace(&mut self.stage, Stage::Finished) {
             Stage::Filling(filler, ..) | Stage::Following(filler, ..) => (Some(filler), false),
             Stage::Failed(filler, is_corrupt) => (filler, is_corrupt),
-            Stage::Making | Stage::Opening(..) | Stage::Over => (None, false),
+            Stage::Starting | Stage::Opening(..) | Stage::Finished => (None, false),
         };
         if let Some(Err(e)) = filler.map(|filler| filler.close(is_corrupt)) {
             tracing::warn!(error = %e, "the global stores were not closed cleanly; the next start reads what is missing");
@@ -263,6 +263,6 @@ impl GlobalRunner {
 }
 
 /// Returns whether errors of this class are usually transient.
-fn passes(class: ErrorClass) -> bool {
+fn is_transient(class: ErrorClass) -> bool {
     matches!(class, ErrorClass::Retry | ErrorClass::Unknown)
 }

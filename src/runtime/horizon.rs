@@ -36,9 +36,9 @@ use crate::{
 const INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The current horizons. Each source partition is covered by exactly one of them.
 #[derive(Default)]
@@ -180,7 +180,7 @@ impl HorizonTracker {
             match self.look_up(admin) {
                 Ok(Some(horizon)) => {
                     *self.shared.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizon);
-                    self.refresh_at = now.elapsed + REFRESH;
+                    self.refresh_at = now.elapsed + REFRESH_INTERVAL;
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -243,8 +243,8 @@ impl HorizonTracker {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let partitions = admin.partitions(&names, REQUEST_LIMIT)?;
-        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+        let partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         Ok(partitions.into_iter().zip(bounds).collect())
     }
 
@@ -278,10 +278,10 @@ impl HorizonTracker {
         // the other writers than the slack allows.
         let live = self
             .live_at
-            .map(|at| coarse(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
+            .map(|at| round_down(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
         let idle = settings
             .idle_delay()
-            .map(|idle| coarse(before(now.wall_ms, idle.saturating_sub(delay)), idle));
+            .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
         live.into_iter().chain(idle).fold(seen, i64::max)
     }
 
@@ -296,7 +296,7 @@ impl HorizonTracker {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);
         let names: Vec<String> = plan.sources.iter().map(name).collect();
-        self.partitions = admin.partitions(&names, REQUEST_LIMIT)?;
+        self.partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
         let partitions = |topic: &TopicRef| {
             let name = name(topic);
             self.partitions.iter().filter(move |p| *p.topic == *name)
@@ -321,7 +321,7 @@ impl HorizonTracker {
             }
         }
         // Records of open transactions count: they may still be committed.
-        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
         horizon.ends = sources
             .into_iter()
             .zip(bounds.into_iter().map(|(_, end)| end))
@@ -340,7 +340,7 @@ impl HorizonTracker {
 }
 
 /// Rounds down a clock-driven time, because each advance costs a marker from every writer to every partition.
-fn coarse(time: i64, tolerance: Duration) -> i64 {
+fn round_down(time: i64, tolerance: Duration) -> i64 {
     time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
 }
 

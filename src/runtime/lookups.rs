@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::cluster::{Admin, ClusterError, Isolation, TopicId, TopicPartition};
 
 type Result<T> = std::result::Result<T, ClusterError>;
@@ -29,12 +29,12 @@ impl Lookups {
 
     pub(super) fn partition_counts(&mut self, admin: &mut dyn Admin, topics: &[String]) -> Result<Vec<(String, i32)>> {
         cached(&mut self.counts, topics, || {
-            admin.partition_counts(topics, REQUEST_LIMIT)
+            admin.partition_counts(topics, REQUEST_TIMEOUT)
         })
     }
 
     pub(super) fn topic_ids(&mut self, admin: &mut dyn Admin, topics: &[String]) -> Result<Vec<Option<TopicId>>> {
-        cached(&mut self.ids, topics, || admin.topic_ids(topics, REQUEST_LIMIT))
+        cached(&mut self.ids, topics, || admin.topic_ids(topics, REQUEST_TIMEOUT))
     }
 
     /// Returns first and end offsets. The request also covers the same topics for the rest of the batch.
@@ -53,11 +53,11 @@ impl Lookups {
             self.ids.clear();
             let mut all = partitions.to_vec();
             all.extend(partitions.iter().flat_map(|own| self.siblings(own)));
-            let bounds = match admin.offsets(&all, isolation, REQUEST_LIMIT) {
+            let bounds = match admin.offsets(&all, isolation, REQUEST_TIMEOUT) {
                 // A partition without a leader must fail only its own task.
                 Err(_) if all.len() > partitions.len() => {
                     self.batch.clear();
-                    admin.offsets(partitions, isolation, REQUEST_LIMIT)?
+                    admin.offsets(partitions, isolation, REQUEST_TIMEOUT)?
                 }
                 bounds => bounds?,
             };

@@ -51,7 +51,7 @@ pub use stall::Stall;
 pub use state_machine::State;
 
 /// The default timeout of a blocking admin request.
-const REQUEST_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// When to call a state machine's `step` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use crate::{
     error::Result,
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Duration = Duration::from_millis(200);
 
 /// A protocol, and the reason for choosing it.
@@ -62,10 +62,10 @@ fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
     };
-    let (protocol, reason) = match groups.protocol(group, REQUEST_LIMIT)? {
+    let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
-        None => match groups.describe(group, REQUEST_LIMIT) {
+        None => match groups.describe(group, REQUEST_TIMEOUT) {
             Ok(_) => (GroupProtocol::Streams, "the cluster has streams groups"),
             Err(error) if error.code == UNSUPPORTED_VERSION => {
                 (GroupProtocol::Classic, "the cluster has no streams groups")

@@ -45,7 +45,7 @@ impl SourceCounts {
     }
 
     /// Warns, once per process, that a join misses records.
-    pub(super) fn warn_misplaced(&self, subtopology: &Subtopology, (by_the_rule, other): (usize, usize)) {
+    pub(super) fn warn_misplaced(&self, subtopology: &Subtopology, (correctly_placed, other): (usize, usize)) {
         let name = |source: usize| match subtopology.sources.get(source) {
             Some(TopicRef::External(name) | TopicRef::Pattern(name)) => name.to_string(),
             Some(TopicRef::Internal(topic)) => format!("the repartition topic {}", topic.name),
@@ -54,7 +54,7 @@ impl SourceCounts {
         if !self.has_warned.swap(true, Relaxed) {
             tracing::warn!(
                 topic = name(other),
-                joined_with = name(by_the_rule),
+                joined_with = name(correctly_placed),
                 "a join misses records: the producer of this topic puts keys into other partitions than Java's \
                  clients and Millstream do. Set its partitioner to `murmur2_random` (librdkafka and clients based on \
                  it), or call `repartition()` before the join. Only `repartition()` helps if it encodes keys \

@@ -7,8 +7,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    REQUEST_LIMIT,
-    updater::{OpenedTask, UpdaterParts, soft},
+    REQUEST_TIMEOUT,
+    updater::{OpenedTask, UpdaterParts, retry_if_transient},
 };
 use crate::{
     cluster::{Isolation, OffsetToCommit, TaskId, TopicPartition},
@@ -143,9 +143,9 @@ impl UpdaterParts {
         let bounds = self.admin.offsets(
             std::slice::from_ref(partition),
             Isolation::ReadUncommitted,
-            REQUEST_LIMIT,
+            REQUEST_TIMEOUT,
         );
-        Ok(bounds.map_err(soft)?.first().copied().unwrap_or_default())
+        Ok(bounds.map_err(retry_if_transient)?.first().copied().unwrap_or_default())
     }
 
     /// Fails if retention has deleted source records of a table that is about to lose its changelog.
@@ -159,9 +159,9 @@ impl UpdaterParts {
         }
         let policy = self
             .admin
-            .topic_setting(&[partition.topic.to_string()], "cleanup.policy", REQUEST_LIMIT);
+            .topic_setting(&[partition.topic.to_string()], "cleanup.policy", REQUEST_TIMEOUT);
         if policy
-            .map_err(soft)?
+            .map_err(retry_if_transient)?
             .into_iter()
             .flatten()
             .any(|policy| policy == "compact")

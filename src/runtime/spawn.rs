@@ -190,7 +190,7 @@ impl Instance {
             supervisor: Some(supervisor),
             controls: self.controls.clone(),
         });
-        ENDING.fetch_add(1, SeqCst);
+        CLOSING_INSTANCES.fetch_add(1, SeqCst);
         closing.0.request_stop(false);
         if let Ok(executor) = tokio::runtime::Handle::try_current() {
             executor.spawn_blocking(move || drop(closing));
@@ -226,11 +226,11 @@ impl Instance {
 struct Closing(Instance);
 
 /// The number of dropped instances in this process that are still shutting down.
-static ENDING: AtomicUsize = AtomicUsize::new(0);
+static CLOSING_INSTANCES: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns whether a dropped instance may still hold its state directory.
 pub(crate) fn is_one_ending() -> bool {
-    ENDING.load(SeqCst) > 0
+    CLOSING_INSTANCES.load(SeqCst) > 0
 }
 
 impl Drop for Closing {
@@ -240,7 +240,7 @@ impl Drop for Closing {
             self.0.kill();
             self.0.join_within(Duration::from_secs(2));
         }
-        ENDING.fetch_sub(1, SeqCst);
+        CLOSING_INSTANCES.fetch_sub(1, SeqCst);
     }
 }
 

@@ -15,7 +15,7 @@ use crate::task::order::{CHUNK_BYTES, ChunkStore, StoredChunk};
 pub(crate) struct Spill {
     directory: PathBuf,
     /// The remaining memory budget.
-    room: Cell<usize>,
+    free_bytes: Cell<usize>,
     /// The temporary file, which exists while any of its blocks is in use.
     file: RefCell<Option<Blocks>>,
 }
@@ -49,7 +49,7 @@ impl Spill {
     pub(crate) fn new(directory: PathBuf, memory_bytes: usize) -> Rc<Self> {
         Rc::new(Self {
             directory,
-            room: Cell::new(memory_bytes),
+            free_bytes: Cell::new(memory_bytes),
             file: RefCell::default(),
         })
     }
@@ -77,8 +77,8 @@ impl Spill {
 impl ChunkStore for Spill {
     fn put(self: Rc<Self>, bytes: Vec<u8>) -> io::Result<Box<dyn StoredChunk>> {
         let size = bytes.capacity();
-        if let Some(room) = self.room.get().checked_sub(size) {
-            self.room.set(room);
+        if let Some(free_bytes) = self.free_bytes.get().checked_sub(size) {
+            self.free_bytes.set(free_bytes);
             return Ok(Box::new(InMemory {
                 spill: self,
                 bytes,
@@ -109,7 +109,7 @@ impl StoredChunk for InMemory {
 
 impl Drop for InMemory {
     fn drop(&mut self) {
-        self.spill.room.set(self.spill.room.get() + self.size);
+        self.spill.free_bytes.set(self.spill.free_bytes.get() + self.size);
     }
 }
 
@@ -158,6 +158,6 @@ mod tests {
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
         drop(held);
         assert!(spill.file.borrow().is_none());
-        assert_eq!(spill.room.get(), 4 * CHUNK_BYTES);
+        assert_eq!(spill.free_bytes.get(), 4 * CHUNK_BYTES);
     }
 }

@@ -31,11 +31,11 @@ use crate::{
 /// How long a revoked replica stays open.
 const LINGER: Duration = Duration::from_secs(5);
 /// The backoff after a retriable error.
-const SOON: Duration = Duration::from_millis(100);
+const SHORT_BACKOFF: Duration = Duration::from_millis(100);
 /// The backoff after any other error.
-const LATER: Duration = Duration::from_secs(5);
+const LONG_BACKOFF: Duration = Duration::from_secs(5);
 /// The poll interval when idle. New records wake the thread earlier.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the end offsets of the changelogs are requested, which bounds the staleness of replicas.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -131,7 +131,7 @@ impl Standbys {
         });
         let mut replicas: Vec<&mut Staleness> = following.collect();
         if replicas.is_empty() {
-            return Next::WaitUntil(now.elapsed + IDLE);
+            return Next::WaitUntil(now.elapsed + IDLE_INTERVAL);
         }
         // Skip replicas with an unreadable changelog, because one partition without a leader would fail the whole
         // request.
@@ -164,7 +164,7 @@ impl Standbys {
 
     /// Applies at most one batch to each replica.
     pub(super) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
-        let mut next = sooner(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE));
+        let mut next = sooner(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE_INTERVAL));
         self.tasks.retain(|task, standby| {
             let (stage, wake) = advance(*task, std::mem::replace(&mut standby.stage, Stage::Nothing), parts, now);
             next = sooner(next, wake);
@@ -190,7 +190,11 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
             }
             Err(e) => {
                 // Usually the active task is still being closed here, or its changelogs are being created.
-                let wait = if e.kind() == ErrorKind::Retry { SOON } else { LATER };
+                let wait = if e.kind() == ErrorKind::Retry {
+                    SHORT_BACKOFF
+                } else {
+                    LONG_BACKOFF
+                };
                 tracing::debug!(task = task_name(task), error = %e, "could not open the standby replica; retrying");
                 (Some(Stage::Opening(now.elapsed + wait)), at(wait))
             }
@@ -199,7 +203,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
             let (stage, next) = follow(task, replica, staleness, parts, now);
             (Some(stage), next)
         }
-        Stage::Nothing => (Some(Stage::Nothing), at(IDLE)),
+        Stage::Nothing => (Some(Stage::Nothing), at(IDLE_INTERVAL)),
         Stage::Lingering(database, until) if now.elapsed < until => {
             (Some(Stage::Lingering(database, until)), Next::WaitUntil(until))
         }
@@ -252,15 +256,15 @@ fn follow(
     });
     match progress {
         Ok(Progress::Moved) => (Stage::Following(replica, staleness), Next::Again),
-        Ok(Progress::Waiting) => (Stage::Following(replica, staleness), at(IDLE)),
+        Ok(Progress::Waiting) => (Stage::Following(replica, staleness), at(IDLE_INTERVAL)),
         Ok(Progress::Done) => {
             let database = replica.finish(parts.consumer.as_mut());
             parts.close(&task_name(task), database);
-            (Stage::Nothing, at(IDLE))
+            (Stage::Nothing, at(IDLE_INTERVAL))
         }
         Err(e) => {
             close_after_error(task, *replica, &e, parts);
-            (Stage::Opening(now.elapsed + LATER), at(LATER))
+            (Stage::Opening(now.elapsed + LONG_BACKOFF), at(LONG_BACKOFF))
         }
     }
 }

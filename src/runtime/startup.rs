@@ -26,15 +26,15 @@ use crate::{
 pub(crate) struct StartupCheck {
     topology: Topology,
     topics: Vec<String>,
-    reach_within: Duration,
-    topics_within: Duration,
+    connect_timeout: Duration,
+    missing_topic_timeout: Duration,
     began: Option<Duration>,
     pause: Duration,
     counts: Vec<(String, i32)>,
 }
 
 impl StartupCheck {
-    pub(crate) fn new(topology: &Topology, reach_within: Duration, topics_within: Duration) -> Result<Self> {
+    pub(crate) fn new(topology: &Topology, connect_timeout: Duration, missing_topic_timeout: Duration) -> Result<Self> {
         let sources = topology.subtopologies().iter().flat_map(|s| &s.sources);
         let mut topics: Vec<String> = sources
             .filter_map(|t| match t {
@@ -48,8 +48,8 @@ impl StartupCheck {
         Ok(Self {
             topology: topology.clone(),
             topics,
-            reach_within,
-            topics_within,
+            connect_timeout,
+            missing_topic_timeout,
             began: None,
             pause: Duration::from_millis(50),
             counts: Vec::new(),
@@ -64,7 +64,7 @@ impl StartupCheck {
     /// Returns `None` once the check has passed, or else the backoff before the next step.
     pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Now) -> Result<Option<Duration>> {
         let waited = now.elapsed.saturating_sub(*self.began.get_or_insert(now.elapsed));
-        let left = self.reach_within.saturating_sub(waited);
+        let left = self.connect_timeout.saturating_sub(waited);
         let limit = left.min(Duration::from_secs(5)).max(Duration::from_millis(100));
         match admin.partition_counts(&self.topics, limit) {
             Ok(counts) => {
@@ -75,7 +75,7 @@ impl StartupCheck {
                     self.counts = counts;
                     return Ok(None);
                 }
-                if waited >= self.topics_within {
+                if waited >= self.missing_topic_timeout {
                     return Err(Error::new(
                         ErrorKind::MissingSourceTopic,
                         format!("source topics are missing: {}", missing.join(", ")),
@@ -83,7 +83,7 @@ impl StartupCheck {
                 }
             }
             Err(e) if matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown) => {
-                if waited >= self.reach_within {
+                if waited >= self.connect_timeout {
                     return Err(unreachable(e));
                 }
             }

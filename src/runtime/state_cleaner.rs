@@ -10,8 +10,8 @@ use super::state_machine::State;
 use crate::{clock::Now, state::StateEngine};
 
 /// The longest interval between scans of the state directory.
-const INTERVAL: Duration = Duration::from_secs(30);
-const SHORTEST: Duration = Duration::from_millis(100);
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tracks how long each task directory has been unused.
 pub(super) struct StateCleaner {
@@ -35,7 +35,7 @@ impl StateCleaner {
         if now.elapsed < self.next {
             return;
         }
-        self.next = now.elapsed + (self.delay / 2).clamp(SHORTEST, INTERVAL);
+        self.next = now.elapsed + (self.delay / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
         if state != State::Running {
             return self.idle.clear();
         }

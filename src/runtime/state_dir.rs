@@ -1,6 +1,6 @@
 //! Opens and cleans the state directory of an instance.
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::{
     cluster::Admin,
     config::StreamsConfig,
@@ -25,7 +25,7 @@ pub(crate) fn open(config: &StreamsConfig, topology: &Topology) -> Result<StateE
             tracing::info!(%reason, "the application has no state; continuing without a state directory");
             Ok(StateEngine::in_memory())
         }
-        opened => opened.map_err(unusable),
+        opened => opened.map_err(directory_error),
     }
 }
 
@@ -43,8 +43,8 @@ pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine
 
 /// Binds the local state to the cluster ID, because a recreated cluster has none of its changelogs.
 pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> Result<()> {
-    match admin.cluster_id(REQUEST_LIMIT) {
-        Ok(Some(id)) => engine.belong_to(&id).map_err(unusable),
+    match admin.cluster_id(REQUEST_TIMEOUT) {
+        Ok(Some(id)) => engine.belong_to(&id).map_err(directory_error),
         Ok(None) => Ok(()),
         Err(e) => {
             tracing::debug!(error = %e, "could not determine the cluster ID");
@@ -55,10 +55,10 @@ pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> 
 
 /// Deletes the local state of an application that is not running.
 pub(crate) fn clean_up(config: &StreamsConfig) -> Result<()> {
-    crate::state::clean_up(&config.state_dir, &config.application_id).map_err(unusable)
+    crate::state::clean_up(&config.state_dir, &config.application_id).map_err(directory_error)
 }
 
-fn unusable(e: StateError) -> Error {
+fn directory_error(e: StateError) -> Error {
     let kind = match e {
         StateError::Locked { .. } => ErrorKind::StateLocked,
         _ => ErrorKind::State,

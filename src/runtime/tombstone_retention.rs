@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::{
     cluster::Admin,
     dsl::engine::repeats,
@@ -25,7 +25,7 @@ impl TombstoneRetention {
         if let Some(kept) = self.0.get(topic) {
             return *kept;
         }
-        match admin.topic_setting(&[topic.to_string()], SETTING, REQUEST_LIMIT) {
+        match admin.topic_setting(&[topic.to_string()], SETTING, REQUEST_TIMEOUT) {
             Ok(values) => {
                 let value = values.into_iter().next().flatten().and_then(|value| value.parse().ok());
                 *self

@@ -37,7 +37,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
     }
     source_topics.sort();
     source_topics.dedup();
-    by_name(&mut repartition_sources);
+    sort_and_dedup(&mut repartition_sources);
     let groups = s.copartition_groups.iter().map(|group| {
         let names: Vec<String> = group
             .iter()
@@ -63,7 +63,7 @@ fn subtopology(s: &Subtopology, config: &StreamsConfig) -> SubtopologyDescriptio
             ..info(topic, config)
         })
         .collect();
-    by_name(&mut changelogs);
+    sort_and_dedup(&mut changelogs);
     let mut sinks: Vec<String> = s
         .sinks
         .iter()
@@ -93,7 +93,7 @@ fn info(topic: &InternalTopic, config: &StreamsConfig) -> TopicInfo {
     }
 }
 
-fn by_name(topics: &mut Vec<TopicInfo>) {
+fn sort_and_dedup(topics: &mut Vec<TopicInfo>) {
     topics.sort_by(|a, b| a.name.cmp(&b.name));
     topics.dedup_by(|a, b| a.name == b.name);
 }

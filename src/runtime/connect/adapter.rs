@@ -102,7 +102,7 @@ impl<C, R> Drop for AdapterTask<C, R> {
     }
 }
 
-async fn within<T>(executor: &dyn Spawn, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+async fn with_timeout<T>(executor: &dyn Spawn, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     match select(pin!(future), executor.sleep_until(executor.now() + limit)).await {
         Either::Left((output, _)) => Some(output),
         Either::Right(_) => None,
@@ -115,7 +115,9 @@ async fn call<T>(executor: &dyn Spawn, future: impl Future<Output = Outcome<T>>)
             "no response within {CALL_TIMEOUT:?}"
         )))
     };
-    within(executor, CALL_TIMEOUT, future).await.unwrap_or_else(timed_out)
+    with_timeout(executor, CALL_TIMEOUT, future)
+        .await
+        .unwrap_or_else(timed_out)
 }
 
 pub(super) enum ToReader {
@@ -138,7 +140,7 @@ pub(super) async fn read(
     let mut reader = call(&*executor, source.open(&split, position.as_deref())).await?;
     let mut unacknowledged = 0_usize;
     loop {
-        match within(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
+        match with_timeout(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
             Some(Some(ToReader::Read(limit))) => {
                 let batch = call(&*executor, reader.read(limit)).await?;
                 unacknowledged += usize::from(!batch.messages.is_empty());

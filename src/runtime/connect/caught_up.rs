@@ -12,7 +12,7 @@ use crate::{
     connect::status::{Role, StatusKey, Statuses},
     error::Result,
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure},
         sources::{PositionReader, pending},
         wake::{Park, ThreadWaker},
@@ -84,7 +84,7 @@ impl CatchUp {
                     None => self.stored_time(&source.key(split))?,
                 };
                 if caught_up_ms <= Some(self.since_ms) {
-                    return Err(self.behind(&key));
+                    return Err(self.not_caught_up(&key));
                 }
             }
         }
@@ -93,7 +93,7 @@ impl CatchUp {
         let (partitions, ends): (Vec<_>, Vec<_>) = self.ends(topics, Isolation::ReadUncommitted)?.into_iter().unzip();
         let stable = self
             .admin
-            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         match stable.iter().zip(ends).all(|(stable, end)| stable.1 >= end.1) {
             true => Ok(()),
             false => Err(pending("the topic of a source has an open transaction")),
@@ -123,7 +123,10 @@ impl CatchUp {
                 ends.iter()
                     .filter(|(p, (first, end))| *p.topic == **topic && end > first)
             };
-            let id = self.admin.topic_ids(std::slice::from_ref(topic), REQUEST_LIMIT)?.pop();
+            let id = self
+                .admin
+                .topic_ids(std::slice::from_ref(topic), REQUEST_TIMEOUT)?
+                .pop();
             let id = topic_id(id.flatten(), topic);
             let committed = self.committed(&sink.group, own().map(|(p, _)| p.clone()).collect())?;
             for (partition, (_, end)) in own() {
@@ -132,7 +135,7 @@ impl CatchUp {
                     .is_some_and(|o| o.belongs_to(&id) && o.next >= *end)
                 {
                     let key = StatusKey::new(Role::Sink, &sink.endpoint.name, partition.partition);
-                    return Err(self.behind(&key));
+                    return Err(self.not_caught_up(&key));
                 }
             }
         }
@@ -146,8 +149,8 @@ impl CatchUp {
     ) -> Attempt<Vec<(TopicPartition, (i64, i64))>> {
         if self.ends.is_none() {
             let topics = Vec::from_iter(std::collections::BTreeSet::from_iter(topics));
-            let partitions = self.admin.partitions(&topics, REQUEST_LIMIT)?;
-            let bounds = self.admin.offsets(&partitions, isolation, REQUEST_LIMIT)?;
+            let partitions = self.admin.partitions(&topics, REQUEST_TIMEOUT)?;
+            let bounds = self.admin.offsets(&partitions, isolation, REQUEST_TIMEOUT)?;
             self.ends = Some(partitions.into_iter().zip(bounds).collect());
         }
         Ok(self.ends.clone().unwrap_or_default())
@@ -168,7 +171,7 @@ impl CatchUp {
         };
         let client = self.groups.entry(group.to_owned()).or_insert(client);
         let request = client.send(GroupRequest::fetch_offsets(partitions));
-        for _ in 0..REQUEST_LIMIT.div_duration_f32(POLL) as u32 {
+        for _ in 0..REQUEST_TIMEOUT.div_duration_f32(POLL) as u32 {
             match client
                 .poll()
                 .filter(|(id, _)| *id == request)
@@ -187,7 +190,7 @@ impl CatchUp {
         Err(pending(&format!("the offsets of the group {group} cannot be read")))
     }
 
-    fn behind(&self, key: &StatusKey) -> Failure {
+    fn not_caught_up(&self, key: &StatusKey) -> Failure {
         let error = self
             .statuses
             .lock()

@@ -12,12 +12,12 @@ use crate::{clock::Now, dsl::engine::mutants::is_injected};
 
 const VERSION: u8 = 1;
 /// How long a previous reader may still hold messages, because its process is paused or its connection half open.
-const INHERITED_MS: i64 = 24 * 3_600_000;
+const INHERITED_RETENTION_MS: i64 = 24 * 3_600_000;
 /// The number of a reader's last messages whose acknowledgement may not have arrived. It exceeds any prefetch limit.
-const IN_DOUBT: usize = 1 << 16;
+const MESSAGES_IN_DOUBT: usize = 1 << 16;
 /// The number of a reader's last batches that are kept beyond the deduplication window. An idle connection may be half
 /// open without any sign, and only further messages show that their acknowledgements have arrived.
-const UNCONFIRMED: usize = 4;
+const UNCONFIRMED_BATCHES: usize = 4;
 /// The maximum number of acknowledged batches, and of inherited ones, that one transaction deletes.
 const MAX_EXPIRED: usize = 500;
 
@@ -124,7 +124,7 @@ impl StoredIds {
             if reader.replace(batch.reader) != Some(batch.reader) {
                 newer = 0;
             }
-            let is_in_doubt = newer < IN_DOUBT && !is_injected("InheritedIdsExpire");
+            let is_in_doubt = newer < MESSAGES_IN_DOUBT && !is_injected("InheritedIdsExpire");
             newer += batch.ids.len();
             match is_in_doubt {
                 true => self.inherited.push_front(batch),
@@ -138,11 +138,12 @@ impl StoredIds {
     /// downtime, an inherited message may still be in the backlog, so age alone does not expire it.
     pub(super) fn expired(&self, began: Now, caught_up: bool) -> Expired {
         let is_drained = caught_up && began.elapsed >= self.opened_at.saturating_add(self.window);
-        let is_old = |batch: &&BatchIds| is_drained && began.wall_ms.saturating_sub(batch.written_ms) > INHERITED_MS;
+        let is_old =
+            |batch: &&BatchIds| is_drained && began.wall_ms.saturating_sub(batch.written_ms) > INHERITED_RETENTION_MS;
         let acknowledged = self.acknowledged.iter().take_while(|(at, _)| *at < began.elapsed);
         Expired(
             acknowledged
-                .take(MAX_EXPIRED.min(self.acknowledged.len().saturating_sub(UNCONFIRMED)))
+                .take(MAX_EXPIRED.min(self.acknowledged.len().saturating_sub(UNCONFIRMED_BATCHES)))
                 .count(),
             self.inherited.iter().take_while(is_old).take(MAX_EXPIRED).count(),
         )

@@ -6,7 +6,7 @@ use super::runner::Context;
 use crate::{
     cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, RequestId, TopicPartition},
     error::Result,
-    runtime::REQUEST_LIMIT,
+    runtime::REQUEST_TIMEOUT,
     task::order::processed_below,
 };
 
@@ -57,7 +57,7 @@ impl LagLimit {
         if let Some(GroupResponse::FetchOffsets(committed)) = cx.response(&mut self.request).transpose()? {
             let bounds = cx
                 .admin
-                .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+                .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
             let lag_of = |(partition, (first, end)): (&TopicPartition, (i64, i64))| {
                 let offset = committed.iter().find(|offset| offset.partition == *partition);
                 let done = offset.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
@@ -71,10 +71,12 @@ impl LagLimit {
             }
         }
         // A response is lost if it arrives while the split is being claimed.
-        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_LIMIT;
+        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_TIMEOUT;
         if now >= self.check_at && !is_awaited {
             self.check_at = now + INTERVAL;
-            self.partitions = cx.admin.partitions(std::slice::from_ref(&self.topic), REQUEST_LIMIT)?;
+            self.partitions = cx
+                .admin
+                .partitions(std::slice::from_ref(&self.topic), REQUEST_TIMEOUT)?;
             self.request = Some(cx.group.send(GroupRequest::fetch_offsets(self.partitions.clone())));
         }
         Ok(())

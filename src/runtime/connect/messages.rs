@@ -6,7 +6,7 @@ use crate::{
     cluster::{self, Admin, ErrorClass},
     connect::{Message, SourceOptions},
     log_throttle,
-    runtime::{REQUEST_LIMIT, sources::SourceRecord},
+    runtime::{REQUEST_TIMEOUT, sources::SourceRecord},
 };
 
 /// The timestamps that a topic accepts and keeps, relative to the clock.
@@ -18,7 +18,7 @@ pub(super) struct TimeLimits {
 
 impl TimeLimits {
     pub(super) fn of(admin: &mut dyn Admin, topic: &str) -> cluster::Result<Self> {
-        let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_LIMIT) {
+        let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_TIMEOUT) {
             Err(error) if error.class == ErrorClass::Fatal => {
                 if log_throttle::left_out(&format!("{topic} {error}")).is_some() {
                     tracing::warn!(topic, %error, "a source cannot check messages against the retention of its topic");

@@ -19,13 +19,13 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{Next, REQUEST_LIMIT, State, assembly::Blueprint, stream::UncaughtAction},
+    runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction},
 };
 
 /// The interval at which the assignment is checked.
-const TICK: Duration = Duration::from_millis(100);
+const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which partition counts are looked up. Instances must agree on them soon after a change.
-const REFRESH: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a stopping worker may take to complete its work in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -179,9 +179,9 @@ impl Runner {
             return Ok(Next::Stopped);
         }
         if is_closing || now.elapsed >= self.tick_at {
-            self.tick_at = now.elapsed + TICK;
+            self.tick_at = now.elapsed + ASSIGNMENT_CHECK_INTERVAL;
             let owned = if is_closing { BTreeMap::new() } else { self.owned(now)? };
-            self.follow(&owned, now);
+            self.apply_assignment(&owned, now);
         }
         let cx = &mut self.cx;
         cx.responses.clear();
@@ -242,10 +242,10 @@ impl Runner {
         }
         if now.elapsed >= self.refresh_at {
             match self.look_up_counts() {
-                Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH),
+                Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH_INTERVAL),
                 Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
                 missing => {
-                    self.refresh_at = now.elapsed + 5 * TICK;
+                    self.refresh_at = now.elapsed + 5 * ASSIGNMENT_CHECK_INTERVAL;
                     let cause = missing
                         .err()
                         .map_or("a topic is missing".to_owned(), |error| error.message);
@@ -271,7 +271,10 @@ impl Runner {
         let named = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
         let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).collect();
         let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().collect();
-        let found = self.cx.admin.partition_counts(&Vec::from_iter(topics), REQUEST_LIMIT)?;
+        let found = self
+            .cx
+            .admin
+            .partition_counts(&Vec::from_iter(topics), REQUEST_TIMEOUT)?;
         let count = |topic: &String| found.iter().find(|(name, _)| name == topic).map(|(_, n)| *n as usize);
         let tasks = inputs
             .iter()
@@ -283,7 +286,7 @@ impl Runner {
         Ok(parts.zip(tasks))
     }
 
-    fn follow(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
+    fn apply_assignment(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
         for (part, slot) in &mut self.slots {
             match owned.get(part) {
                 Some(task) => (slot.task, slot.stop_by) = (*task, None),

@@ -15,7 +15,7 @@ use crate::{
     dsl::engine::{TopicRef, Topology, calls::Spawn},
     error::{Error, ErrorKind, Result},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure},
         sources::create_positions_topic,
         topology::repartition_topics,
@@ -26,7 +26,7 @@ use crate::{
 const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(200);
 /// How long to wait for the brokers to create a missing topic.
-const TOPIC_CREATION: Duration = Duration::from_secs(2);
+const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The sources and sinks of a builder, with their topics.
 #[derive(Clone, Default)]
@@ -178,7 +178,7 @@ impl Setup {
         let waited = now.elapsed - *self.since.get_or_insert(now.elapsed);
         match self.try_create_topics(admin) {
             Ok(()) => self.has_topics = true,
-            Err(Failure::Pending(_)) if waited < TOPIC_CREATION => return Ok(Some(BACKOFF)),
+            Err(Failure::Pending(_)) if waited < TOPIC_CREATION_TIMEOUT => return Ok(Some(BACKOFF)),
             Err(Failure::Retriable(_)) if waited < self.config.startup_timeout => return Ok(Some(BACKOFF)),
             Err(Failure::Unfinished(backoff)) => return Ok(Some(backoff)),
             Err(Failure::Pending(error) | Failure::Retriable(error) | Failure::Fatal(error)) => return Err(error),
@@ -190,7 +190,7 @@ impl Setup {
         let dead_letters = self.sources.iter().filter_map(|s| s.options.dead_letter_topic.clone());
         let topics = self.endpoints().map(|endpoint| endpoint.topic.clone());
         let topics: BTreeSet<String> = topics.chain(dead_letters).collect();
-        let missing = admin.auto_create_topics(&Vec::from_iter(topics), REQUEST_LIMIT)?;
+        let missing = admin.auto_create_topics(&Vec::from_iter(topics), REQUEST_TIMEOUT)?;
         if !missing.is_empty() {
             let message = format!("topics of sources or sinks are missing: {}", missing.join(", "));
             let error = Error::new(ErrorKind::MissingSourceTopic, message);
@@ -212,7 +212,7 @@ impl Setup {
     fn check_splits(&self, admin: &mut dyn Admin, source: &SourcePlan) -> Attempt {
         let (Endpoint { name, topic, .. }, splits) = (&source.endpoint, source.splits.len());
         if source.options.partition_per_split {
-            let counts = admin.partition_counts(std::slice::from_ref(topic), REQUEST_LIMIT)?;
+            let counts = admin.partition_counts(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
             if let Some((_, count)) = counts.first().filter(|(_, count)| (*count as usize) < splits) {
                 let message = format!("the source {name} has {splits} splits, but {topic} has {count} partitions");
                 return Err(Failure::Fatal(invalid(
@@ -243,7 +243,7 @@ fn invalid(message: impl Into<String>, advice: &'static str) -> Error {
     Error::new(ErrorKind::Configuration, message).advised(advice)
 }
 
-fn has(topics: &[TopicRef], topic: &str) -> bool {
+fn contains_topic(topics: &[TopicRef], topic: &str) -> bool {
     topics
         .iter()
         .any(|t| matches!(t, TopicRef::External(name) if **name == *topic))
@@ -251,7 +251,7 @@ fn has(topics: &[TopicRef], topic: &str) -> bool {
 
 fn holds_time(topology: &Topology, topic: &str) -> bool {
     let (time, mut parts) = (topology.event_time(), topology.subtopologies().iter());
-    let is_read = parts.any(|s| has(&s.sources, topic) || s.sources.iter().any(TopicRef::is_pattern));
+    let is_read = parts.any(|s| contains_topic(&s.sources, topic) || s.sources.iter().any(TopicRef::is_pattern));
     is_read && (time.ordering_slack().is_some() || time.idle_delay().is_some())
 }
 
@@ -276,7 +276,9 @@ fn validate(topology: &Topology, application_id: &str, (topic, name): (&str, &st
         return Err(invalid(message, "use an input or output topic"));
     }
     let all = topology.subtopologies();
-    let user = all.iter().find(|s| has(&s.sources, topic) || has(&s.sinks, topic));
+    let user = all
+        .iter()
+        .find(|s| contains_topic(&s.sources, topic) || contains_topic(&s.sinks, topic));
     let no_task = || {
         invalid(
             "it moves with a task, and the topology has none",
@@ -292,7 +294,12 @@ fn validate_source(topology: &Topology, config: &StreamsConfig, topic: &str, opt
             format!("{topic} is written in transactions, and the application would also read the aborted ones");
         return Err(invalid(message, "remove read_committed(false)"));
     }
-    if options.max_lag.is_some() && !topology.subtopologies().iter().any(|s| has(&s.sources, topic)) {
+    if options.max_lag.is_some()
+        && !topology
+            .subtopologies()
+            .iter()
+            .any(|s| contains_topic(&s.sources, topic))
+    {
         let message = format!("the source of {topic} has a max_lag, but no stream or table reads that topic by name");
         return Err(invalid(message, "remove max_lag"));
     }

@@ -29,7 +29,7 @@ use crate::{
     error::{ErrorKind, Result},
     failpoint::fail_point,
     runtime::{
-        Next, REQUEST_LIMIT,
+        Next, REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, retry_if_missing},
     },
 };
@@ -124,7 +124,9 @@ impl SinkWorker {
 
     fn bounds(&self, cx: &mut Context) -> Attempt<(i64, i64)> {
         let partitions = std::slice::from_ref(&self.partition);
-        let bounds = cx.admin.offsets(partitions, Isolation::ReadUncommitted, REQUEST_LIMIT);
+        let bounds = cx
+            .admin
+            .offsets(partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
         Ok(bounds.map_err(retry_if_missing)?.pop().unwrap_or_default())
     }
 
@@ -132,7 +134,7 @@ impl SinkWorker {
         let (endpoint, (first, end)) = (&self.plan.endpoint, self.bounds(cx)?);
         let mut ids = cx
             .admin
-            .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_LIMIT)?;
+            .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_TIMEOUT)?;
         let topic_id = topic_id(ids.pop().flatten(), &endpoint.topic);
         let known = self.offset.take().into_iter().chain(committed);
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
@@ -282,7 +284,7 @@ impl Pipeline {
             match (consumer.fetch(partition, BATCH_RECORDS - records.len())).map_err(retry_if_missing)? {
                 Fetched::Records(batch) if !batch.is_empty() => {
                     for record in (0..batch.len()).map(|n| batch.get(n)) {
-                        let record = owned(&record);
+                        let record = to_sink_record(&record);
                         let headers = record.headers.iter().map(|(_, value)| value);
                         let parts = [&record.key, &record.value].into_iter().chain(headers);
                         *bytes += parts.flatten().map(Vec::len).sum::<usize>();
@@ -301,7 +303,7 @@ impl Pipeline {
     }
 }
 
-fn owned(record: &RawRecord<'_>) -> SinkRecord {
+fn to_sink_record(record: &RawRecord<'_>) -> SinkRecord {
     let (decoded, mut headers) = (Headers::new(), Vec::new());
     record.headers.read_into(&decoded);
     decoded.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));

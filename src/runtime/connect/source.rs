@@ -86,7 +86,7 @@ pub(super) struct SourceWorker {
     pending_since: Option<Duration>,
     /// When the ownership of the split came into doubt. The group must accept a later heartbeat before the split is
     /// claimed again. Otherwise a zombie and the new owner would keep fencing each other.
-    doubted_at: Option<Duration>,
+    ownership_doubted_at: Option<Duration>,
     idle_commit_at: Duration,
 }
 
@@ -113,7 +113,7 @@ impl SourceWorker {
             lag: plan.options.max_lag.map(|max| LagLimit::new(&endpoint.topic, max)),
             retry: Retry::default(),
             pending_since: None,
-            doubted_at: None,
+            ownership_doubted_at: None,
             idle_commit_at: Duration::ZERO,
         }
     }
@@ -170,12 +170,21 @@ impl SourceWorker {
                 let since_ms = before(turn.now.wall_ms, turn.now.elapsed.saturating_sub(at));
                 b.places.assignment().is_active_since(turn.task, since_ms)
             };
-            if turn.now.elapsed < self.retry.at || !self.doubted_at.is_none_or(is_confirmed) || turn.is_stopping {
+            if turn.now.elapsed < self.retry.at
+                || !self.ownership_doubted_at.is_none_or(is_confirmed)
+                || turn.is_stopping
+            {
                 return Err(Failure::Unfinished(POLL));
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
             split.limits = TimeLimits::of(cx.admin.as_mut(), topic)?;
-            self.writer = Some(SourceWriter::waking(&*b.cluster, &b.config, &split.key, topic, waker)?);
+            self.writer = Some(SourceWriter::with_waker(
+                &*b.cluster,
+                &b.config,
+                &split.key,
+                topic,
+                waker,
+            )?);
             self.claim = Some(Claim {
                 positions: PositionReader::new(&split.application_id, &split.key),
                 ids: BTreeMap::new(),
@@ -213,7 +222,7 @@ impl SourceWorker {
             }
             (self.stored, self.reader, self.transaction) = (Some(Stored { position, ids: all }), None, None);
         }
-        (self.claim, self.doubted_at, self.pending_since) = (None, None, None);
+        (self.claim, self.ownership_doubted_at, self.pending_since) = (None, None, None);
         Ok(())
     }
 
@@ -282,7 +291,7 @@ impl SourceWorker {
             return Err(error);
         }
         if error.kind() == ErrorKind::Migrated || self.retry.failures > 0 {
-            self.doubted_at = Some(now.elapsed);
+            self.ownership_doubted_at = Some(now.elapsed);
         }
         self.retry.failed(&self.status, &error, now.elapsed);
         (self.reader, self.transaction) = (None, None);

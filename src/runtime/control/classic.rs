@@ -47,16 +47,16 @@ use crate::{
 /// The protocol name of Millstream members. The coordinator rejects members without a protocol in common.
 const PROTOCOL: &str = "millstream";
 /// Kafka Streams' name for the same protocol.
-const PROTOCOL_OF_JAVA: &str = "stream";
+const JAVA_PROTOCOL: &str = "stream";
 /// The interval is short, because only heartbeats announce a rebalance, and they are cheap for brokers.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the first join waits for the scan of the state directory.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
+const STATE_SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member that requests an application shutdown waits for the request to reach the others.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times a member rejoins before it accepts a rejection. A static member first inherits the assignment of its
 /// predecessor, and a broker may not know a new internal topic yet.
-const REJOINS: u32 = 3;
+const MAX_REJOINS: u32 = 3;
 
 pub(crate) struct ClassicParts {
     /// See [`super::Compatibility`].
@@ -150,7 +150,7 @@ impl ClassicControl {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        if !self.parts.positions.is_surveyed() && now.elapsed < SURVEY_TIMEOUT {
+        if !self.parts.positions.is_surveyed() && now.elapsed < STATE_SCAN_TIMEOUT {
             return Next::WaitUntil(now.elapsed + Duration::from_millis(5));
         }
         while let Ok(event) = self.leader.responses.try_recv() {
@@ -174,7 +174,7 @@ impl ClassicControl {
             }));
         let leads = self.members.iter().any(|m| m.membership.is_leader());
         if self.leading && !leads {
-            self.leader.send(ToLeader::Rest);
+            self.leader.send(ToLeader::StopWatching);
         }
         self.leading = leads;
         wait_until(wake_ms, now)
@@ -385,7 +385,7 @@ impl Member {
             (PROTOCOL.to_owned(), subscription.clone()),
         ];
         if parts.with_java {
-            protocols.push((PROTOCOL_OF_JAVA.to_owned(), subscription));
+            protocols.push((JAVA_PROTOCOL.to_owned(), subscription));
         }
         Ok(JoinGroup {
             identity,
@@ -412,7 +412,7 @@ impl Member {
             topics: topics.to_vec(),
             owned: reads.flatten().cloned().collect(),
             generation: identity.generation,
-            process_id: bytes_of(&config.process_id),
+            process_id: process_uuid(&config.process_id),
             endpoint: config.user_endpoint.clone(),
             positions: parts.positions.reported_by(self.joining.member),
             unique: self.joins,
@@ -469,7 +469,7 @@ impl Member {
         let Err(error) = verdict else {
             return Some(Ok(Response::Synced(Some(self.assigned(instructions, owners, now)))));
         };
-        if is_rejection(&error) && self.rejections < REJOINS {
+        if is_rejection(&error) && self.rejections < MAX_REJOINS {
             self.rejections += 1;
             return Some(Ok(Response::Synced(None)));
         }
@@ -590,7 +590,7 @@ fn decode(bytes: &[u8]) -> Option<Instructions> {
 }
 
 /// Converts a process ID to the UUID that the protocol requires. An ID that is not a UUID is hashed.
-pub(super) fn bytes_of(process_id: &str) -> [u8; 16] {
+pub(super) fn process_uuid(process_id: &str) -> [u8; 16] {
     let digits: String = process_id.chars().filter(|c| *c != '-').collect();
     match u128::from_str_radix(&digits, 16) {
         Ok(id) if digits.len() == 32 => id.to_be_bytes(),

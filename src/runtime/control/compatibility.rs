@@ -12,7 +12,7 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::classic::bytes_of;
+use super::classic::process_uuid;
 use crate::{
     assignor::{Instructions, Subscription},
     cluster::{
@@ -109,7 +109,7 @@ impl Compatibility {
                 continue;
             };
             let owns = !subscription.owned.is_empty();
-            let Some(reason) = self.objection(member, &subscription) else {
+            let Some(reason) = self.exclusion_reason(member, &subscription) else {
                 this_runs |= owns;
                 admission.admitted.push(member.clone());
                 continue;
@@ -132,7 +132,7 @@ impl Compatibility {
         Ok(admission)
     }
 
-    fn objection(&self, member: &JoinedMember, subscription: &Subscription) -> Option<&'static str> {
+    fn exclusion_reason(&self, member: &JoinedMember, subscription: &Subscription) -> Option<&'static str> {
         if let Some((_, fingerprint)) = subscription.tags.iter().find(|(tag, _)| tag == FINGERPRINT_TAG) {
             return (*fingerprint != self.fingerprint).then_some(DIFFERS);
         }
@@ -146,7 +146,7 @@ impl Compatibility {
         // Kafka Streams reads exactly the assigned partitions, and fails if they do not fit the task. An earlier release of
         // Millstream derives them from the task number. It is recognised by its instance ID, `<process ID>-<thread>`.
         let process = member.instance_id.as_deref().and_then(|id| id.rsplit_once('-'));
-        let derives_partitions = process.is_some_and(|(id, _)| bytes_of(id) == subscription.process_id);
+        let derives_partitions = process.is_some_and(|(id, _)| process_uuid(id) == subscription.process_id);
         let unambiguous = self.sources.len() == 1 && named().count() <= 1;
         (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED)
     }

@@ -26,12 +26,12 @@ use crate::{
         derivation::{all_inputs, inputs},
         layout::{Layout, MISSING_INTERNAL_TOPICS, MISSING_SOURCE_TOPICS, configure},
     },
-    runtime::{Next, REQUEST_LIMIT, patterns::Patterns},
+    runtime::{Next, REQUEST_TIMEOUT, patterns::Patterns},
 };
 
 /// The timeout for fetching committed offsets. It is short, because the whole group waits for the leader, and the
 /// offsets only improve the plan.
-const OFFSETS_LIMIT: Duration = Duration::from_secs(1);
+const OFFSET_FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_millis(100);
 /// The interval of metadata checks while topics are missing or misconfigured.
 const DEGRADED_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,10 +40,10 @@ const CREATE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// INVALID_CONFIG and POLICY_VIOLATION, which reject a topic's settings.
 const REJECTED_SETTINGS: [i32; 2] = [40, 44];
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
-const FORBIDDEN: [i32; 2] = [29, 31];
+const AUTHORIZATION_ERRORS: [i32; 2] = [29, 31];
 /// The topic settings that every managed cluster allows. Some reject `segment.bytes` or `min.compaction.lag.ms`, which
 /// only save space or time.
-const ESSENTIAL: [&str; 4] = [
+const ESSENTIAL_SETTINGS: [&str; 4] = [
     "cleanup.policy",
     "retention.",
     "message.timestamp.",
@@ -70,7 +70,7 @@ pub(super) enum ToLeader {
         instructions: Box<Instructions>,
     },
     /// No member of this process is the leader.
-    Rest,
+    StopWatching,
     Stop,
 }
 
@@ -206,7 +206,7 @@ impl GroupLeader {
                     let result = self.verify(&instructions);
                     self.respond(FromLeader::Verified { member, result });
                 }
-                Ok(ToLeader::Rest) => self.watching = None,
+                Ok(ToLeader::StopWatching) => self.watching = None,
                 Ok(ToLeader::Stop) | Err(TryRecvError::Disconnected) => return Next::Stopped,
                 Err(TryRecvError::Empty) => break,
             }
@@ -228,7 +228,7 @@ impl GroupLeader {
     }
 
     fn verify(&mut self, own: &Instructions) -> Result<(), ClusterError> {
-        let (topology, counts) = self.look_up()?;
+        let (topology, counts) = self.fetch_metadata()?;
         // Best effort: the member's own assignment is enough to keep it from running a wrong task.
         let group = self.assignments().unwrap_or_default().unwrap_or_default();
         self.parts.compatibility.verify(own, &group, &counts)?;
@@ -248,7 +248,7 @@ impl GroupLeader {
         let Some(groups) = &mut self.parts.groups else {
             return Ok(None);
         };
-        let found = groups.members(&self.parts.group_id, REQUEST_LIMIT)?;
+        let found = groups.members(&self.parts.group_id, REQUEST_TIMEOUT)?;
         let members = found.map(|found| found.members).unwrap_or_default();
         let decoded = members
             .into_iter()
@@ -299,7 +299,7 @@ impl GroupLeader {
     fn attempt(&mut self, planning: &Planning, now: Now) -> Result<Attempt, ClusterError> {
         // Admission comes first, because a rejected version must not create its topics.
         let admission = self.parts.compatibility.admit(&planning.members)?;
-        let (topology, counts) = self.look_up()?;
+        let (topology, counts) = self.fetch_metadata()?;
         let layout = configure(&topology, |name| counts.get(name).copied());
         let status = match &layout.status {
             None => None,
@@ -326,7 +326,7 @@ impl GroupLeader {
     }
 
     /// Returns the topology with its patterns resolved, and the partition counts of its topics.
-    fn look_up(&mut self) -> Result<(Arc<TopologyDescription>, Counts), ClusterError> {
+    fn fetch_metadata(&mut self) -> Result<(Arc<TopologyDescription>, Counts), ClusterError> {
         let LeaderParts {
             admin,
             description,
@@ -335,22 +335,25 @@ impl GroupLeader {
         } = &mut self.parts;
         let topology = match patterns.is_empty() {
             true => description.clone(),
-            false => Arc::new(patterns.applied(description, &admin.topics(REQUEST_LIMIT)?)),
+            false => Arc::new(patterns.applied(description, &admin.topics(REQUEST_TIMEOUT)?)),
         };
         let topics: Vec<String> = topology.topic_names().into_iter().map(str::to_owned).collect();
-        let counts = admin.partition_counts(&topics, REQUEST_LIMIT)?;
+        let counts = admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
         Ok((topology, counts.into_iter().collect()))
     }
 
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let admin = self.parts.admin.as_mut();
-        let mut created = admin.create_topics(missing, REQUEST_LIMIT);
+        let mut created = admin.create_topics(missing, REQUEST_TIMEOUT);
         if let Err(rejected) = &created
             && REJECTED_SETTINGS.contains(&rejected.code)
         {
             tracing::warn!(error = %rejected, "the cluster rejected the settings of an internal topic; creating it without the optional ones");
-            created = admin.create_topics(&missing.iter().map(essential).collect::<Vec<_>>(), REQUEST_LIMIT);
+            created = admin.create_topics(
+                &missing.iter().map(with_essential_settings).collect::<Vec<_>>(),
+                REQUEST_TIMEOUT,
+            );
         }
         let names = || {
             let names: Vec<&str> = missing.iter().map(|topic| topic.name.as_str()).collect();
@@ -361,7 +364,7 @@ impl GroupLeader {
                 tracing::info!(topics = names(), "internal topics created");
                 Ok(None)
             }
-            Err(error) if FORBIDDEN.contains(&error.code) => Ok(Some((
+            Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) => Ok(Some((
                 MISSING_INTERNAL_TOPICS,
                 format!("{UNAUTHORIZED} on topics {}.", names()),
             ))),
@@ -381,7 +384,7 @@ impl GroupLeader {
         counts: &Counts,
         now: Now,
     ) -> Result<Assignments, ClusterError> {
-        let mut tasks = facts(topology, layout, counts);
+        let mut tasks = task_facts(topology, layout, counts);
         for task in tasks.values_mut() {
             let tables = task
                 .inputs
@@ -389,7 +392,7 @@ impl GroupLeader {
                 .filter(|p| self.parts.source_changelogs.contains(&p.topic));
             task.changelogs.extend(tables.cloned());
         }
-        self.find_ends(&mut tasks);
+        self.fetch_end_offsets(&mut tasks);
         let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
         admission.complete(&mut plan.instructions);
         for (member, error) in &plan.unreadable {
@@ -402,7 +405,7 @@ impl GroupLeader {
     }
 
     /// Fetches the end offsets of the changelogs. Without them, the assignor moves no task.
-    fn find_ends(&mut self, tasks: &mut BTreeMap<TaskId, TaskFacts>) {
+    fn fetch_end_offsets(&mut self, tasks: &mut BTreeMap<TaskId, TaskFacts>) {
         let changelogs: Vec<TopicPartition> = tasks
             .values()
             .flat_map(|task| task.changelogs.iter().cloned())
@@ -410,7 +413,7 @@ impl GroupLeader {
         let ends = match self
             .parts
             .admin
-            .offsets(&changelogs, Isolation::ReadUncommitted, REQUEST_LIMIT)
+            .offsets(&changelogs, Isolation::ReadUncommitted, REQUEST_TIMEOUT)
         {
             Ok(ends) => ends,
             Err(error) => {
@@ -418,7 +421,7 @@ impl GroupLeader {
                 return;
             }
         };
-        let committed = self.committed_of_tables();
+        let committed = self.committed_table_offsets();
         let mut ends = changelogs
             .iter()
             .zip(ends)
@@ -430,13 +433,13 @@ impl GroupLeader {
 
     /// Returns the committed offsets, if there are source tables. Such a table is complete at its committed offset.
     /// Where that is unavailable, the caller uses the end of the log as an upper bound.
-    fn committed_of_tables(&mut self) -> BTreeMap<TopicPartition, i64> {
+    fn committed_table_offsets(&mut self) -> BTreeMap<TopicPartition, i64> {
         let groups = self
             .parts
             .groups
             .as_mut()
             .filter(|_| !self.parts.source_changelogs.is_empty());
-        let committed = groups.and_then(|groups| groups.committed(&self.parts.group_id, OFFSETS_LIMIT).ok());
+        let committed = groups.and_then(|groups| groups.committed(&self.parts.group_id, OFFSET_FETCH_TIMEOUT).ok());
         committed
             .into_iter()
             .flatten()
@@ -455,7 +458,7 @@ impl GroupLeader {
     }
 
     /// Returns whether every input partition is assigned. One that was added while the leader restarted has no owner.
-    fn are_all_read(&mut self, inputs: &[String], counts: &Counts) -> Result<bool, ClusterError> {
+    fn all_inputs_are_assigned(&mut self, inputs: &[String], counts: &Counts) -> Result<bool, ClusterError> {
         let Some(assignments) = self.assignments()? else {
             return Ok(true);
         };
@@ -480,9 +483,9 @@ impl GroupLeader {
         {
             return;
         }
-        let seen = self.look_up().and_then(|(topology, counts)| {
+        let seen = self.fetch_metadata().and_then(|(topology, counts)| {
             let inherited = self.watching.as_ref().is_some_and(|watching| watching.counts.is_none());
-            let all_read = !inherited || self.are_all_read(&all_inputs(&topology), &counts)?;
+            let all_read = !inherited || self.all_inputs_are_assigned(&all_inputs(&topology), &counts)?;
             Ok((counts, all_read))
         });
         let Some(watching) = &mut self.watching else { return };
@@ -501,11 +504,11 @@ impl GroupLeader {
     }
 }
 
-fn essential(topic: &TopicInfo) -> TopicInfo {
+fn with_essential_settings(topic: &TopicInfo) -> TopicInfo {
     let mut topic = topic.clone();
     topic
         .configs
-        .retain(|(name, _)| ESSENTIAL.iter().any(|prefix| name.starts_with(prefix)));
+        .retain(|(name, _)| ESSENTIAL_SETTINGS.iter().any(|prefix| name.starts_with(prefix)));
     topic
 }
 
@@ -539,7 +542,7 @@ pub(super) fn or_fatal(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, 
 }
 
 /// Returns the input and changelog partitions of each task.
-fn facts(topology: &TopologyDescription, layout: &Layout, counts: &Counts) -> BTreeMap<TaskId, TaskFacts> {
+fn task_facts(topology: &TopologyDescription, layout: &Layout, counts: &Counts) -> BTreeMap<TaskId, TaskFacts> {
     let part_of = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
         let count = |name: &str| counts.get(name).copied().unwrap_or(0);
         let with = topics.filter(|name| task.partition < count(name));

@@ -15,7 +15,7 @@ use crate::{
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// A coordinator that is starting or moving rejects requests for about this long, which is not worth a warning.
-const COORDINATOR_MOVES: Duration = Duration::from_secs(5);
+const OUTAGE_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// How long `UNKNOWN_SERVER_ERROR` is retried.
 const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -130,7 +130,7 @@ impl Outage {
             return;
         };
         let since = *self.since.get_or_insert(now);
-        if now >= since + COORDINATOR_MOVES
+        if now >= since + OUTAGE_WARNING_DELAY
             && let Some(left_out) = log_throttle::left_out(&error.message)
         {
             tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");

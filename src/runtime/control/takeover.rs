@@ -15,7 +15,7 @@ use crate::{
 
 /// The timeout is short, because the request blocks the control thread's heartbeats.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Returns the part of a member ID before the thread number. In a classic group, the ID is the `group.instance.id`.
 pub(crate) fn member_prefix(config: &StreamsConfig, process_id: &str) -> String {
@@ -119,7 +119,7 @@ impl Takeover {
             Err(error) if error.class == ErrorClass::Fatal => return self.fail(error.into(), true),
             Err(error) => {
                 tracing::debug!(%error, "could not list the members of the group; retrying");
-                self.due = Some(now + REQUEST_TIMEOUT + RETRY);
+                self.due = Some(now + REQUEST_TIMEOUT + RETRY_BACKOFF);
                 return;
             }
         };
@@ -139,7 +139,7 @@ impl Takeover {
         };
         for id in others.iter().take(count) {
             remove_member(group, id);
-            self.due = Some(now + RETRY);
+            self.due = Some(now + RETRY_BACKOFF);
         }
     }
 

@@ -8,7 +8,7 @@
 //! The check also detects state without a group, whose input would be processed twice.
 
 use super::{
-    Attempt, Deployment, FORBIDDEN, Failure, Operator, REQUEST_LIMIT, Stage, operator::backup_group, retention,
+    Attempt, Deployment, FORBIDDEN, Failure, Operator, REQUEST_TIMEOUT, Stage, operator::backup_group, retention,
 };
 use crate::{
     cluster::{
@@ -22,15 +22,15 @@ use crate::{
 impl Deployment {
     pub(super) fn prepare_group(&mut self, operator: &mut Operator<'_>) -> Attempt {
         if self.config.group.is_classic() {
-            self.without_group(operator)?;
+            self.handle_missing_group(operator)?;
             if let Stage::PrepareGroup(Some(record)) = &self.stage {
                 retention::extend(operator.admin, &self.description, &record.altered);
             }
             return Ok(());
         }
         self.configure(operator)?;
-        let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_LIMIT)? else {
-            return self.without_group(operator);
+        let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_TIMEOUT)? else {
+            return self.handle_missing_group(operator);
         };
         let is_reviewed = self.group.as_ref() == Some(&found) && found.members == 0;
         match self.changes_since(found) {
@@ -41,7 +41,7 @@ impl Deployment {
             }
             // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
             // has the offsets.
-            None if !self.backup(operator)?.is_empty() => self.finish(operator),
+            None if !self.backup(operator)?.is_empty() => self.restore_backup(operator),
             None => Ok(()),
         }
     }
@@ -53,7 +53,7 @@ impl Deployment {
             return Ok(());
         }
         let group = &self.config.application_id;
-        match operator.groups.set_configs(group, &configs, REQUEST_LIMIT) {
+        match operator.groups.set_configs(group, &configs, REQUEST_TIMEOUT) {
             Err(error) if FORBIDDEN.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
                 tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
                 Ok(())
@@ -81,27 +81,29 @@ impl Deployment {
         );
         for (topic, settings) in &changes.settings {
             // The group applies settings only when it creates a topic.
-            if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_LIMIT) {
+            if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_TIMEOUT) {
                 tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
             }
         }
         let offsets = operator.committed(group)?;
         if !offsets.is_empty() {
-            operator.groups.commit(&self.backup_group(), &offsets, REQUEST_LIMIT)?;
+            operator
+                .groups
+                .commit(&self.backup_group(), &offsets, REQUEST_TIMEOUT)?;
         }
         // Another instance may have recreated the group and resumed processing in the meantime.
         let again = operator.committed(group)?;
-        let same = operator.groups.describe(group, REQUEST_LIMIT)?;
+        let same = operator.groups.describe(group, REQUEST_TIMEOUT)?;
         let still = same.is_some_and(|group| self.changes_since(group).is_some());
         if again != offsets || !still {
             return Err(self.concurrent_change());
         }
-        operator.groups.delete(group, REQUEST_LIMIT)?;
-        self.finish(operator)
+        operator.groups.delete(group, REQUEST_TIMEOUT)?;
+        self.restore_backup(operator)
     }
 
     /// Commits the backed-up offsets that the group lacks, then deletes the backup.
-    fn finish(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn restore_backup(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
         let backup = self.backup(operator)?;
         let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
@@ -112,12 +114,12 @@ impl Deployment {
         };
         let offsets = missing(&operator.committed(group)?);
         if !offsets.is_empty() {
-            operator.groups.commit(group, &offsets, REQUEST_LIMIT)?;
+            operator.groups.commit(group, &offsets, REQUEST_TIMEOUT)?;
             if !missing(&operator.committed(group)?).is_empty() {
                 return Err(self.concurrent_change());
             }
         }
-        operator.groups.delete(&self.backup_group(), REQUEST_LIMIT)?;
+        operator.groups.delete(&self.backup_group(), REQUEST_TIMEOUT)?;
         tracing::info!(
             group,
             partitions = backup.len(),
@@ -127,10 +129,10 @@ impl Deployment {
     }
 
     /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
-    fn without_group(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn handle_missing_group(&self, operator: &mut Operator<'_>) -> Attempt {
         let group = &self.config.application_id;
         if !self.backup(operator)?.is_empty() {
-            return self.finish(operator);
+            return self.restore_backup(operator);
         }
         let subtopologies = self.description.subtopologies.iter();
         let changelogs = subtopologies.flat_map(|s| s.state_changelog_topics.iter().map(|topic| topic.name.clone()));
@@ -146,10 +148,10 @@ impl Deployment {
             _ => return Ok(()),
         }
         if with_rows.is_empty() {
-            return self.begin(operator);
+            return self.commit_start_offset(operator);
         }
         // Check again, because another instance may have created the group and written state in the meantime.
-        if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_LIMIT)?.is_some() {
+        if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_TIMEOUT)?.is_some() {
             return Err(self.concurrent_change());
         }
         let message = format!(
@@ -162,7 +164,7 @@ impl Deployment {
 
     /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
     /// an application that failed before its first commit would otherwise seem to have lost its offsets.
-    fn begin(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn commit_start_offset(&self, operator: &mut Operator<'_>) -> Attempt {
         let Some(source) = &self.source else { return Ok(()) };
         let Some((partition, (first, _))) = operator.bounds(source)?.into_iter().next() else {
             return Ok(());
@@ -170,7 +172,7 @@ impl Deployment {
         let offset = OffsetToCommit::new(partition, first, "");
         let committed = operator
             .groups
-            .commit(&self.config.application_id, &[offset], REQUEST_LIMIT);
+            .commit(&self.config.application_id, &[offset], REQUEST_TIMEOUT);
         match committed {
             // The classic group has members, so one of them has already done this.
             Err(error) if error.class == ErrorClass::Migrated && self.config.group.is_classic() => Ok(()),

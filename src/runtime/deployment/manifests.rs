@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-use super::{Attempt, BACKOFF, FORBIDDEN, Failure, Operator, POLL, REQUEST_LIMIT, scan::Scan};
+use super::{Attempt, BACKOFF, FORBIDDEN, Failure, Operator, POLL, REQUEST_TIMEOUT, scan::Scan};
 use crate::{
     cluster::{
         self, Admin, Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
@@ -19,7 +19,7 @@ use crate::{
     runtime::wake::ThreadWaker,
 };
 
-const WRITE_LIMIT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(in crate::runtime) enum Stored {
     Manifest(Manifest),
@@ -100,7 +100,7 @@ fn is_forbidden(error: &Error) -> bool {
 pub(crate) struct Unrecorded {
     pub(super) manifest: Manifest,
     /// Whether the application has already run without a manifest. Its upgrade must not fail here, so the writer gives
-    /// up after [`WRITE_LIMIT`].
+    /// up after [`WRITE_TIMEOUT`].
     pub(super) is_adopted: bool,
 }
 
@@ -116,7 +116,7 @@ pub(crate) struct ManifestWriter {
     /// Why the write is not complete.
     obstacle: String,
     is_optional: bool,
-    /// Whether the write has taken longer than [`WRITE_LIMIT`].
+    /// Whether the write has taken longer than [`WRITE_TIMEOUT`].
     pub(super) is_overdue: bool,
     pub(super) is_written: bool,
 }
@@ -150,7 +150,7 @@ impl ManifestWriter {
     /// Returns `None` once the write has succeeded or been abandoned, or else the backoff before the next step.
     pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
         let topic = manifest::topic(&self.config.application_id);
-        let in_time = now < *self.began.get_or_insert(now) + WRITE_LIMIT;
+        let in_time = now < *self.began.get_or_insert(now) + WRITE_TIMEOUT;
         let pause = match self.write(admin, &topic) {
             Ok(Step::Done(())) => {
                 tracing::info!(topic, "recorded the settings of the stateful operators");
@@ -234,12 +234,12 @@ fn create(admin: &mut dyn Admin, name: &str, config: &StreamsConfig) -> cluster:
 pub(in crate::runtime) fn create_topic(admin: &mut dyn Admin, topic: TopicInfo) -> cluster::Result<()> {
     // An administrator may have created the topic for a principal that lacks the CREATE ACL.
     if !admin
-        .partition_counts(std::slice::from_ref(&topic.name), REQUEST_LIMIT)?
+        .partition_counts(std::slice::from_ref(&topic.name), REQUEST_TIMEOUT)?
         .is_empty()
     {
         return Ok(());
     }
-    match admin.create_topics(&[topic], REQUEST_LIMIT) {
+    match admin.create_topics(&[topic], REQUEST_TIMEOUT) {
         Err(error) if error.code == TOPIC_ALREADY_EXISTS => Ok(()),
         created => created,
     }

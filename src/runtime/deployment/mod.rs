@@ -23,7 +23,7 @@ use review::Review;
 pub(super) use review::has_processed;
 pub(super) use scan::{Scan, retry_if_missing};
 
-use super::{REQUEST_LIMIT, topology};
+use super::{REQUEST_TIMEOUT, topology};
 use crate::cluster::codes::*;
 use crate::{
     clock::Now,
@@ -44,7 +44,7 @@ const BACKOFF: Duration = Duration::from_millis(200);
 /// The interval at which clients are polled.
 const POLL: Duration = Duration::from_millis(5);
 /// The time that a version may take between recording its manifest and joining the group.
-const JOINING: Duration = Duration::from_secs(3);
+const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
 const NEVER: &str = "topology_changes is set to Never";
 const FORBIDDEN: [i32; 3] = [
     TOPIC_AUTHORIZATION_FAILED,
@@ -112,7 +112,7 @@ pub(crate) struct Deployment {
     /// The streams group at the last inspection.
     group: Option<GroupDescription>,
     /// Whether the partition counts of the keyed operators' topics have been checked.
-    is_partitioned: bool,
+    partitioning_checked: bool,
     /// Whether start-up has waited for another version that may be starting concurrently to join the group.
     has_waited: bool,
     unrecorded: Option<Unrecorded>,
@@ -144,12 +144,12 @@ impl Deployment {
             manifest: topology.manifest_of(&config.application_id),
             stage: Stage::Inspect,
             group: None,
-            is_partitioned: false,
+            partitioning_checked: false,
             has_waited: false,
             unrecorded: None,
             reads_compact_offsets: false,
             config: config.clone(),
-            source: read_from_its_beginning(topology),
+            source: source_read_from_earliest(topology),
             began: None,
             repeats_since: None,
             configured: false,
@@ -219,7 +219,7 @@ impl Deployment {
                 };
                 if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited, true) {
                     self.stage = Stage::Inspect;
-                    return Err(Failure::Unfinished(JOINING));
+                    return Err(Failure::Unfinished(JOIN_GRACE_PERIOD));
                 }
                 Ok(Stage::PrepareGroup(record))
             }
@@ -282,11 +282,11 @@ impl Deployment {
     fn inspect(&mut self, operator: &mut Operator<'_>) -> Attempt {
         self.fetch_partition_counts(operator)?;
         let group = &self.config.application_id;
-        if !self.is_partitioned {
+        if !self.partitioning_checked {
             partitioning::check(&self.topology, group, &self.description, operator)?;
-            self.is_partitioned = true;
+            self.partitioning_checked = true;
         }
-        self.group = match operator.groups.describe(group, REQUEST_LIMIT) {
+        self.group = match operator.groups.describe(group, REQUEST_TIMEOUT) {
             Err(error) if error.code == UNSUPPORTED_VERSION && self.config.group.is_classic() => None,
             // The join will fail with the same error, and explain it better.
             Err(error) if error.code == UNSUPPORTED_VERSION => {
@@ -343,7 +343,7 @@ impl Deployment {
         let mut description = (*self.declared).clone();
         let names = description.subtopologies.iter().flat_map(inputs);
         let names: Vec<String> = names.map(str::to_owned).collect();
-        let counts = operator.admin.partition_counts(&names, REQUEST_LIMIT)?;
+        let counts = operator.admin.partition_counts(&names, REQUEST_TIMEOUT)?;
         let count = |name: &str| counts.iter().find(|(n, _)| n == name).map(|(_, count)| *count);
         declare_existing(&mut description, count);
         self.description = Arc::new(description);
@@ -367,7 +367,7 @@ impl Deployment {
     }
 }
 
-fn read_from_its_beginning(topology: &Topology) -> Option<Arc<str>> {
+fn source_read_from_earliest(topology: &Topology) -> Option<Arc<str>> {
     topology.subtopologies().iter().find_map(|s| {
         let mut sources = s.sources.iter().zip(&s.resets);
         sources.find_map(|(source, reset)| match (source, reset) {

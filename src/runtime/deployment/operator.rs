@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::cluster::{
     Admin, GroupAdmin, Isolation, OffsetToCommit, Result, TopicPartition, codes::GROUP_AUTHORIZATION_FAILED,
 };
@@ -16,13 +16,13 @@ pub(crate) struct Operator<'a> {
 impl Operator<'_> {
     /// Returns the start and end offsets of each partition, or nothing if the topic does not exist.
     pub(in crate::runtime) fn bounds(&mut self, topic: &str) -> Result<Vec<(TopicPartition, (i64, i64))>> {
-        let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_LIMIT)?;
+        let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
         let offsets = self
             .admin
-            .offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+            .offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
         Ok(partitions.into_iter().zip(offsets).collect())
     }
 
@@ -40,14 +40,14 @@ impl Operator<'_> {
     /// Returns a group's committed offsets, sorted. Those of deleted topics are omitted, because they cannot be
     /// committed again.
     pub(in crate::runtime) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
-        let mut offsets = self.groups.committed(group, REQUEST_LIMIT)?;
+        let mut offsets = self.groups.committed(group, REQUEST_TIMEOUT)?;
         offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
         let mut topics: Vec<String> = offsets.iter().map(|o| o.partition.topic.to_string()).collect();
         topics.dedup();
         if topics.is_empty() {
             return Ok(offsets);
         }
-        let counts = self.admin.partition_counts(&topics, REQUEST_LIMIT)?;
+        let counts = self.admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
         let counts: BTreeMap<String, i32> = counts.into_iter().collect();
         offsets.retain(|o| {
             let count = counts.get(&*o.partition.topic);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Attempt, Failure, Operator, REQUEST_LIMIT};
+use super::{Attempt, Failure, Operator, REQUEST_TIMEOUT};
 use crate::{
     cluster::{
         TopologyDescription,
@@ -32,7 +32,7 @@ pub(super) fn check(
     counts.extend(
         operator
             .admin
-            .partition_counts(&all_inputs(description), REQUEST_LIMIT)?,
+            .partition_counts(&all_inputs(description), REQUEST_TIMEOUT)?,
     );
     derive(description, &mut counts);
     for keyed in topology.keyed_inputs() {

@@ -1,6 +1,6 @@
 //! Extends the retention of existing changelogs in a classic group, whose leader only creates missing topics.
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::cluster::{Admin, Result, TopicInfo, TopologyDescription};
 
 /// The settings that keep the rows of window, session and versioned stores.
@@ -22,13 +22,13 @@ pub(super) fn extend(admin: &mut dyn Admin, description: &TopologyDescription, c
 fn raise(admin: &mut dyn Admin, topic: &TopicInfo, setting: &(String, String)) -> Result<()> {
     // A negative value is unlimited.
     let ms = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
-    let current = admin.topic_setting(std::slice::from_ref(&topic.name), &setting.0, REQUEST_LIMIT)?;
+    let current = admin.topic_setting(std::slice::from_ref(&topic.name), &setting.0, REQUEST_TIMEOUT)?;
     match current
         .into_iter()
         .flatten()
         .any(|current| ms(&current) < ms(&setting.1))
     {
-        true => admin.set_topic_configs(&topic.name, std::slice::from_ref(setting), REQUEST_LIMIT),
+        true => admin.set_topic_configs(&topic.name, std::slice::from_ref(setting), REQUEST_TIMEOUT),
         false => Ok(()),
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Attempt, Deployment, Failure, Operator, REQUEST_LIMIT, Stage};
+use super::{Attempt, Deployment, Failure, Operator, REQUEST_TIMEOUT, Stage};
 use crate::{
     cluster::OffsetToCommit,
     dsl::{engine::Topology, topology::manifest::Manifest},
@@ -32,7 +32,7 @@ pub(super) fn corrections(
     let topics = Vec::from_iter(logged.clone().map(|(_, topic)| topic.to_owned()));
     let existing = match topics.is_empty() {
         true => Vec::new(),
-        false => operator.admin.partition_counts(&topics, REQUEST_LIMIT)?,
+        false => operator.admin.partition_counts(&topics, REQUEST_TIMEOUT)?,
     };
     let discarded = Vec::from_iter(logged.filter(|(_, topic)| existing.iter().all(|(name, _)| name != topic)));
     let (stores, mut returning) = (
@@ -81,7 +81,7 @@ impl Deployment {
         // The broker rejects this commit while the group has members.
         operator
             .groups
-            .commit(group, &Vec::from_iter(offsets), REQUEST_LIMIT)
+            .commit(group, &Vec::from_iter(offsets), REQUEST_TIMEOUT)
             .map_err(|error| {
                 let message =
                     format!("an operator that was removed earlier returns, and its offsets cannot be updated: {error}");

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    Attempt, Deployment, Failure, NEVER, Operator, REQUEST_LIMIT, Record,
+    Attempt, Deployment, Failure, NEVER, Operator, REQUEST_TIMEOUT, Record,
     backfills::DryRun,
     manifests::{Stored, Unrecorded},
     returning::{Correction, corrections},
@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// The maximum number of records to check at the end of each changelog partition, and of unread records to count.
-const SAMPLE: i64 = 10_000;
+const SAMPLE_RECORDS: i64 = 10_000;
 const MAX_LISTED: usize = 8;
 
 pub(super) struct Review {
@@ -373,7 +373,7 @@ impl Review {
     /// Describes the data at risk, if there is any.
     fn find(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
         if risk == Risk::UnreadRecords {
-            return Ok(counted(
+            return Ok(describe_count(
                 self.unread_records(operator, &[name.to_owned()])?,
                 "or more records",
             ));
@@ -383,7 +383,7 @@ impl Review {
                 return Ok(Some("the other version is running".to_owned()));
             }
             let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
-            return Ok(counted(
+            return Ok(describe_count(
                 self.unread_records(operator, &topics)?,
                 "or more records are unprocessed",
             ));
@@ -429,14 +429,14 @@ impl Review {
                 None
             }
             Risk::HeldRecords if held_records(self.offsets(operator)?) == 0 => None,
-            Risk::PendingRows | Risk::HeldRecords => counted(self.rows(operator, topic, None)?, "are pending"),
+            Risk::PendingRows | Risk::HeldRecords => describe_count(self.rows(operator, topic, None)?, "are pending"),
             Risk::OpenWindows if self.has_open_windows(operator, &store)? && has_rows(operator, &store)? => {
                 Some("its tasks have open windows".to_owned())
             }
             Risk::MisplacedKeys => {
                 let partitions = self.input_partitions(operator, name)?;
                 let count = self.rows(operator, topic, Some((name, partitions)))?;
-                counted(
+                describe_count(
                     count,
                     &format!("sampled rows of {topic} belong to another of {partitions} partitions"),
                 )
@@ -465,7 +465,7 @@ impl Review {
         if let Some(members) = self.members {
             return Ok(members);
         }
-        let group = match operator.groups.members(&self.config.application_id, REQUEST_LIMIT) {
+        let group = match operator.groups.members(&self.config.application_id, REQUEST_TIMEOUT) {
             Err(error) if error.code == UNSUPPORTED_VERSION => None,
             group => group?,
         };
@@ -498,7 +498,7 @@ impl Review {
     /// Returns the partition count that the new input of a store has, or will be created with.
     fn input_partitions(&self, operator: &mut Operator<'_>, store: &str) -> Attempt<i32> {
         let inputs = all_inputs(&self.description);
-        let mut counts = BTreeMap::from_iter(operator.admin.partition_counts(&inputs, REQUEST_LIMIT)?);
+        let mut counts = BTreeMap::from_iter(operator.admin.partition_counts(&inputs, REQUEST_TIMEOUT)?);
         let declared = self
             .description
             .subtopologies
@@ -516,7 +516,7 @@ impl Review {
             return Ok(*count);
         }
         let changelog = Vec::from_iter(self.old.stores.get(store).and_then(Store::changelog_topic).cloned());
-        let counts = operator.admin.partition_counts(&changelog, REQUEST_LIMIT)?;
+        let counts = operator.admin.partition_counts(&changelog, REQUEST_TIMEOUT)?;
         Ok(counts.first().map_or(1, |(_, count)| *count))
     }
 
@@ -524,7 +524,7 @@ impl Review {
     /// sample that would belong to another partition.
     fn rows(&mut self, operator: &mut Operator<'_>, topic: &str, misplaced: Option<(&str, i32)>) -> Attempt<usize> {
         let topology = self.topology.clone();
-        let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE));
+        let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE_RECORDS));
         let ranges = |operator: &mut Operator<'_>| {
             let bounds = operator.bounds(topic)?.into_iter();
             Ok(bounds.map(|(p, (first, end))| (p, start(first, end)..end)).collect())
@@ -560,7 +560,7 @@ impl Review {
             if !is_marker(record.value) {
                 found.insert(hash((partition, record.offset)));
             }
-            (found.len() as i64) < SAMPLE
+            (found.len() as i64) < SAMPLE_RECORDS
         })
     }
 
@@ -618,7 +618,7 @@ pub(in crate::runtime) fn has_processed(offsets: &[OffsetToCommit]) -> bool {
     (offsets.iter()).any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0)
 }
 
-fn counted(count: usize, what: &str) -> Option<String> {
+fn describe_count(count: usize, what: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {what}"))
 }
 

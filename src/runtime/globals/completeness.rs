@@ -43,7 +43,7 @@ pub(super) struct Completeness {
     until: CompleteUntil,
     ends: Option<EndOffsets>,
     /// When the next end offset request is due.
-    pub(super) look_at: Duration,
+    pub(super) check_at: Duration,
 }
 
 impl Completeness {
@@ -58,14 +58,14 @@ impl Completeness {
             lead_time,
             until,
             ends: None,
-            look_at: Duration::ZERO,
+            check_at: Duration::ZERO,
         })
     }
 
     /// Requests the end offsets if that is due, and returns the partitions that have to be read.
     pub(super) fn look_up(&mut self, admin: &mut dyn Admin, now: Now) -> impl Iterator<Item = &TopicPartition> {
-        if now.elapsed >= self.look_at {
-            self.look_at = now.elapsed + self.lead_time / LOOKUPS_PER_LEAD_TIME;
+        if now.elapsed >= self.check_at {
+            self.check_at = now.elapsed + self.lead_time / LOOKUPS_PER_LEAD_TIME;
             // Discard end offsets that were not reached within the lead time: the log may have been truncated.
             self.ends.take_if(|ends| now.elapsed > ends.at.elapsed + self.lead_time);
             if self.ends.is_none() {

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use super::{
-    super::updater::soft, Clients, GlobalMaker, completeness::Completeness, dead_letters::DeadLetters, passes,
+    super::updater::retry_if_transient, Clients, GlobalMaker, completeness::Completeness, dead_letters::DeadLetters,
+    is_transient,
 };
 use crate::{
     clock::Now,
@@ -12,7 +13,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     metrics::counters::add,
     restore::{is_too_old, keys},
-    runtime::{REQUEST_LIMIT, assembly::Blueprint, identity::TopicIds, tombstone_retention::TombstoneRetention},
+    runtime::{REQUEST_TIMEOUT, assembly::Blueprint, identity::TopicIds, tombstone_retention::TombstoneRetention},
     state::{CommittedView, GlobalReader, GlobalState, StateError, StoreIndex, StoreSpec},
     task::{LogId, at_record},
 };
@@ -42,12 +43,14 @@ impl Input {
     fn stored_id(&self, state: &GlobalState) -> Result<Option<i64>> {
         state
             .position(self.store, &self.partition.topic, ID_SLOT)
-            .map_err(|e| unusable(e, "read"))
+            .map_err(|e| store_error(e, "read"))
     }
 
     fn store_id(&self, state: &GlobalState, id: i64) -> Result<()> {
         let stored = state.set_position(self.store, &self.partition.topic, ID_SLOT, id);
-        stored.and_then(|()| state.commit()).map_err(|e| unusable(e, "written"))
+        stored
+            .and_then(|()| state.commit())
+            .map_err(|e| store_error(e, "written"))
     }
 
     /// Fails if the fetched topic ID differs from the one stored with the rows. Rows without an ID adopt the current
@@ -58,7 +61,7 @@ impl Input {
             consumer.topic_id(&self.partition).map(LogId::of),
         ) {
             (None, Some(id)) => self.store_id(state, id.bits().into()),
-            (stored, id) if is_foreign(stored, id) => self.diverged(state, "the topic was recreated"),
+            (stored, id) if is_other_log(stored, id) => self.diverged(state, "the topic was recreated"),
             _ => Ok(()),
         }
     }
@@ -90,7 +93,7 @@ impl Input {
     }
 }
 
-fn is_foreign(stored: Option<i64>, current: Option<LogId>) -> bool {
+fn is_other_log(stored: Option<i64>, current: Option<LogId>) -> bool {
     stored.is_some_and(|stored| stored == DIVERGED || current.is_some_and(|id| stored != i64::from(id.bits())))
 }
 
@@ -134,7 +137,7 @@ impl Filler {
         let (b, dead_letters) = (&*maker.b, Rc::new(DeadLetters::new(maker.clone())));
         let topics = topics(b, clients)?;
         let specs: Vec<StoreSpec> = b.topology.global_stores().iter().map(|s| s.spec.clone()).collect();
-        let state = GlobalState::open(&b.engine, &specs).map_err(|e| unusable(e, "opened"))?;
+        let state = GlobalState::open(&b.engine, &specs).map_err(|e| store_error(e, "opened"))?;
         let mut graph = b
             .topology
             .build_global(TaskEnvironment {
@@ -156,16 +159,16 @@ impl Filler {
         let complete_until = maker.globals.complete_until.clone();
         graph.wait_for_versions(&complete_until);
         let mut inputs = Vec::new();
-        let mut deletions_kept = TombstoneRetention::default();
+        let mut tombstone_retention = TombstoneRetention::default();
         let age_ms = state.whole_at_ms().map(|at| now.wall_ms.saturating_sub(at));
         for topic in &topics {
-            let mut forgets = || {
-                let kept_ms = |age_ms| is_too_old(age_ms, deletions_kept.of(&topic.name, clients.admin.as_mut()));
+            let mut may_miss_tombstones = || {
+                let kept_ms = |age_ms| is_too_old(age_ms, tombstone_retention.of(&topic.name, clients.admin.as_mut()));
                 age_ms.is_some_and(kept_ms)
             };
             let of_topic = |t: &crate::dsl::engine::TopicRef| t.full_name(&b.config.application_id) == *topic.name;
             let source = graph.sources().iter().position(of_topic).unwrap_or_default();
-            let stored = positions(&state, topic, &mut forgets).map_err(|e| unusable(e, "read"))?;
+            let stored = positions(&state, topic, &mut may_miss_tombstones).map_err(|e| store_error(e, "read"))?;
             let bounds = topic.bounds.iter().zip(stored).zip(0..);
             for ((bounds, stored), partition) in bounds {
                 let partition = TopicPartition::new(topic.name.clone(), partition);
@@ -213,7 +216,7 @@ impl Filler {
             entry.2 = entry.2.max(partition.partition + 1);
         }
         let names: Vec<String> = known.keys().map(|name| name.to_string()).collect();
-        let counts = match clients.admin.partition_counts(&names, REQUEST_LIMIT) {
+        let counts = match clients.admin.partition_counts(&names, REQUEST_TIMEOUT) {
             Ok(counts) => counts,
             Err(error) => {
                 tracing::debug!(%error, "could not fetch the partition counts of global topics; retrying later");
@@ -260,11 +263,11 @@ impl Filler {
         if !self.needs_commit {
             completeness.advance(position);
         }
-        let look_at = completeness.look_at;
+        let check_at = completeness.check_at;
         if has_grown {
             self.take_new_partitions(clients)?;
         }
-        Ok(look_at)
+        Ok(check_at)
     }
 
     /// Returns the number of records read.
@@ -277,19 +280,19 @@ impl Filler {
     }
 
     pub(super) fn reader(&self) -> Result<GlobalReader> {
-        self.state.reader().map_err(|e| unusable(e, "read"))
+        self.state.reader().map_err(|e| store_error(e, "read"))
     }
 
     /// Returns a view of the committed rows for interactive queries.
     pub(super) fn view(&self) -> Result<Option<CommittedView>> {
-        self.state.view().map_err(|e| unusable(e, "read"))
+        self.state.view().map_err(|e| store_error(e, "read"))
     }
 
     /// Processes one batch per partition and commits them together. Returns whether anything was read.
     pub(super) fn round(&mut self, clients: &mut Clients, now: Now, b: &Blueprint) -> Result<bool> {
         self.graph
             .advance_wall_clock(now.wall_ms)
-            .map_err(|e| at_no_record(*e, &self.task))?;
+            .map_err(|e| processing_error(*e, &self.task))?;
         let mut moved = false;
         self.has_seen_end = false;
         let readable = if self.needs_commit { 0 } else { self.inputs.len() };
@@ -306,8 +309,10 @@ impl Filler {
         self.needs_commit |= moved || noted;
         if self.needs_commit && self.dead_letters.poll_flush(now.elapsed) {
             self.needs_commit = false;
-            self.graph.flush_caches().map_err(|e| at_no_record(*e, &self.task))?;
-            self.state.commit().map_err(|e| unusable(e, "written"))?;
+            self.graph
+                .flush_caches()
+                .map_err(|e| processing_error(*e, &self.task))?;
+            self.state.commit().map_err(|e| store_error(e, "written"))?;
         }
         let dropped = self.graph.dropped_by_reason();
         let new = dropped.since(&std::mem::replace(&mut self.dropped, dropped));
@@ -340,7 +345,7 @@ impl Filler {
                 self.has_seen_end = true;
                 input.position = input.position.max(position);
             }
-            Err(e) if passes(e.class) => return Ok(false),
+            Err(e) if is_transient(e.class) => return Ok(false),
             Err(e) if e.class == ErrorClass::Corrupted => {
                 return input
                     .rejected(&self.state, clients.consumer.as_mut(), e)
@@ -366,12 +371,12 @@ impl Filler {
         let TopicPartition { topic, partition } = &input.partition;
         self.state
             .set_position(input.store, topic, *partition, input.position)
-            .map_err(|e| unusable(e, "written"))?;
+            .map_err(|e| store_error(e, "written"))?;
         Ok(true)
     }
 
     /// Returns the error for a load that has made no progress within the timeout.
-    pub(super) fn stuck(&self, timeout: Duration) -> Error {
+    pub(super) fn stall_error(&self, timeout: Duration) -> Error {
         let waiting = self.inputs.iter().find(|i| i.position < i.target);
         let error = Error::new(
             ErrorKind::BrokerUnavailable,
@@ -393,7 +398,7 @@ impl Filler {
             tracing::warn!(error = %e, "a processor of a global store could not be closed");
         }
         drop(graph);
-        state.close(is_corrupt).map_err(|e| unusable(e, "closed"))
+        state.close(is_corrupt).map_err(|e| store_error(e, "closed"))
     }
 }
 
@@ -426,9 +431,12 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
     let named = stores.filter_map(|(store, index)| Some((store.source_changelog.clone()?, StoreIndex(index))));
     let named: Vec<(Arc<str>, StoreIndex)> = named.collect();
     let names: Vec<String> = named.iter().map(|(name, _)| name.to_string()).collect();
-    let counts = clients.admin.partition_counts(&names, REQUEST_LIMIT).map_err(soft)?;
+    let counts = clients
+        .admin
+        .partition_counts(&names, REQUEST_TIMEOUT)
+        .map_err(retry_if_transient)?;
     let isolation = b.config.isolation();
-    let ids = TopicIds::fetch(clients.admin.as_mut(), names, REQUEST_LIMIT)?;
+    let ids = TopicIds::fetch(clients.admin.as_mut(), names, REQUEST_TIMEOUT)?;
     let mut topics = Vec::new();
     for (name, store) in named {
         let Some((_, count)) = counts.iter().find(|(n, _)| **n == *name) else {
@@ -441,8 +449,8 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
         let mut ends = |isolation| {
             clients
                 .admin
-                .offsets(&partitions, isolation, REQUEST_LIMIT)
-                .map_err(soft)
+                .offsets(&partitions, isolation, REQUEST_TIMEOUT)
+                .map_err(retry_if_transient)
         };
         let (all, ours) = (ends(Isolation::ReadUncommitted)?, ends(isolation)?);
         let bounds = all.into_iter().zip(ours);
@@ -466,7 +474,7 @@ fn topics(b: &Blueprint, clients: &mut Clients) -> Result<Vec<Topic>> {
 fn positions(
     state: &GlobalState,
     topic: &Topic,
-    forgets: &mut dyn FnMut() -> bool,
+    may_miss_tombstones: &mut dyn FnMut() -> bool,
 ) -> std::result::Result<Vec<Option<i64>>, StateError> {
     let bounds = topic.bounds.iter().zip(0..);
     let stored = bounds.map(|(&bounds, partition)| Ok((bounds, state.position(topic.store, &topic.name, partition)?)));
@@ -474,8 +482,8 @@ fn positions(
     let misfit = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
     // The last record of a log is never compacted away.
     let gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
-    let is_foreign = is_foreign(state.position(topic.store, &topic.name, ID_SLOT)?, topic.id);
-    let misfits = is_foreign || stored.iter().any(misfit) || (stored.iter().any(gap) && forgets());
+    let is_other_log = is_other_log(state.position(topic.store, &topic.name, ID_SLOT)?, topic.id);
+    let misfits = is_other_log || stored.iter().any(misfit) || (stored.iter().any(gap) && may_miss_tombstones());
     if misfits {
         tracing::warn!(
             topic = &*topic.name,
@@ -491,13 +499,13 @@ fn positions(
     Ok(stored.into_iter().map(|(_, at)| at).collect())
 }
 
-fn unusable(error: StateError, what: &str) -> Error {
+fn store_error(error: StateError, what: &str) -> Error {
     Error::new(ErrorKind::State, format!("the global stores cannot be {what}: {error}"))
         .task(TASK)
         .caused_by(error)
 }
 
-fn at_no_record(error: crate::dsl::engine::ProcessError, task: &Arc<str>) -> Error {
+fn processing_error(error: crate::dsl::engine::ProcessError, task: &Arc<str>) -> Error {
     Error::new(ErrorKind::Processing, error.message.clone())
         .operator(error.node.clone())
         .task(task.clone())

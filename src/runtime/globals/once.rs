@@ -17,10 +17,10 @@ use crate::{
     task::{Output, TaskCollector},
 };
 
-const ATTEMPTS: u32 = 6;
+const MAX_ATTEMPTS: u32 = 6;
 /// The backoff is multiplied by the number of failures, so that the instance that fenced this one can finish.
 const BACKOFF: Duration = Duration::from_millis(100);
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A dead letter that has not been written yet.
 pub(super) struct Letter {
@@ -109,7 +109,7 @@ impl Once {
                 *self = Self::default();
                 Ok(Step::Done(()))
             }
-            Err(error) if self.failures + 1 < ATTEMPTS => {
+            Err(error) if self.failures + 1 < MAX_ATTEMPTS => {
                 tracing::debug!(%error, "could not commit the dead letters of a global table; retrying");
                 (self.attempt, self.failures) = (None, self.failures + 1);
                 self.retry_at = now + BACKOFF * self.failures;
@@ -133,7 +133,7 @@ impl Once {
                     collector,
                     group: maker.b.cluster.group(&maker.client_id, &id, maker.waker.clone())?,
                     stage: Stage::Fencing,
-                    ends_at: now + ATTEMPT_LIMIT,
+                    ends_at: now + ATTEMPT_TIMEOUT,
                 })
             }
         };

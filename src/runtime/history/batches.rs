@@ -16,7 +16,7 @@ const BATCH_BYTES: usize = 4 << 20;
 const SKIPPED_PER_STEP: usize = 10_000;
 const VERSION: u64 = 1;
 
-const START_OVER: &str = "restore the files, or load the history again after `millstream reset`";
+const RELOAD_ADVICE: &str = "restore the files, or load the history again after `millstream reset`";
 
 /// How much of a history is in its topic. Stored as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +130,7 @@ impl Batches {
                      always write the same bytes",
                     position.rows
                 );
-                return Err(Error::new(ErrorKind::Configuration, message).advised(START_OVER));
+                return Err(Error::new(ErrorKind::Configuration, message).advised(RELOAD_ADVICE));
             }
             match self.batch.pop_front() {
                 Some(record) => {

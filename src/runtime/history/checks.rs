@@ -8,7 +8,7 @@ use crate::{
     dsl::engine::InternalTopic,
     error::{Error, ErrorKind, Result},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, Operator, Scan, create_topic, has_processed, retry_if_missing},
         sources::{SourceRecord, create_positions_topic},
     },
@@ -16,11 +16,11 @@ use crate::{
 };
 
 /// The number of records at the end of each source partition whose keys are checked.
-const SAMPLE: i64 = 200;
-const RESET: &str = "run `millstream reset`, which also deletes what has been loaded";
+const SAMPLE_RECORDS: i64 = 200;
+const RESET_ADVICE: &str = "run `millstream reset`, which also deletes what has been loaded";
 
 /// Checks that the source topic has all records from the cut-over on. Returns its partition count.
-pub(super) fn source_is_complete(
+pub(super) fn check_source_is_complete(
     operator: &mut Operator<'_>,
     source: &str,
     cut_over: i64,
@@ -36,7 +36,7 @@ pub(super) fn source_is_complete(
     let bounds = operator.bounds(source)?;
     for (partition, (first, _)) in bounds.iter().filter(|(_, (first, _))| *first > 0) {
         if !history_covers_deleted(operator.admin, partition, cut_over, wall_ms)? {
-            return Err(Failure::Fatal(gap(partition, *first, cut_over)));
+            return Err(Failure::Fatal(gap_error(partition, *first, cut_over)));
         }
     }
     match bounds.len() {
@@ -55,13 +55,13 @@ pub(super) fn history_covers_deleted(
     cut_over: i64,
     wall_ms: i64,
 ) -> cluster::Result<bool> {
-    let mut first_since = |time| admin.offsets_since(std::slice::from_ref(partition), time, REQUEST_LIMIT);
+    let mut first_since = |time| admin.offsets_since(std::slice::from_ref(partition), time, REQUEST_TIMEOUT);
     let oldest = first_since(0)?.pop().flatten();
     if oldest.is_some() && first_since(cut_over)?.pop().flatten() != oldest {
         return Ok(true);
     }
     // No record from before the cut-over is left, which is normal in a quiet partition. Decide by the topic's settings.
-    let mut setting = |name| match admin.topic_setting(&[partition.topic.to_string()], name, REQUEST_LIMIT) {
+    let mut setting = |name| match admin.topic_setting(&[partition.topic.to_string()], name, REQUEST_TIMEOUT) {
         Err(error) if error.class == ErrorClass::Fatal => Ok(None),
         found => found.map(|mut values| values.pop().flatten()),
     };
@@ -73,7 +73,7 @@ pub(super) fn history_covers_deleted(
     Ok(is_by_time && retention_ms.is_some_and(|ms| ms >= 0 && wall_ms.saturating_sub(ms) < cut_over))
 }
 
-pub(super) fn gap(partition: &TopicPartition, first: i64, cut_over: i64) -> Error {
+pub(super) fn gap_error(partition: &TopicPartition, first: i64, cut_over: i64) -> Error {
     let message = format!(
         "the records before offset {first} have been deleted, and some may be from after the cut-over {cut_over}, so \
          neither the history nor the topic would supply them"
@@ -94,17 +94,17 @@ pub(super) fn create_topics(
     (topic, partitions): (&str, i32),
     has_begun: bool,
 ) -> Attempt {
-    let found = operator.admin.partition_counts(&[topic.to_owned()], REQUEST_LIMIT)?;
+    let found = operator.admin.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
     match found.first() {
         Some((_, count)) if *count != partitions => {
             let message = format!("the topic has {partitions} partitions, but {topic} has {count}");
             return Err(Failure::Fatal(
-                Error::new(ErrorKind::PartitionsAdded, message).advised(RESET),
+                Error::new(ErrorKind::PartitionsAdded, message).advised(RESET_ADVICE),
             ));
         }
         None if has_begun => {
             let error = Error::new(ErrorKind::OffsetsLost, format!("{topic} was deleted during the load"));
-            return Err(Failure::Retriable(error.advised(RESET)));
+            return Err(Failure::Retriable(error.advised(RESET_ADVICE)));
         }
         _ => {}
     }
@@ -120,7 +120,7 @@ pub(super) fn create_topics(
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.
-pub(super) fn nothing_precedes(operator: &mut Operator<'_>, application_id: &str, topic: &str) -> Attempt {
+pub(super) fn check_no_earlier_input(operator: &mut Operator<'_>, application_id: &str, topic: &str) -> Attempt {
     let bounds = operator.bounds(topic).map_err(retry_if_missing)?;
     let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
         format!("{topic} has records, but their position is lost")
@@ -157,12 +157,14 @@ impl KeySample {
         let mut scan = match self.scan.take() {
             Some(scan) => scan,
             None => {
-                let partitions = operator.admin.partitions(&[source.to_owned()], REQUEST_LIMIT)?;
+                let partitions = operator.admin.partitions(&[source.to_owned()], REQUEST_TIMEOUT)?;
                 let bounds = operator
                     .admin
-                    .offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+                    .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
                 self.partitions = partitions.len() as i32;
-                let recent = bounds.into_iter().map(|(first, end)| first.max(end - SAMPLE)..end);
+                let recent = bounds
+                    .into_iter()
+                    .map(|(first, end)| first.max(end - SAMPLE_RECORDS)..end);
                 Scan::new(cluster, id, partitions.into_iter().zip(recent).collect())?
             }
         };

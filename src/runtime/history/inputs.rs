@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::checks::{gap, history_covers_deleted};
+use super::checks::{gap_error, history_covers_deleted};
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::engine::{OffsetReset, Subtopology, Topology},
     error::{Error, ErrorKind, Result},
     runtime::{
-        REQUEST_LIMIT,
-        updater::{OpenRequest, UpdaterParts, soft},
+        REQUEST_TIMEOUT,
+        updater::{OpenRequest, UpdaterParts, retry_if_transient},
     },
     task::{CommittedInput, CommittedMetadata, order::HistoryPhase},
 };
@@ -54,8 +54,8 @@ impl HistoryInputs {
 
     fn bounds(&mut self, parts: &mut UpdaterParts, partition: &TopicPartition) -> Result<i64> {
         let one = std::slice::from_ref(partition);
-        let bounds = parts.admin.offsets(one, Isolation::ReadUncommitted, REQUEST_LIMIT);
-        let (first, end) = bounds.map_err(soft)?.first().copied().unwrap_or_default();
+        let bounds = parts.admin.offsets(one, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
+        let (first, end) = bounds.map_err(retry_if_transient)?.first().copied().unwrap_or_default();
         self.ends.insert(partition.clone(), end);
         Ok(first)
     }
@@ -75,9 +75,10 @@ impl HistoryInputs {
             return Ok(());
         }
         if offset < first
-            && !history_covers_deleted(parts.admin.as_mut(), &live.partition, cut_over, wall_ms).map_err(soft)?
+            && !history_covers_deleted(parts.admin.as_mut(), &live.partition, cut_over, wall_ms)
+                .map_err(retry_if_transient)?
         {
-            return Err(gap(&live.partition, first, cut_over));
+            return Err(gap_error(&live.partition, first, cut_over));
         }
         self.starts.insert(live.partition.clone(), first);
         Ok(())
@@ -98,8 +99,8 @@ impl HistoryInputs {
         }
         let counts = parts
             .admin
-            .partition_counts(std::slice::from_ref(&topic), REQUEST_LIMIT);
-        let Some((_, count)) = counts.map_err(soft)?.pop() else {
+            .partition_counts(std::slice::from_ref(&topic), REQUEST_TIMEOUT);
+        let Some((_, count)) = counts.map_err(retry_if_transient)?.pop() else {
             let error = Error::new(ErrorKind::Retry, format!("the topic {topic} does not exist"));
             return Err(error.advised("if it was deleted, load the history again after `millstream reset`"));
         };

@@ -38,7 +38,7 @@ enum Stage {
     Claim(SourceWriter),
     /// Commits a position without records, either as a heartbeat or as the initial position. A history topic with
     /// records therefore always has a position.
-    Mark(SourceWriter, Position),
+    CommitPosition(SourceWriter, Position),
     /// Reads the batch after a position, until a heartbeat is due at this time.
     Read(SourceWriter, Position, Duration),
     /// Commits the batch with the position after it.
@@ -63,7 +63,7 @@ pub(super) struct Loader {
     positions: PositionReader,
     stage: Stage,
     /// The offset of the last position record, and when this instance first saw it.
-    standing: Option<(Option<i64>, Duration)>,
+    last_seen: Option<(Option<i64>, Duration)>,
     failures: u32,
     /// When the current run of failed or pending requests started.
     waiting_since: Option<Duration>,
@@ -92,7 +92,7 @@ impl Loader {
             sample: KeySample::default(),
             positions: PositionReader::new(&config.application_id, source),
             stage: Stage::Watch,
-            standing: None,
+            last_seen: None,
             failures: 0,
             waiting_since: None,
             log_at: Duration::ZERO,
@@ -112,7 +112,7 @@ impl Loader {
                 if !is_watching && self.failures < MAX_FAILURES =>
             {
                 tracing::info!(topic = &*self.source, %error, "the load of the history was interrupted, or taken over");
-                (self.stage, self.standing, self.failures) = (Stage::Watch, None, self.failures + 1);
+                (self.stage, self.last_seen, self.failures) = (Stage::Watch, None, self.failures + 1);
                 BACKOFF
             }
             Err(Failure::Pending(error) | Failure::Retriable(error) | Failure::Fatal(error)) => {
@@ -129,7 +129,7 @@ impl Loader {
         match &mut self.stage {
             Stage::Watch => return self.watch(operator, now),
             Stage::Claim(writer) => writer.claim(&*self.cluster, operator.admin, &mut self.positions)?,
-            Stage::Mark(writer, position) => writer.commit(&no_records, &position.encode())?,
+            Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode())?,
             Stage::Commit(writer, end) => writer.commit(batch, &end.encode())?,
             Stage::Read(..) | Stage::Done => {}
         }
@@ -138,14 +138,14 @@ impl Loader {
                 Some(position) if position.is_complete => Stage::Done,
                 Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
                 None => {
-                    checks::nothing_precedes(operator, &self.config.application_id, &self.topic)?;
-                    Stage::Mark(writer, Position::start(self.cut_over))
+                    checks::check_no_earlier_input(operator, &self.config.application_id, &self.topic)?;
+                    Stage::CommitPosition(writer, Position::start(self.cut_over))
                 }
             },
-            Stage::Mark(writer, position) => self.continue_with(writer, position, now)?,
+            Stage::CommitPosition(writer, position) => self.continue_with(writer, position, now)?,
             Stage::Read(writer, position, due) => match self.read_after(&position).map_err(Failure::Fatal)? {
                 Some(end) => Stage::Commit(writer, end),
-                None if now.elapsed >= due => Stage::Mark(writer, position),
+                None if now.elapsed >= due => Stage::CommitPosition(writer, position),
                 None => Stage::Read(writer, position, due),
             },
             Stage::Commit(writer, end) => {
@@ -184,8 +184,8 @@ impl Loader {
         if offset != before {
             self.failures = 0;
         }
-        self.standing.take_if(|(known, _)| *known != offset);
-        let since = self.standing.get_or_insert((offset, now.elapsed)).1;
+        self.last_seen.take_if(|(known, _)| *known != offset);
+        let since = self.last_seen.get_or_insert((offset, now.elapsed)).1;
         let has_input = self.history.is_some() || self.batches.is_some();
         let lease = match has_input {
             true if stored.is_none() && self.failures == 0 => Duration::ZERO,
@@ -222,7 +222,7 @@ impl Loader {
             self.sample
                 .take(&*self.cluster, operator, &self.config.application_id, &self.source)?;
         }
-        let partitions = checks::source_is_complete(operator, &self.source, self.cut_over, now.wall_ms)?;
+        let partitions = checks::check_source_is_complete(operator, &self.source, self.cut_over, now.wall_ms)?;
         checks::create_topics(operator, &self.config, (&self.topic, partitions), has_begun)?;
         Ok(partitions)
     }

@@ -1,6 +1,6 @@
 //! Decides where the inputs of a task begin. An input without a committed offset is new, was recreated, or has lost its offset.
 
-use super::{Survey, own};
+use super::{Survey, own_changelogs};
 use crate::{
     cluster::{OffsetToCommit, TopicPartition},
     dsl::engine::{OffsetReset, TopicRef},
@@ -47,8 +47,8 @@ impl Survey<'_> {
         let history = History {
             local,
             // A transaction marker may follow the last record.
-            local_is_current: local.is_some() && own(changelogs).all(|c| c.bounds.end - 1 <= written(c)),
-            holds_input: own(changelogs).any(|c| c.bounds.end > 0) || (has_unlogged && local.is_some()),
+            local_is_current: local.is_some() && own_changelogs(changelogs).all(|c| c.bounds.end - 1 <= written(c)),
+            holds_input: own_changelogs(changelogs).any(|c| c.bounds.end > 0) || (has_unlogged && local.is_some()),
             has_offsets: inputs.iter().any(|input| input.committed.is_some()),
         };
         let (mut sources, mut lost) = (Vec::new(), Vec::new());
@@ -64,7 +64,7 @@ impl Survey<'_> {
                 }
                 Some(Missing::New) => log.id = log.opened_id,
                 Some(Missing::Lost(None)) => lost.push(format!("{topic}-{partition}")),
-                Some(Missing::Lost(Some(at))) if history.local_is_current && own(changelogs).next().is_some() => lost.push(format!("{topic}-{partition} (last known offset {at})")),
+                Some(Missing::Lost(Some(at))) if history.local_is_current && own_changelogs(changelogs).next().is_some() => lost.push(format!("{topic}-{partition} (last known offset {at})")),
                 Some(Missing::Lost(Some(at))) => lost.push(format!(
                     "{topic}-{partition} (the offset was {at} or higher: this instance does not have the task's latest state)"
                 )),

@@ -6,9 +6,9 @@ mod stores;
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    REQUEST_LIMIT,
+    REQUEST_TIMEOUT,
     lookups::Lookups,
-    updater::{OpenRequest, UpdaterParts, soft},
+    updater::{OpenRequest, UpdaterParts, retry_if_transient},
 };
 use crate::{
     cluster::{Admin, ClusterError, Isolation, OffsetToCommit, TopicId, TopicPartition},
@@ -40,7 +40,7 @@ impl TopicIds {
         topics.dedup();
         let ids = match topics.is_empty() {
             true => Vec::new(),
-            false => request(&topics).map_err(soft)?,
+            false => request(&topics).map_err(retry_if_transient)?,
         };
         Ok(Self(
             topics
@@ -96,13 +96,20 @@ impl<'a> Survey<'a> {
         let admin = parts.admin.as_mut();
         let cluster = match parts.cluster_hash {
             Some(known) => known,
-            None => Lineage::hash(&admin.cluster_id(REQUEST_LIMIT).map_err(soft)?.unwrap_or_default()),
+            None => Lineage::hash(
+                &admin
+                    .cluster_id(REQUEST_TIMEOUT)
+                    .map_err(retry_if_transient)?
+                    .unwrap_or_default(),
+            ),
         };
         parts.cluster_hash = Some(cluster);
         let missing = inputs.iter().filter(|i| i.committed.is_none());
         let missing: Vec<_> = missing.map(|i| i.partition.clone()).collect();
         let isolation = parts.config.isolation();
-        let bounds = lookups.offsets(admin, &missing, isolation).map_err(soft)?;
+        let bounds = lookups
+            .offsets(admin, &missing, isolation)
+            .map_err(retry_if_transient)?;
         let partitions = inputs
             .iter()
             .map(|i| &i.partition)
@@ -127,7 +134,7 @@ impl<'a> Survey<'a> {
             committed: inputs.iter().filter_map(lineage).collect(),
             bounds: missing.into_iter().zip(bounds).collect(),
         };
-        own(changelogs).try_for_each(|changelog| survey.check_changelog(changelog))?;
+        own_changelogs(changelogs).try_for_each(|changelog| survey.check_changelog(changelog))?;
         Ok(survey)
     }
 
@@ -141,8 +148,8 @@ impl<'a> Survey<'a> {
     ) -> Result<Identified> {
         let generation = self.committed.values().map(|lineage| lineage.generation).max();
         let is_wiped =
-            stores::discard_foreign(database, changelogs, &self.ids, generation, now_ms).map_err(unusable)?;
-        let local = stores::lineage(database).map_err(unusable)?;
+            stores::discard_foreign(database, changelogs, &self.ids, generation, now_ms).map_err(restore_error)?;
+        let local = stores::lineage(database).map_err(restore_error)?;
         let sources = self.sources(inputs, changelogs, local.as_ref())?;
         for (input, _) in inputs
             .iter_mut()
@@ -157,12 +164,12 @@ impl<'a> Survey<'a> {
                 table.limit = Some(0);
             }
         }
-        let begins = own(changelogs).map(|c| c.bounds.end).max() == Some(0);
+        let begins = own_changelogs(changelogs).map(|c| c.bounds.end).max() == Some(0);
         let log = |c: &Changelog| LogPosition::new(&c.partition.topic, self.ids.of(&c.partition.topic), 0);
         let opened = Lineage {
             cluster: self.cluster,
             generation: generation.unwrap_or(if begins { now_ms } else { 0 }),
-            logs: own(changelogs).map(log).collect(),
+            logs: own_changelogs(changelogs).map(log).collect(),
             leader_epoch: None,
         };
         let without_id = inputs
@@ -201,8 +208,8 @@ impl UpdaterParts {
         now_ms: i64,
     ) -> Result<()> {
         let topics = changelogs.iter().map(|c| c.partition.topic.to_string());
-        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), REQUEST_LIMIT)?;
-        stores::discard_foreign(database, changelogs, &ids, None, now_ms).map_err(unusable)?;
+        let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), REQUEST_TIMEOUT)?;
+        stores::discard_foreign(database, changelogs, &ids, None, now_ms).map_err(restore_error)?;
         Ok(())
     }
 }
@@ -231,16 +238,16 @@ fn ordered_ends(
     if partitions.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_LIMIT);
-    let ends = bounds.map_err(soft)?.into_iter().map(|(_, end)| end);
+    let bounds = admin.offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
+    let ends = bounds.map_err(retry_if_transient)?.into_iter().map(|(_, end)| end);
     Ok(partitions.into_iter().zip(ends).collect())
 }
 
 /// Returns the changelogs that are not source topics.
-fn own(changelogs: &[Changelog]) -> impl Iterator<Item = &Changelog> {
+fn own_changelogs(changelogs: &[Changelog]) -> impl Iterator<Item = &Changelog> {
     changelogs.iter().filter(|changelog| changelog.limit.is_none())
 }
 
-fn unusable(error: StateError) -> Error {
+fn restore_error(error: StateError) -> Error {
     Error::new(ErrorKind::State, "the state cannot be restored").caused_by(error)
 }

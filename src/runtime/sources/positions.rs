@@ -5,7 +5,7 @@ use crate::{
     config::StreamsConfig,
     dsl::topology::HistoryPlan,
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, Scan, create_topic, retry_if_missing},
     },
 };
@@ -67,13 +67,13 @@ impl PositionReader {
             Some(running) => running,
             None => {
                 let topic = HistoryPlan::positions_topic(&self.application_id);
-                let Some(partition) = admin.partitions(&[topic], REQUEST_LIMIT)?.into_iter().next() else {
+                let Some(partition) = admin.partitions(&[topic], REQUEST_TIMEOUT)?.into_iter().next() else {
                     return match end {
                         Isolation::ReadCommitted => Ok(()),
                         Isolation::ReadUncommitted => Err(super::writer::pending("the positions topic is missing")),
                     };
                 };
-                let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_LIMIT);
+                let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_TIMEOUT);
                 let (first, end) = bounds.map_err(retry_if_missing)?.first().copied().unwrap_or_default();
                 let ranges = vec![(partition, first.max(self.next)..end)];
                 (Scan::new(cluster, &self.application_id, ranges)?, end)

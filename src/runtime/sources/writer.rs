@@ -65,11 +65,11 @@ impl SourceWriter {
         source: &str,
         topic: &str,
     ) -> Attempt<Self> {
-        Self::waking(cluster, config, source, topic, Arc::new(ThreadWaker::default()))
+        Self::with_waker(cluster, config, source, topic, Arc::new(ThreadWaker::default()))
     }
 
     /// Like `new`, for a caller that sleeps until the producer has a result.
-    pub(in crate::runtime) fn waking(
+    pub(in crate::runtime) fn with_waker(
         cluster: &dyn Cluster,
         config: &StreamsConfig,
         source: &str,

@@ -15,7 +15,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use reader::{Offsets, Reader};
 use survey::Survey;
 
-use super::{REQUEST_LIMIT, startup::Startup, updater::soft};
+use super::{REQUEST_TIMEOUT, startup::Startup, updater::retry_if_transient};
 use crate::{
     cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::StreamsConfig,
@@ -49,7 +49,7 @@ pub(crate) fn prepare(
         reader,
         topology,
         engine,
-        met_members: false,
+        found_members: false,
         is_required: false,
     };
     let mut failed_at = None;
@@ -59,7 +59,7 @@ pub(crate) fn prepare(
             other => return other.map(|()| None),
         };
         // A killed instance remains a member until its session times out.
-        let session = request.met_members.then(|| config.group.session_timeout());
+        let session = request.found_members.then(|| config.group.session_timeout());
         let limit = config.startup_timeout + session.unwrap_or_default();
         if failed_at.is_none() {
             tracing::warn!("waiting up to {limit:?}: {}", error.message());
@@ -67,7 +67,7 @@ pub(crate) fn prepare(
         if now.elapsed < *failed_at.get_or_insert(steps.clock.now().elapsed) + limit {
             return Ok(Some(BACKOFF));
         }
-        if request.met_members {
+        if request.found_members {
             let error = Error::new(ErrorKind::TopologyChanged, error.message().to_owned());
             return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
         }
@@ -86,7 +86,7 @@ struct Request<'a> {
     reader: Reader<'a>,
     topology: Topology,
     engine: &'a StateEngine,
-    met_members: bool,
+    found_members: bool,
     /// Whether start-up must fail if the check cannot complete.
     is_required: bool,
 }
@@ -138,7 +138,11 @@ impl Request<'_> {
         if stores.is_empty() {
             return Ok(None);
         }
-        let partitions = self.reader.admin.partitions(&inputs, REQUEST_LIMIT).map_err(soft)?;
+        let partitions = self
+            .reader
+            .admin
+            .partitions(&inputs, REQUEST_TIMEOUT)
+            .map_err(retry_if_transient)?;
         let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
             return Ok(None);
         };
@@ -211,9 +215,9 @@ impl Request<'_> {
         let group = &self.reader.config.application_id;
         let current = self.reader.committed(bounds.into_keys().collect(), true);
         if current.is_ok_and(|current| current == *seen) {
-            match groups.commit(group, &offsets, REQUEST_LIMIT) {
+            match groups.commit(group, &offsets, REQUEST_TIMEOUT) {
                 Err(error) if error.class == ErrorClass::Migrated => {}
-                Err(error) => return Err(soft(error)),
+                Err(error) => return Err(retry_if_transient(error)),
                 Ok(()) => {
                     tracing::info!(
                         ?topics,
@@ -223,7 +227,7 @@ impl Request<'_> {
                 }
             }
         }
-        self.met_members = true;
+        self.found_members = true;
         let message = format!(
             "the key encoding of {} has changed, so rows must move between partitions, but other instances of {group} are \
              still running, or were killed less than a session timeout ago",

@@ -16,9 +16,9 @@ use crate::{
     dsl::engine::RawRecord,
     error::{Error, ErrorKind, Result},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         startup::Startup,
-        updater::soft,
+        updater::retry_if_transient,
         wake::{Park, ThreadWaker},
     },
 };
@@ -46,12 +46,18 @@ impl Reader<'_> {
         topics: &[String],
         isolation: Isolation,
     ) -> Result<BTreeMap<TopicPartition, Range<i64>>> {
-        let partitions = self.admin.partitions(topics, REQUEST_LIMIT).map_err(soft)?;
+        let partitions = self
+            .admin
+            .partitions(topics, REQUEST_TIMEOUT)
+            .map_err(retry_if_transient)?;
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
-        let offsets = self.admin.offsets(&partitions, isolation, REQUEST_LIMIT);
-        let ranges = offsets.map_err(soft)?.into_iter().map(|(first, end)| first..end);
+        let offsets = self.admin.offsets(&partitions, isolation, REQUEST_TIMEOUT);
+        let ranges = offsets
+            .map_err(retry_if_transient)?
+            .into_iter()
+            .map(|(first, end)| first..end);
         Ok(partitions.into_iter().zip(ranges).collect())
     }
 
@@ -68,7 +74,7 @@ impl Reader<'_> {
         let began = self.steps.clock.now().elapsed;
         loop {
             if let Some((_, response)) = client.poll() {
-                let GroupResponse::FetchOffsets(offsets) = response.map_err(soft)? else {
+                let GroupResponse::FetchOffsets(offsets) = response.map_err(retry_if_transient)? else {
                     return Ok(Offsets::new());
                 };
                 let offsets = offsets.into_iter().filter(|offset| offset.offset >= 0);
@@ -92,11 +98,13 @@ impl Reader<'_> {
         let config = ConsumerConfig::new(self.client_id(), self.config.isolation());
         let mut consumer = self.cluster.consumer_of(group, &config, waker.clone())?;
         for (partition, range) in open.iter().map(|index| &ranges[*index]) {
-            consumer.assign(partition, StartOffset::At(range.start)).map_err(soft)?;
+            consumer
+                .assign(partition, StartOffset::At(range.start))
+                .map_err(retry_if_transient)?;
         }
         let mut moved_at = self.steps.clock.now().elapsed;
         while !open.is_empty() {
-            consumer.serve().map_err(soft)?;
+            consumer.serve().map_err(retry_if_transient)?;
             let mut has_moved = false;
             for index in std::mem::take(&mut open) {
                 let (partition, range) = &ranges[index];
@@ -135,7 +143,7 @@ impl Reader<'_> {
     }
 
     fn wait(&self, waker: &ThreadWaker, since: Duration) -> Result<()> {
-        if self.steps.cancelled.load(Relaxed) || self.steps.clock.now().elapsed > since + 2 * REQUEST_LIMIT {
+        if self.steps.cancelled.load(Relaxed) || self.steps.clock.now().elapsed > since + 2 * REQUEST_TIMEOUT {
             return Err(Error::new(ErrorKind::Retry, "the brokers do not respond"));
         }
         waker.wait(Duration::from_millis(10));

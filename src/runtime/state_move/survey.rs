@@ -28,7 +28,7 @@ use crate::{
 const SAMPLE_RECORDS: i64 = 64;
 const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
 /// The maximum number of concurrent full scans, which bounds their memory.
-const SCANS_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_SCANS: usize = 16;
 
 /// A changelog partition, with the store's keys.
 type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
@@ -52,7 +52,7 @@ pub(super) struct Findings {
     pub(super) has_unreadable_keys: bool,
     has_outdated_keys: bool,
     /// By repartition topic: the partition and key hash of rows that may be misplaced, or `None` for rows of unknown keys.
-    doubts: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
+    suspect_rows: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
 }
 
 impl Findings {
@@ -60,12 +60,12 @@ impl Findings {
         let Some(topic) = scan.keys.repartition_topic() else {
             return;
         };
-        let (mut doubts, mut is_changed, mut is_unrouted) = (BTreeSet::new(), false, false);
+        let (mut suspect_rows, mut is_changed, mut is_unrouted) = (BTreeSet::new(), false, false);
         for finding in scan.findings() {
             match finding {
                 Finding::Misplaced => is_changed = true,
-                Finding::MaybeMisplaced(hash) => doubts.extend([Some((scan.partition, hash))]),
-                Finding::Shared => doubts.extend([None]),
+                Finding::MaybeMisplaced(hash) => suspect_rows.extend([Some((scan.partition, hash))]),
+                Finding::Shared => suspect_rows.extend([None]),
                 Finding::Unrouted => is_unrouted = true,
                 Finding::Unreadable => self.has_unreadable_keys = true,
                 Finding::Outdated => self.has_outdated_keys = true,
@@ -74,8 +74,11 @@ impl Findings {
         self.changed.extend(is_changed.then(|| topic.clone()));
         self.unrouted
             .extend(is_unrouted.then(|| scan.keys.spec.name.to_string()));
-        if !doubts.is_empty() {
-            self.doubts.entry(topic.clone()).or_default().append(&mut doubts);
+        if !suspect_rows.is_empty() {
+            self.suspect_rows
+                .entry(topic.clone())
+                .or_default()
+                .append(&mut suspect_rows);
         }
     }
 }
@@ -116,7 +119,7 @@ impl<'a> Survey<'a> {
         let samples = self.scan(reader, &sampled, SAMPLE_RECORDS)?;
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
-        for changelogs in suspects.chunks(SCANS_AT_ONCE) {
+        for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
             // One misplaced row is enough for each topic.
             let is_open =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
@@ -128,7 +131,7 @@ impl<'a> Survey<'a> {
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
                 && (self.has_misplaced_records(reader, input, route, with_checked)?
-                    || self.confirms_doubts(reader, route, &findings)?)
+                    || self.confirms_suspect_rows(reader, route, &findings)?)
             {
                 findings.changed.insert(route.topic.clone());
             }
@@ -227,8 +230,8 @@ impl<'a> Survey<'a> {
     ///
     /// Such a store's keys always had the application's encoding, and may differ from the record keys, so they alone
     /// prove nothing.
-    fn confirms_doubts(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
-        let Some(doubts) = findings.doubts.get(&route.topic) else {
+    fn confirms_suspect_rows(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
+        let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
             return Ok(false);
         };
         let bounds = reader.bounds(
@@ -245,7 +248,7 @@ impl<'a> Survey<'a> {
         reader.read(&ranges, |_, record| {
             if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
                 let before = partition_of(key, count);
-                let has_row = doubts.contains(&None) || doubts.contains(&Some((before, murmur2(&bytes))));
+                let has_row = suspect_rows.contains(&None) || suspect_rows.contains(&Some((before, murmur2(&bytes))));
                 is_confirmed |= has_row && before != partition_of(&bytes, count);
             }
             Ok(())

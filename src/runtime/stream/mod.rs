@@ -126,7 +126,7 @@ impl StreamThread {
         self.check_membership_failure()?;
         if self.committer.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
             // Under at-least-once, only an abort keeps stale values from being written after those of the new owner.
-            self.committer.abort(lost());
+            self.committer.abort(tasks_lost_error());
         }
         if !self.committer.is_idle() {
             let (committer, parts) = self.commit_parts();
@@ -263,7 +263,7 @@ impl StreamThread {
                     self.tasks.close_all(false);
                     self.link.acknowledge(TaskLists::default());
                     if is_writing {
-                        self.committer.abort(lost());
+                        self.committer.abort(tasks_lost_error());
                         return Ok(true);
                     }
                 }
@@ -414,7 +414,7 @@ fn state_failed(error: &Error) -> ClusterError {
     }
 }
 
-fn lost() -> ClusterError {
+fn tasks_lost_error() -> ClusterError {
     ClusterError::new(
         ErrorClass::Migrated,
         FENCED_MEMBER_EPOCH,

@@ -36,7 +36,7 @@ impl OffsetClient {
         self.waiting.retain(|w| *w != id);
     }
 
-    pub(super) fn pump(&mut self) {
+    pub(super) fn collect_responses(&mut self) {
         if self.waiting.is_empty() {
             return;
         }
@@ -84,7 +84,7 @@ impl CommitIo for Io<'_> {
         self.offsets.send(request)
     }
     fn answer(&mut self, id: RequestId) -> Option<Result<GroupResponse, ClusterError>> {
-        self.offsets.pump();
+        self.offsets.collect_responses();
         self.offsets.response(id)
     }
     fn identity(&self) -> Option<GroupIdentity> {

@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    Next, REQUEST_LIMIT,
+    Next, REQUEST_TIMEOUT,
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
     identity::Identified,
@@ -403,7 +403,7 @@ impl UpdaterParts {
         let partitions: Vec<TopicPartition> = wanted.iter().map(|(_, p, ..)| p.clone()).collect();
         let bounds = lookups
             .offsets(self.admin.as_mut(), &partitions, Isolation::ReadUncommitted)
-            .map_err(soft)?;
+            .map_err(retry_if_transient)?;
         let with_bounds = wanted.into_iter().zip(bounds);
         Ok(with_bounds
             .map(|((store, partition, limit, logged), (first, end))| Changelog {
@@ -432,7 +432,10 @@ impl UpdaterParts {
     pub(super) fn count_inputs(&mut self, subtopology: &Subtopology) -> Result<()> {
         let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
         let names: Vec<String> = named.map(|topic| topic.full_name(&self.application_id)).collect();
-        let counts = self.admin.partition_counts(&names, REQUEST_LIMIT).map_err(soft)?;
+        let counts = self
+            .admin
+            .partition_counts(&names, REQUEST_TIMEOUT)
+            .map_err(retry_if_transient)?;
         self.views.learn_counts(&counts);
         Ok(())
     }
@@ -443,7 +446,7 @@ impl UpdaterParts {
 }
 
 /// Converts a client error. An unknown topic is retriable, because it may be being created.
-pub(super) fn soft(error: ClusterError) -> Error {
+pub(super) fn retry_if_transient(error: ClusterError) -> Error {
     let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
     if retry {
         Error::new(ErrorKind::Retry, error.message.clone()).caused_by(error)

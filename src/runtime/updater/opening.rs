@@ -3,7 +3,8 @@
 use std::{thread, time::Duration};
 
 use super::{
-    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_LIMIT, Stage, StateUpdater, respond, soft, store_specs,
+    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_TIMEOUT, Stage, StateUpdater, respond, retry_if_transient,
+    store_specs,
 };
 use crate::{
     clock::{Now, before},
@@ -172,7 +173,7 @@ impl StateUpdater {
                 opened
             }
         };
-        if retain(&mut database, &request.retained, &changelogs)? {
+        if extend_retentions(&mut database, &request.retained, &changelogs)? {
             standby = None;
         }
         let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
@@ -212,7 +213,7 @@ impl StateUpdater {
             .unzip();
         let counts = lookups
             .partition_counts(self.parts.admin.as_mut(), &names)
-            .map_err(soft)?;
+            .map_err(retry_if_transient)?;
         self.parts.views.learn_counts(&counts);
         let mut partitions = Vec::new();
         for (source, name) in sources.into_iter().zip(&names) {
@@ -255,8 +256,8 @@ impl StateUpdater {
         };
         let since_ms = before(wall_ms, age);
         let partition = std::slice::from_ref(partition);
-        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_LIMIT);
-        Ok(found.map_err(soft)?.first().copied().flatten())
+        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_TIMEOUT);
+        Ok(found.map_err(retry_if_transient)?.first().copied().flatten())
     }
 }
 
@@ -276,7 +277,11 @@ fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIn
 }
 
 /// Extends the retention of stores, and wipes those that must be restored with it. Returns whether any was wiped.
-fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
+fn extend_retentions(
+    database: &mut TaskDatabase,
+    retained: &[ExpiredResults],
+    changelogs: &[Changelog],
+) -> Result<bool> {
     let mut is_wiped = false;
     for results in retained {
         let store = database.extend_retention(&results.store, results.retention_ms);

@@ -16,15 +16,15 @@ use super::{Next, assembly::Blueprint, deployment::ManifestWriter, updater::soon
 use crate::cluster::Admin;
 
 /// The timeout is short, because a request blocks restoration.
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A periodic timer.
-struct Every {
+struct PeriodicTimer {
     interval: Duration,
     next: Option<Duration>,
 }
 
-impl Every {
+impl PeriodicTimer {
     fn new(interval: Duration) -> Self {
         Self { interval, next: None }
     }

@@ -2,14 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{super::Next, Every, REQUEST_LIMIT};
+use super::{super::Next, PeriodicTimer, REQUEST_TIMEOUT};
 use crate::{cluster::Admin, hosting::views::Views, task::KnownCounts};
 
 /// Periodically fetches the partition counts of all source and sink topics.
 pub(super) struct Partitions {
     known: Arc<KnownCounts>,
     views: Arc<Views>,
-    every: Every,
+    timer: PeriodicTimer,
 }
 
 impl Partitions {
@@ -17,17 +17,17 @@ impl Partitions {
         Self {
             known,
             views,
-            every: Every::new(interval),
+            timer: PeriodicTimer::new(interval),
         }
     }
 
     pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Next {
-        if !self.every.is_due(now) {
-            return self.every.next();
+        if !self.timer.is_due(now) {
+            return self.timer.next();
         }
         self.known.compare(&counts(admin, &self.known.topics()));
         self.views.learn_counts(&counts(admin, &self.views.counted_topics()));
-        self.every.next()
+        self.timer.next()
     }
 }
 
@@ -36,7 +36,7 @@ fn counts(admin: &mut dyn Admin, topics: &[String]) -> Vec<(String, i32)> {
     if topics.is_empty() {
         return Vec::new();
     }
-    admin.partition_counts(topics, REQUEST_LIMIT).unwrap_or_else(|error| {
+    admin.partition_counts(topics, REQUEST_TIMEOUT).unwrap_or_else(|error| {
         tracing::debug!(%error, "could not fetch partition counts; retrying later");
         Vec::new()
     })

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     super::{Next, topology::repartition_topics},
-    Every, REQUEST_LIMIT,
+    PeriodicTimer, REQUEST_TIMEOUT,
 };
 use crate::{
     cluster::{Admin, ClusterError, ErrorClass, TopicPartition, codes::OFFSET_OUT_OF_RANGE},
@@ -65,7 +65,7 @@ impl Processed {
 /// Periodically deletes processed records.
 pub(super) struct Purge {
     processed: Arc<Processed>,
-    every: Every,
+    timer: PeriodicTimer,
     /// Whether a permanent failure has been logged.
     has_warned: bool,
 }
@@ -74,14 +74,14 @@ impl Purge {
     pub(super) fn new(processed: Arc<Processed>, interval: Duration) -> Self {
         Self {
             processed,
-            every: Every::new(interval),
+            timer: PeriodicTimer::new(interval),
             has_warned: false,
         }
     }
 
     pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Next {
-        if !self.every.is_due(now) {
-            return self.every.next();
+        if !self.timer.is_due(now) {
+            return self.timer.next();
         }
         let mut by_topic: BTreeMap<Arc<str>, Offsets> = BTreeMap::new();
         for (partition, offset) in self.processed.take() {
@@ -93,12 +93,12 @@ impl Purge {
         for (topic, offsets) in by_topic {
             self.purge(&topic, offsets, admin);
         }
-        self.every.next()
+        self.timer.next()
     }
 
     fn purge(&mut self, topic: &str, offsets: Offsets, admin: &mut dyn Admin) {
         let below: Vec<(TopicPartition, i64)> = offsets.iter().map(|(p, o)| (p.clone(), *o)).collect();
-        match admin.delete_records(&below, REQUEST_LIMIT) {
+        match admin.delete_records(&below, REQUEST_TIMEOUT) {
             Ok(()) => tracing::debug!(topic, "processed records were deleted"),
             // The topic was recreated. The next commit reports an offset of the new one.
             Err(e) if e.code == OFFSET_OUT_OF_RANGE || e.is_unknown_topic() => {

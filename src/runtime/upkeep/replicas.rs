@@ -1,6 +1,6 @@
 //! Warns if the loss of one broker would lose state.
 
-use super::REQUEST_LIMIT;
+use super::REQUEST_TIMEOUT;
 use crate::{cluster::Admin, dsl::engine::Topology};
 
 /// A one-time check for changelogs with a single replica.
@@ -23,7 +23,7 @@ impl Replicas {
         if changelogs.is_empty() {
             return;
         }
-        let alone = match admin.single_replicas(&changelogs, REQUEST_LIMIT) {
+        let alone = match admin.single_replicas(&changelogs, REQUEST_TIMEOUT) {
             Ok(alone) => alone,
             Err(error) => {
                 tracing::debug!(%error, "could not look up the replication factor of changelogs");

@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Move, START_OVER, complete,
+    Move, RESTART_ADVICE, complete,
     plan::Plan,
     rejection,
-    rows::{Store, payload_bytes, plain, read},
+    rows::{Store, payload_bytes, read, record_without_headers},
 };
 use crate::{
     cluster::{Isolation, OffsetToCommit},
@@ -79,7 +79,7 @@ impl Progress {
             Ok(progress) if progress.version == VERSION => Ok(Some(progress)),
             _ => Err(rejection(
                 "the record of its progress is corrupt, or from a newer release",
-                START_OVER,
+                RESTART_ADVICE,
             )),
         }
     }
@@ -92,7 +92,7 @@ impl Progress {
             "{} has run, or a partition count has changed, since the move began",
             self.from
         );
-        Err(rejection(cause, START_OVER))
+        Err(rejection(cause, RESTART_ADVICE))
     }
 }
 
@@ -181,7 +181,8 @@ impl Writer {
             // The copies keep their old timestamps, so retention could delete them immediately. A current record
             // prevents that.
             let now = reader.steps.clock.now().wall_ms;
-            let guards = (0..store.plan.growth.new).map(|n| plain(n, retention_tombstone_key(now), None, now));
+            let guards =
+                (0..store.plan.growth.new).map(|n| record_without_headers(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);
         }
         let start = |n: usize| if n == first { offset } else { 0 };

@@ -29,7 +29,7 @@ use crate::{
 
 const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(100);
-const START_OVER: &str = "the old state is unchanged; start the move again under an unused application ID";
+const RESTART_ADVICE: &str = "the old state is unchanged; start the move again under an unused application ID";
 
 struct Move<'a> {
     reader: Reader<'a>,
@@ -83,7 +83,7 @@ pub(crate) fn run(
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
         // Another instance may have fenced this one, or completed the move and changed what this one was checking.
         let timeout = is_contested.then_some(config.transaction_timeout);
-        let progress = mover.follow(timeout.unwrap_or_default()).ok().flatten();
+        let progress = mover.await_progress(timeout.unwrap_or_default()).ok().flatten();
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
             return Ok(None);
         }
@@ -112,7 +112,7 @@ impl Move<'_> {
         let progress = match Progress::read(&mut self.reader)? {
             Some(progress) if progress.from != from => {
                 let cause = format!("this application has state from {}", progress.from);
-                return Err(rejection(cause, START_OVER));
+                return Err(rejection(cause, RESTART_ADVICE));
             }
             Some(progress) if progress.is_done && config.move_dry_run => return Err(dry_run("the state has moved")),
             Some(progress) if progress.is_done => return Ok(()),
@@ -135,10 +135,10 @@ impl Move<'_> {
                 None => dry_run(&format!("the state of {from} can move: {report}")),
             });
         }
-        self.carry_out(&plan)
+        self.execute(&plan)
     }
 
-    fn carry_out(&mut self, plan: &Plan) -> Attempt {
+    fn execute(&mut self, plan: &Plan) -> Attempt {
         let clock = self.reader.steps.clock;
         let began = clock.now().elapsed;
         self.create_topics(plan)?;
@@ -170,7 +170,7 @@ impl Move<'_> {
     }
 
     /// Returns the progress once it is complete, or has not changed for `timeout`.
-    fn follow(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
+    fn await_progress(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
         let (steps, mut known) = (self.reader.steps, Progress::read(&mut self.reader)?);
         let mut since = steps.clock.now().elapsed;
         while !known.as_ref().is_some_and(|known| known.is_done) && steps.clock.now().elapsed < since + timeout {
@@ -192,7 +192,7 @@ impl Move<'_> {
 
     /// Reports that the old application is not drained and stopped. A dry run only records this and continues, so that
     /// it can check the rows of a running application.
-    fn require_rest(&mut self, failure: Failure) -> Attempt {
+    fn fail_unless_dry_run(&mut self, failure: Failure) -> Attempt {
         match failure {
             Failure::Fatal(error) | Failure::Retriable(error) if self.reader.config.move_dry_run => {
                 self.not_ready.get_or_insert(error);

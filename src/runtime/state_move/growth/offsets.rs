@@ -12,7 +12,7 @@ use crate::{
         engine::{Subtopology, TopicRef},
         topology::growth::{Growth, Obstacle},
     },
-    runtime::{REQUEST_LIMIT, deployment::Attempt, identity::TopicIds},
+    runtime::{REQUEST_TIMEOUT, deployment::Attempt, identity::TopicIds},
     task::{
         Lineage, LogId, LogPosition, Succession,
         order::{is_marker, processed_below},
@@ -22,7 +22,7 @@ use crate::{
 
 /// The number of processed records per source partition that are sampled to identify the partitioner, if no stored key
 /// reveals it.
-const SAMPLE: i64 = 200;
+const SAMPLE_RECORDS: i64 = 200;
 const DRAIN: &str =
     "pause the producers, and run the old application until its lag is zero; see docs/more-partitions.md";
 const REPAIR: &str = "run the old application, which repairs or explains this; see docs/cluster-events.md";
@@ -40,8 +40,8 @@ impl Move<'_> {
         let names = |topic: &TopicRef| [topic.full_name(self.from), topic.full_name(id)];
         let inputs: Vec<_> = part.sources.iter().map(names).collect();
         let topics = inputs.iter().flatten().chain(stores.iter().map(|store| &store.source));
-        let ids = TopicIds::fetch(self.reader.admin, topics.cloned().collect(), REQUEST_LIMIT).map_err(failure)?;
-        let cluster = Lineage::hash(&self.reader.admin.cluster_id(REQUEST_LIMIT)?.unwrap_or_default());
+        let ids = TopicIds::fetch(self.reader.admin, topics.cloned().collect(), REQUEST_TIMEOUT).map_err(failure)?;
+        let cluster = Lineage::hash(&self.reader.admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default());
         let stateful = self.topology.stateful_inputs(part);
         for (input, [name, _]) in part.sources.iter().zip(&inputs) {
             let is_rehashed = growth.rehashes && stateful.contains(input);
@@ -68,7 +68,7 @@ impl Move<'_> {
             let succession = Succession::new(growth, growth.predecessors(n).flat_map(of_task));
             succession
                 .check()
-                .or_else(|obstacle| self.require_rest(reject(obstacle)))?;
+                .or_else(|obstacle| self.fail_unless_dry_run(reject(obstacle)))?;
             if let Some(clock) = clocks
                 .iter()
                 .find(|clock| succession.spread_ms(clock) > clock.tolerance_ms)
@@ -77,7 +77,7 @@ impl Move<'_> {
                 let cause = format!(
                     "store {store}: the clocks of its partitions differ by {ms} ms, so held results would be late"
                 );
-                self.require_rest(rejection(cause, Obstacle::NEEDS_MULTIPLE))?;
+                self.fail_unless_dry_run(rejection(cause, Obstacle::NEEDS_MULTIPLE))?;
             }
             for [old_name, name] in inputs.iter().filter(|[_, name]| n < old.new_count(name)) {
                 let partition = TopicPartition::new(&**name, n);
@@ -118,7 +118,7 @@ impl Move<'_> {
         });
         match read.map(|()| unread).map_err(failure)? {
             0 => Ok(()),
-            _ => self.require_rest(rejection(
+            _ => self.fail_unless_dry_run(rejection(
                 format!("{topic} has up to {unread} unprocessed records"),
                 DRAIN,
             )),
@@ -130,7 +130,7 @@ impl Move<'_> {
     fn check_source(&mut self, old: &Inventory, topic: &str, growth: Growth, samples: bool) -> Attempt {
         let next = |partition| old.committed.get(partition).map_or(0, |o: &OffsetToCommit| o.offset);
         let partitions = old.bounds.iter().filter(|(partition, _)| *partition.topic == *topic);
-        let sample = if samples { SAMPLE } else { 0 };
+        let sample = if samples { SAMPLE_RECORDS } else { 0 };
         let ranges: Vec<_> = partitions
             .map(|(p, all)| (p.clone(), all.start.max(next(p) - sample)..all.end))
             .collect();

@@ -5,7 +5,7 @@ use std::{
     ops::Range,
 };
 
-use super::{Move, START_OVER, complete, copy::Progress, failure, in_store, rejection, rows::Store};
+use super::{Move, RESTART_ADVICE, complete, copy::Progress, failure, in_store, rejection, rows::Store};
 use crate::{
     cluster::{
         Isolation, OffsetToCommit, TopicInfo, TopicPartition,
@@ -19,7 +19,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, ManifestReader, Stored, create_topic},
         sources::{create_positions_topic, pending},
         state_move::reader::Offsets,
@@ -157,7 +157,7 @@ impl Move<'_> {
     fn members(&mut self, group: &str) -> Attempt<usize> {
         Ok(self
             .groups
-            .members(group, REQUEST_LIMIT)?
+            .members(group, REQUEST_TIMEOUT)?
             .map_or(0, |group| group.members.len()))
     }
 
@@ -165,7 +165,7 @@ impl Move<'_> {
         let (from, description) = (self.from, describe(self.topology, self.reader.config));
         if self.members(from)? > 0 {
             let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
-            self.require_rest(rejection(cause, "stop all instances of the old application"))?;
+            self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
         }
         let committed = self.operator().committed(from)?;
         if committed.is_empty() {
@@ -186,7 +186,7 @@ impl Move<'_> {
                 .map_err(failure)?
         {
             let error = Error::new(ErrorKind::Retry, format!("{from} has an open transaction"));
-            self.require_rest(Failure::Retriable(error))?;
+            self.fail_unless_dry_run(Failure::Retriable(error))?;
         }
         let parts = || description.subtopologies.iter();
         let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
@@ -287,7 +287,7 @@ impl Move<'_> {
         if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
             return Err(rejection(
                 format!("{name} exists, but not with {partitions} partitions"),
-                START_OVER,
+                RESTART_ADVICE,
             ));
         }
         let is_used = match progress {
@@ -299,7 +299,7 @@ impl Move<'_> {
             return Ok(());
         }
         match Progress::read_latest(&mut self.reader)?.as_ref() == progress {
-            true => Err(rejection(format!("{id} has already run"), START_OVER)),
+            true => Err(rejection(format!("{id} has already run"), RESTART_ADVICE)),
             false => Err(pending("another instance is moving the state")),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    START_OVER,
+    RESTART_ADVICE,
     digest::{Digest, Scope},
     failure, in_store, rejection,
 };
@@ -15,7 +15,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, retry_if_missing},
         sources::SourceRecord,
         state_move::reader::Reader,
@@ -57,7 +57,7 @@ pub(super) fn read(
     let bounds = reader.admin.offsets(
         std::slice::from_ref(partition),
         Isolation::ReadUncommitted,
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
     );
     let (first, end) = bounds.map_err(retry_if_missing)?.pop().unwrap_or_default();
     let (headers, mut outcome, mut count) = (Headers::new(), Ok(()), 0);
@@ -102,7 +102,7 @@ pub(super) fn read(
     outcome.and(read.map_err(failure))
 }
 
-fn owned(partition: i32, record: &ChangelogRecord<'_>) -> SourceRecord {
+fn to_source_record(partition: i32, record: &ChangelogRecord<'_>) -> SourceRecord {
     let mut headers = Vec::new();
     if let Some(own) = record.headers {
         own.for_each(|name, value| headers.push((name.to_owned(), value.map(Vec::from))));
@@ -183,12 +183,16 @@ impl Store {
     ) -> Attempt<bool> {
         ChangelogFormat(&self.plan.spec.kind).mark_as_moved(record);
         match self.destination(from, record)? {
-            Destination::Partition(to) => f(owned(to, record)),
+            Destination::Partition(to) => f(to_source_record(to, record)),
             Destination::Rewritten(to, value) => f(SourceRecord {
                 value: Some(value),
-                ..owned(to, record)
+                ..to_source_record(to, record)
             }),
-            Destination::Successors => self.plan.growth.successors(from).for_each(|to| f(owned(to, record))),
+            Destination::Successors => self
+                .plan
+                .growth
+                .successors(from)
+                .for_each(|to| f(to_source_record(to, record))),
             Destination::Omitted => {}
             Destination::Misplaced => return Ok(false),
         }
@@ -226,7 +230,7 @@ impl Store {
         };
         let partitions = reader
             .admin
-            .partitions(std::slice::from_ref(&self.source), REQUEST_LIMIT)?;
+            .partitions(std::slice::from_ref(&self.source), REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
             return Err(Failure::Retriable(Error::new(
                 ErrorKind::Retry,
@@ -254,7 +258,7 @@ impl Store {
         let derived: DerivedRows = self.plan.rows.derived().map_err(|obstacle| self.reject(obstacle))?;
         let derived = derived
             .into_iter()
-            .map(|((to, key), value)| plain(to, key, Some(value), wall_ms));
+            .map(|((to, key), value)| record_without_headers(to, key, Some(value), wall_ms));
         self.derived = derived.inspect(add).collect();
         match kind {
             StoreKind::Lru { max_entries, .. } if records.iter().any(|rows| *rows > max_entries) => {
@@ -288,7 +292,7 @@ impl Store {
                 (&TopicPartition::new(&*self.target, n), 0),
                 "verifying",
                 |_, record| {
-                    digest.add(&owned(n, record));
+                    digest.add(&to_source_record(n, record));
                     Ok(())
                 },
             )?;
@@ -299,13 +303,18 @@ impl Store {
                 "verification failed: the {} rows of {topic} differ from the {} old rows",
                 found.0, expected.0
             );
-            return Err(rejection(cause, START_OVER));
+            return Err(rejection(cause, RESTART_ADVICE));
         }
         Ok(())
     }
 }
 
-pub(super) fn plain(partition: i32, key: Vec<u8>, value: Option<Vec<u8>>, timestamp: i64) -> SourceRecord {
+pub(super) fn record_without_headers(
+    partition: i32,
+    key: Vec<u8>,
+    value: Option<Vec<u8>>,
+    timestamp: i64,
+) -> SourceRecord {
     let (key, headers) = (Some(key), Vec::new());
     SourceRecord {
         partition,

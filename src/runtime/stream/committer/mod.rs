@@ -46,7 +46,7 @@ const MAX_ABORTS: u32 = 20;
 /// The number of aborts over which the backoff grows.
 const BACKOFF_STEPS: u32 = 10;
 /// The errors of a commit by a member that the group has removed.
-const REMOVED: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
+const REMOVED_MEMBER_ERRORS: [i32; 2] = [codes::UNKNOWN_MEMBER_ID, codes::FENCED_MEMBER_EPOCH];
 /// The longest wait during a commit, in case a client misses a wake-up.
 const POLL: Duration = Duration::from_millis(20);
 /// How much longer than the transaction timeout a commit may take.
@@ -343,7 +343,11 @@ impl Committer {
     fn restart_tasks(&mut self, tasks: &mut TaskManager, cause: ClusterError, now: Now) -> Result<()> {
         add(&self.cx.metrics.aborts, 1);
         // A removed member fails every commit until a heartbeat makes it rejoin, however long that takes.
-        let rejected_as = self.link.shared.identity().filter(|_| REMOVED.contains(&cause.code));
+        let rejected_as = self
+            .link
+            .shared
+            .identity()
+            .filter(|_| REMOVED_MEMBER_ERRORS.contains(&cause.code));
         let awaits_heartbeat = rejected_as.is_some() && rejected_as == self.rejected_as;
         self.rejected_as = rejected_as;
         if !awaits_heartbeat || self.aborts_in_a_row < BACKOFF_STEPS {

@@ -13,7 +13,7 @@ use crate::{
 
 /// Processing overlaps a commit only while the longest step is below the transaction timeout divided by this. Longer
 /// steps could make the transaction expire.
-const TIMEOUT_SHARE: u32 = 20;
+const STEP_TIMEOUT_DIVISOR: u32 = 20;
 
 /// The response to an error.
 pub(in crate::runtime::stream) enum Recovery {
@@ -50,7 +50,7 @@ impl Committer {
         let config = &self.cx.config;
         let is_plain = matches!(self.purpose, Purpose::Regular) && !tasks.has_preparations();
         let is_healthy = self.aborts_in_a_row == 0 && self.output.can_overlap();
-        let is_quick = self.longest_step < config.transaction_timeout / TIMEOUT_SHARE;
+        let is_quick = self.longest_step < config.transaction_timeout / STEP_TIMEOUT_DIVISOR;
         let used = || tasks.running().map(Task::uncommitted_bytes).sum::<usize>() + self.output.held_bytes();
         is_plain
             && is_healthy

@@ -21,7 +21,7 @@ const UPDATES_PER_SAMPLE: usize = 64;
 /// The number of flushed updates after which the cost counts as known.
 const SAMPLES: usize = 32;
 /// The maximum weight of earlier measurements, in updates.
-const HISTORY: usize = 1024;
+const MAX_WEIGHT: usize = 1024;
 /// With room for this many updates, the caches are checked after each batch instead of each record.
 const AMPLE_ROOM: usize = 64 * BATCH;
 
@@ -54,7 +54,7 @@ impl Cost {
         for (average, added) in self.spills.iter_mut().zip(spills) {
             *average = (*average * old + *added as f64) / all;
         }
-        self.weight = (self.weight + updates).min(HISTORY);
+        self.weight = (self.weight + updates).min(MAX_WEIGHT);
         self.flushed = self.flushed.saturating_add(updates);
     }
 
@@ -152,7 +152,7 @@ impl CacheBudget {
     }
 
     /// Flushes the updates that are due as samples, and those that exceed the time or memory budget.
-    pub(super) fn relieve(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
+    pub(super) fn flush_excess(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
         if !task.is_dirty() {
             return Ok(());
         }
@@ -221,13 +221,13 @@ impl CacheBudget {
         if let Some(cost) = costs.get_mut(index) {
             cost.record(updates, seconds, &spills, self.seconds);
         }
-        add_up(costs);
+        compute_totals(costs);
         result.map_err(|error| task.failure(*error))
     }
 }
 
 /// Computes [`Cost::total`], downstream caches first.
-fn add_up(costs: &mut [Cost]) {
+fn compute_totals(costs: &mut [Cost]) {
     for index in (0..costs.len()).rev() {
         if let Some([cost, downstream @ ..]) = costs.get_mut(index..) {
             let spills = cost.spills.iter().skip(index + 1).zip(downstream);

@@ -66,7 +66,7 @@ pub(super) fn fetch(
             Ok(Fetched::Nothing) => work.wake_by(now + BACKOFF),
             Err(e) if e.is_unknown_topic() => {
                 consumer.unassign(&partition);
-                wait_for(task, input, partition, e, config.missing_topic_timeout, now)?;
+                wait_for_partition(task, input, partition, e, config.missing_topic_timeout, now)?;
                 work.wake_by(now + RETRY_INTERVAL);
             }
             Err(e) if e.class == ErrorClass::Fatal => {
@@ -137,7 +137,7 @@ fn offset_rejected(
 }
 
 /// Waits up to `timeout` for a partition that is unknown to the brokers, because its topic may be being recreated.
-fn wait_for(
+fn wait_for_partition(
     task: &mut Task,
     input: usize,
     partition: TopicPartition,

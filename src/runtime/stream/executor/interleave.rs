@@ -338,7 +338,7 @@ impl Pass<'_> {
         let (records, _) = task.process(round.batch(), self.now.elapsed, |graph| {
             round.can_continue() && limit.is_none_or(|limit| cached_updates(graph) < limit)
         })?;
-        self.caches.relieve(task, round)?;
+        self.caches.flush_excess(task, round)?;
         self.flush_delayed(task, group)?;
         Ok(records)
     }

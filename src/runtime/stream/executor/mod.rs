@@ -158,7 +158,7 @@ impl TaskExecutor {
                 }
                 work.any |= time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
                 task.punctuate(now.wall_ms, round.own_budget())?;
-                self.caches.relieve(task, &mut round)?;
+                self.caches.flush_excess(task, &mut round)?;
                 work.any |= task.graph().wants_poll();
                 if task.graph().take_commit_request() {
                     preparations.request_commit();

@@ -7,9 +7,9 @@ use crate::{clock::Now, log_throttle, runtime::stream::tasks::TaskManager};
 
 const POLL: Duration = Duration::from_millis(10);
 const WARN_AFTER: Duration = Duration::from_secs(5);
-const STALE: &str = "tasks wait because a versioned global table has not been read to its end; check its brokers and \
+const STALE_WARNING: &str = "tasks wait because a versioned global table has not been read to its end; check its brokers and \
     look for an open transaction in its topic, or for a stream time in the future";
-const AHEAD: &str = "a record from the future waits until a versioned global table is complete for its time, and blocks \
+const AHEAD_WARNING: &str = "a record from the future waits until a versioned global table is complete for its time, and blocks \
     its task; reject such records with a Consumed::max_ahead of at most half the lead time";
 
 /// The time since which at least one task has been waiting.
@@ -28,9 +28,9 @@ impl TaskExecutor {
         work.wake_by(now.elapsed + POLL);
         let since = *self.versions.0.get_or_insert(now.elapsed);
         let message = if task.graph().has_stale_versions() {
-            STALE
+            STALE_WARNING
         } else {
-            AHEAD
+            AHEAD_WARNING
         };
         if now.elapsed > since + WARN_AFTER && log_throttle::left_out(message).is_some() {
             let (timestamp, complete_until) = (task.graph().awaited_version(), self.cx.complete_until.get());

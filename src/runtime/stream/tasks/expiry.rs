@@ -40,7 +40,7 @@ pub(super) struct Expiry {
     /// The result of the last probe.
     pub(super) offsets: Vec<OffsetToCommit>,
     /// Whether the coverage is known. No task is opened until it is.
-    pub(super) is_informed: bool,
+    pub(super) has_coverage: bool,
 }
 
 impl Expiry {
@@ -51,7 +51,7 @@ impl Expiry {
             .map(|topic| (topic.full_name(&cx.config.application_id).into(), (None, 0)))
             .collect();
         Self {
-            is_informed: covered.is_empty(),
+            has_coverage: covered.is_empty(),
             covered,
             probe: None,
             probe_at: now.elapsed,
@@ -88,7 +88,7 @@ impl Expiry {
     }
 
     /// Returns whether the coverage has changed.
-    fn learn(&mut self, offsets: &[OffsetToCommit]) -> bool {
+    fn update_coverage(&mut self, offsets: &[OffsetToCommit]) -> bool {
         let before = self.covered.clone();
         let lineage =
             |o: &OffsetToCommit| Lineage::of_offset(&o.partition.topic, o.offset, &o.metadata).unwrap_or_default();
@@ -142,7 +142,7 @@ impl TaskManager {
             if !partitions.is_empty() {
                 let request = GroupRequest::fetch_offsets(partitions.into_iter().collect());
                 expiry.probe = Some((self.offsets.send(request), recommits));
-                self.offsets.pump();
+                self.offsets.collect_responses();
             }
         }
         let Some((id, recommits)) = expiry.probe else { return };
@@ -151,21 +151,21 @@ impl TaskManager {
         };
         expiry.probe = None;
         match response {
-            Ok(GroupResponse::FetchOffsets(offsets)) => self.probed(&offsets, recommits, now),
+            Ok(GroupResponse::FetchOffsets(offsets)) => self.on_probe_response(&offsets, recommits, now),
             Err(error) if error.class != ErrorClass::Fatal => {
                 tracing::debug!(%error, "could not read the group's offsets; retrying");
                 expiry.probe_at = now.elapsed + BACKOFF;
             }
             // Ignore a fatal error here: opening a task or committing will report it.
-            _ => self.probed(&[], recommits, now),
+            _ => self.on_probe_response(&[], recommits, now),
         }
     }
 
-    fn probed(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
+    fn on_probe_response(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
         let expiry = &mut self.expiry;
-        expiry.is_informed = true;
+        expiry.has_coverage = true;
         expiry.offsets = offsets.to_vec();
-        if expiry.learn(offsets) {
+        if expiry.update_coverage(offsets) {
             expiry.probe_soon(now);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 task.logs.coverage = expiry.coverage().logs;

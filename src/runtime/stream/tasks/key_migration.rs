@@ -161,7 +161,7 @@ impl TaskManager {
                 }
             }
             if pending.stage == Stage::Reopen && !task.is_dirty() {
-                self.revive(id);
+                self.restart_task(id);
                 more = true;
             } else if pending.stage == Stage::Checked {
                 if let Some(view) = pending.view.take() {

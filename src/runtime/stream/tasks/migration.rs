@@ -175,7 +175,7 @@ impl TaskManager {
                 more = true;
             }
         }
-        reopened.into_iter().for_each(|id| self.revive(id));
+        reopened.into_iter().for_each(|id| self.restart_task(id));
         Ok(more)
     }
 }

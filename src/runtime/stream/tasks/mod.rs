@@ -120,7 +120,7 @@ impl TaskManager {
 
     /// Collects the responses of the group coordinator.
     pub(super) fn poll_offsets(&mut self) {
-        self.offsets.pump();
+        self.offsets.collect_responses();
     }
 
     pub(super) fn commit_io(&mut self) -> Io<'_> {
@@ -174,7 +174,7 @@ impl TaskManager {
     pub(super) fn restart_all(&mut self, resume_at: Duration) {
         let running: Vec<TaskId> = self.running().map(Task::id).collect();
         for id in running {
-            self.revive(id);
+            self.restart_task(id);
         }
         for task in self.corrupt_tasks.drain(..) {
             self.cx.updater.send(Command::Wipe(task));
@@ -233,7 +233,7 @@ impl TaskManager {
     }
 
     /// Returns the per-task budgets, in bytes, for the record cache and for committed rows.
-    fn memory_of_a_task(&self) -> (usize, usize) {
+    fn memory_per_task(&self) -> (usize, usize) {
         let (config, shares) = (&self.cx.config, self.threads() * self.slots.len().max(1));
         (
             config.record_cache_limit() / shares,
@@ -243,7 +243,7 @@ impl TaskManager {
 
     /// Redistributes the memory budgets after the number of tasks has changed.
     fn share_memory(&self) {
-        let (cache_bytes, row_bytes) = self.memory_of_a_task();
+        let (cache_bytes, row_bytes) = self.memory_per_task();
         for task in self.slots.values().filter_map(Slot::running) {
             task.graph().state().share_memory(cache_bytes, row_bytes);
         }
@@ -287,7 +287,7 @@ impl TaskManager {
     }
 
     /// Restarts a running task from its last commit.
-    fn revive(&mut self, id: TaskId) {
+    fn restart_task(&mut self, id: TaskId) {
         self.cx.views.hide(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.become_(Slot::Created);

@@ -40,7 +40,7 @@ impl TaskManager {
     }
 
     fn fetch_offsets(&mut self, now: Now) {
-        if self.offset_fetch.is_some() || now.elapsed < self.resume_at || !self.expiry.is_informed {
+        if self.offset_fetch.is_some() || now.elapsed < self.resume_at || !self.expiry.has_coverage {
             return;
         }
         let created = self.slots.iter().filter(|(_, s)| matches!(s, Slot::Created));
@@ -141,19 +141,23 @@ impl TaskManager {
                 Ok(())
             }
             // Another owner may have committed after the offsets were read. Reading them again rules that out.
-            Err(e) if wanted && e.kind() == ErrorKind::OffsetsLost && self.starts.doubted.insert(opened.task) => {
-                self.revive(opened.task);
+            Err(e)
+                if wanted
+                    && e.kind() == ErrorKind::OffsetsLost
+                    && self.starts.suspected_offset_loss.insert(opened.task) =>
+            {
+                self.restart_task(opened.task);
                 Ok(())
             }
             Ok(mut task) if wanted => {
                 self.discard_unlogged(opened.task, &mut task)
-                    .inspect_err(|_| self.revive(opened.task))?;
+                    .inspect_err(|_| self.restart_task(opened.task))?;
                 let view = task.database.view();
-                self.starts.doubted.remove(&opened.task);
+                self.starts.suspected_offset_loss.remove(&opened.task);
                 // Operators read their stores while they are built. After an error that the thread survives, the task starts over.
                 let mut task = self
                     .build(opened.task, task, now)
-                    .inspect_err(|_| self.revive(opened.task))?;
+                    .inspect_err(|_| self.restart_task(opened.task))?;
                 if let Some(view) = self.check_keys(&mut task, view) {
                     self.cx.views.show(opened.task, self.link.member, view);
                 }
@@ -161,7 +165,7 @@ impl TaskManager {
                     slot.become_(Slot::Running(Box::new(task)));
                 }
                 self.plan_migration(opened.task)
-                    .inspect_err(|_| self.revive(opened.task))
+                    .inspect_err(|_| self.restart_task(opened.task))
             }
             // The task was revoked while it was being opened.
             Ok(task) => {
@@ -212,7 +216,7 @@ impl TaskManager {
         let stamper = Stamper::new(&self.cx.topology, id);
         let collector = TaskCollector::new(self.output.clone(), id, sinks, changelogs, stamper);
         let collector = Rc::new(collector.for_backlogs(&self.cx.topology));
-        let (cache_bytes, row_cache_bytes) = self.memory_of_a_task();
+        let (cache_bytes, row_cache_bytes) = self.memory_per_task();
         let options = TaskOptions {
             cache_bytes,
             row_cache_bytes,

@@ -24,7 +24,7 @@ pub(super) struct Starts {
     confirming: Vec<(u64, TaskId, OpenedTask, RequestId)>,
     in_flight: bool,
     /// Tasks that seemed to have lost an offset at the last attempt to open them.
-    pub(super) doubted: BTreeSet<TaskId>,
+    pub(super) suspected_offset_loss: BTreeSet<TaskId>,
 }
 
 /// A commit that must precede further processing.
@@ -59,7 +59,7 @@ impl TaskManager {
                     .retain(|partition| !offsets.iter().any(|o| o.partition == *partition && o.offset >= 0));
             }
             if !opened.identified.unconfirmed.is_empty() {
-                self.revive(task);
+                self.restart_task(task);
                 self.resume_at = now.elapsed + BACKOFF;
             }
             self.proceed(ticket, task, opened);
@@ -94,7 +94,7 @@ impl TaskManager {
                 task = task_name(id),
                 "reopening the task because a source topic may have been recreated"
             );
-            self.revive(id);
+            self.restart_task(id);
             self.resume_at = now.elapsed + BACKOFF;
         }
         self.starts.in_flight |= has_starts;
@@ -111,7 +111,7 @@ impl TaskManager {
         let is_committed = matches!(outcome, Outcome::Committed);
         for (ticket, task, opened) in std::mem::take(&mut self.starts.waiting) {
             if !is_committed {
-                self.revive(task);
+                self.restart_task(task);
             }
             self.proceed(ticket, task, opened);
         }

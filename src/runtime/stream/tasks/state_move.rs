@@ -20,7 +20,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Peers {
     request: Option<(RequestId, Vec<TopicPartition>)>,
-    ask_at: Duration,
+    fetch_at: Duration,
     /// The partitions of the last request, and its response.
     known: (Vec<TopicPartition>, Vec<OffsetToCommit>),
 }
@@ -28,9 +28,9 @@ pub(super) struct Peers {
 impl Peers {
     /// Returns the offset metadata of these partitions, if it has been fetched.
     pub(super) fn metadata(&self, partitions: &[TopicPartition]) -> Option<Vec<String>> {
-        let (asked, offsets) = &self.known;
+        let (requested, offsets) = &self.known;
         let of = |partition: &TopicPartition| {
-            asked.binary_search(partition).ok()?;
+            requested.binary_search(partition).ok()?;
             let found = offsets.binary_search_by(|offset| offset.partition.cmp(partition));
             Some(found.map_or(String::new(), |index| offsets[index].metadata.clone()))
         };
@@ -101,23 +101,23 @@ impl TaskManager {
 
     /// Handles the last response, or fetches the offsets of `wanted` again. Returns whether there was a response.
     pub(super) fn watch_peers(&mut self, mut wanted: Vec<TopicPartition>, now: Now) -> Result<bool> {
-        if let Some((request, asked)) = self.peers.request.take() {
+        if let Some((request, requested)) = self.peers.request.take() {
             match self.offsets.response(request) {
-                None => self.peers.request = Some((request, asked)),
+                None => self.peers.request = Some((request, requested)),
                 Some(Ok(GroupResponse::FetchOffsets(mut offsets))) => {
                     offsets.sort_by(|a, b| a.partition.cmp(&b.partition));
-                    self.peers.known = (asked, offsets);
+                    self.peers.known = (requested, offsets);
                     return Ok(true);
                 }
                 Some(Err(error)) if error.class == ErrorClass::Fatal => return Err(error.into()),
                 Some(_) => tracing::debug!("could not read the progress of other tasks; retrying"),
             }
-        } else if !wanted.is_empty() && now.elapsed >= self.peers.ask_at {
+        } else if !wanted.is_empty() && now.elapsed >= self.peers.fetch_at {
             wanted.sort();
             wanted.dedup();
             let request = self.offsets.send(GroupRequest::fetch_offsets(wanted.clone()));
-            (self.peers.request, self.peers.ask_at) = (Some((request, wanted)), now.elapsed + BACKOFF);
-            self.offsets.pump();
+            (self.peers.request, self.peers.fetch_at) = (Some((request, wanted)), now.elapsed + BACKOFF);
+            self.offsets.collect_responses();
         }
         Ok(false)
     }
