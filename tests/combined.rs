@@ -1,4 +1,4 @@
-//! Features that meet: replay and warm start, with versioned global tables, handlers per source, and requests.
+//! Combinations of features: replay and warm start, with versioned global tables, handlers per source, and requests.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod support;
@@ -138,7 +138,7 @@ async fn a_warm_start_with_old_rules_and_a_failing_row_equals_its_replay() {
     assert_eq!(letters, [999_i64.to_be_bytes().to_vec()]);
 }
 
-/// Has one row, which is unreadable.
+/// An input with a single row, which is unreadable.
 struct Unreadable(bool);
 
 impl Input for Unreadable {

@@ -11,7 +11,7 @@ use millstream::{
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Counts behind a repartition topic, with a record cache.
+/// Counts downstream of a repartition topic, with a record cache.
 fn topology(event_time: EventTime) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);
@@ -50,7 +50,7 @@ fn results(stage: &Stage<'_>) -> usize {
     stage.cluster().read("out", I64Serde, I64Serde).unwrap().len()
 }
 
-/// Returns the longest time in milliseconds that one of a few records takes.
+/// Writes a few records one at a time, and returns their highest latency in milliseconds.
 fn latency(stage: &mut Stage<'_>) -> u64 {
     let one = |n: i64| {
         write(stage, n..n + 1);

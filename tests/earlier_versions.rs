@@ -83,7 +83,8 @@ async fn run(cluster: &MemoryCluster, dir: &Path, new: &[&str], expected: &[(&st
     restored
 }
 
-/// Leaves out `millstream-home`: it names the recording host and cluster, and the topics are replayed into another cluster.
+/// Copies a state directory without `millstream-home`, which names the recording host and cluster. The topics are
+/// replayed into another cluster.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {

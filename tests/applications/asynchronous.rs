@@ -9,7 +9,7 @@ use crate::support::{TIMEOUT, close, cluster_with, drain, running_app, set_topic
 
 type Stream = KStream<i64, i64>;
 
-/// The values are 0, 1, .., and are also the timestamps.
+/// Returns a cluster with input records whose values are 0, 1, 2 and so on, and equal their timestamps.
 fn cluster(partitions: i32, keys: i64, records: i64) -> MemoryCluster {
     let cluster = cluster_with(&["in", "out", "dead"], partitions);
     let mut writer = cluster.writer("in", I64Serde, I64Serde).unwrap();
@@ -29,7 +29,7 @@ fn topology(time: EventTime, pipeline: impl FnOnce(Stream) -> Stream) -> Topolog
     builder.build().unwrap()
 }
 
-/// Each call takes one permit.
+/// Adds an async operator whose calls each wait for one permit of `gate`.
 fn gated(stream: &Stream, gate: &Arc<Semaphore>, options: Async<i64, i64, i64>) -> Stream {
     let gate = gate.clone();
     let call = move |call: Call<i64, i64>| {
@@ -54,7 +54,7 @@ fn values(cluster: &MemoryCluster, topic: &str) -> Vec<i64> {
 
 #[tokio::test]
 async fn a_hanging_service_stops_input_at_the_limits_of_tasks_and_instance() {
-    // By records, by bytes, and with one hot key.
+    // The cases are a record limit, a byte limit, and one hot key.
     for (keys, hold, held, in_flight) in [
         (50, (10, 1 << 20), 40, 7),
         (50, (999, 5 * 16), 20, 7),
@@ -121,7 +121,7 @@ async fn idle_time_and_ordered_readers_wait_for_held_records() {
             .to_stream()
             .map(|_, sum| (0i64, sum.unwrap()))
     };
-    // Windows close into an operator that is full, and its results pass an ordered topic.
+    // Closed windows feed an async operator that is full, and its results pass through an ordered topic.
     let topology = topology(
         EventTime::ordered().max_delay(millis(10)).close_when_idle(millis(10)),
         |s| {

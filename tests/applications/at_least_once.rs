@@ -1,4 +1,5 @@
-//! After a failure under at-least-once, no store keeps the repeated input from repeating an output that was lost.
+//! After a failure under at-least-once, restored state never suppresses the output of reprocessed input if that output
+//! was lost.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ fn cluster() -> MemoryCluster {
     cluster_with(&["in", "other", "out"], 6)
 }
 
-/// Writes each number at that second.
+/// Writes each number `n` with a timestamp of `n` seconds.
 fn write(cluster: &MemoryCluster, topic: &str, numbers: std::ops::Range<i64>, key: fn(i64) -> i64) {
     let mut writer = cluster.writer(topic, I64Serde, I64Serde).unwrap();
     numbers.for_each(|n| writer.send_at(key(n), n, n * 1_000).unwrap());

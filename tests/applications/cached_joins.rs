@@ -12,7 +12,7 @@ type Rows = BTreeMap<i64, i64>;
 
 const KEYS: i64 = 200;
 
-/// Caches are on, and only `until_caught_up` commits.
+/// Returns an application with record caches that commits only when `until_caught_up` requests it.
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder("joins")
         .state_dir(dir)

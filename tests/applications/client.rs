@@ -124,7 +124,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
     close(app).await;
 }
 
-/// Writes a record in an open transaction, like a topic in which the coordinator has not written the marker yet.
+/// Writes a record in an open transaction, to simulate a topic in which the coordinator has not written the marker yet.
 fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     let config = ProducerConfig {
         client_id: "coordinator".into(),
@@ -213,7 +213,7 @@ fn simulator_accepts_old_timestamps() {
         .timed_records("lines", StringSerde, StringSerde, lines);
     let mut compacted = 0;
     for seed in 0..200 {
-        // Compaction is a rare fault, and any change of the requests at start-up moves it to other seeds.
+        // Compaction is a rare fault, and any change to the start-up requests changes which seeds trigger it.
         if seed >= 20 && compacted > 0 {
             break;
         }

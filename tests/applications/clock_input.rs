@@ -24,7 +24,7 @@ fn ordered() -> EventTime {
     EventTime::ordered().max_delay(millis(100))
 }
 
-/// Returns a key of this one of three partitions.
+/// Returns a key that belongs to `partition`, out of three partitions.
 fn key(prefix: &str, partition: i32) -> String {
     let mut keys = (0..).map(|n| format!("{prefix}{n}"));
     keys.find(|key| partition_of(key.as_bytes(), 3) == partition).unwrap()

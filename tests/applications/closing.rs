@@ -30,7 +30,8 @@ async fn copied(cluster: &MemoryCluster, lines: usize) {
     until("the lines are copied", || count() >= lines).await;
 }
 
-/// Returns an instance that is blocked in its function. Sending releases it, and fails if it has given up waiting.
+/// Returns an instance that is blocked in its user function, and a sender that releases it. The send fails if the
+/// function has stopped waiting.
 async fn blocked(cluster: &MemoryCluster, dir: &tempfile::TempDir) -> (KafkaStreams, mpsc::Sender<()>) {
     let (release, released) = mpsc::channel();
     let gate = Arc::new(Mutex::new(Some(released)));

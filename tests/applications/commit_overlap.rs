@@ -1,4 +1,5 @@
-//! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever becomes of that commit.
+//! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever the outcome of that
+//! commit.
 
 use std::sync::{
     Arc, Mutex,
@@ -15,7 +16,7 @@ use millstream::{
 
 use crate::support::{TIMEOUT, close, until};
 
-/// Delays one EndTxn request until the test decides its fate.
+/// Holds one EndTxn request until the test decides how it is delivered.
 #[derive(Default)]
 struct Gate {
     is_armed: AtomicBool,
@@ -46,10 +47,10 @@ impl Network for Gate {
 }
 
 const KEYS: i64 = 20;
-/// An input value that fails.
+/// An input value that makes processing fail.
 const POISON: i64 = -1;
 
-/// Counts by key. An input value is also the size of a record for the topic `padding`.
+/// An application that counts by key. Each input value is also the size of a record that it writes to `padding`.
 struct Scene {
     cluster: MemoryCluster,
     app: KafkaStreams,
@@ -58,7 +59,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// Returns with the commit of one record for each key in flight.
+    /// Starts the application, and returns while the commit of one record per key is in flight.
     async fn start() -> Self {
         let (cluster, gate, dir) = (
             MemoryCluster::new(),
@@ -124,7 +125,7 @@ impl Scene {
         }
     }
 
-    /// Returns the number of aborts.
+    /// Checks that each record was counted exactly once. Returns the number of aborts.
     async fn assert_counted_once(self) -> u64 {
         self.app.until_caught_up(TIMEOUT).await.unwrap();
         for key in 0..KEYS {

@@ -68,7 +68,7 @@ fn lists(kind: Kind) -> Topology {
     builder.build().unwrap()
 }
 
-/// Key, value and timestamp. The timestamps are out of order, so that sessions merge.
+/// Returns (key, value, timestamp) records. The timestamps are out of order, so that sessions merge.
 fn input(records: i64, poisoned: bool) -> Vec<(i64, i64, i64)> {
     let record = |n: i64| {
         let random = (n * 48_271 % 0x7fff_ffff) * 48_271 % 0x7fff_ffff;
@@ -83,7 +83,7 @@ fn latest(updates: Vec<(String, Option<List>)>) -> BTreeMap<String, List> {
     rows.filter_map(|(key, list)| Some((key, list?))).collect()
 }
 
-/// The test driver encodes every update.
+/// Computes the reference results with the test driver, which encodes every update.
 fn expected(kind: Kind, input: &[(i64, i64, i64)]) -> BTreeMap<String, List> {
     let driver = TopologyTestDriver::new(&lists(kind)).unwrap();
     let topic = driver.input("in", I64Serde, I64Serde).unwrap();
@@ -199,7 +199,7 @@ async fn an_aggregate_is_not_serialized_for_each_record() {
     run(config(&dir), &cluster, builder.build().unwrap(), 2_000).await;
     let counts = BTreeMap::from_iter(cluster.read("out", I64Serde, json::<i64>()).unwrap());
     assert_eq!(counts.values().sum::<i64>(), 2_000);
-    // For each of seven keys: its first value, and the flush, whose bytes the sink reuses.
+    // Each of the seven keys is serialized twice: for its first value, and for the flush, whose bytes the sink reuses.
     assert_eq!(CODED.load(SeqCst), 14);
 }
 

@@ -25,7 +25,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Topic, key, value and milliseconds after `START`.
 type Input = (&'static str, String, i64, i64);
 
-/// The `n`th key that belongs to this one of two partitions.
+/// Returns the `n`th key that belongs to `partition`, out of two partitions.
 fn key(partition: i32, n: i64) -> String {
     let mut keys = (0..)
         .map(|i| format!("k{i}"))
@@ -163,7 +163,7 @@ async fn control_timers_after_the_end_are_counted_with_one_partition() {
 async fn lookups_that_see_the_user(event_time: EventTime) -> i64 {
     let mut input: Vec<Input> = (1..=200).map(|n| ("other", key(0, 0), 0, n * 1000)).collect();
     input.push(("in", key(0, 0), 1, 0));
-    // The pause rules out that the lookups win a race with the expiry. They also lose it without one.
+    // The pause ensures that a premature expiry would win the race with the lookups. It also wins without the pause.
     values(replay(online(event_time, millis(25)), 1, input).await)
         .iter()
         .sum()
@@ -273,7 +273,8 @@ async fn control_live_input_raises_the_alert() {
     assert_eq!(alerts_on_the_third_payment(true).await, [3]);
 }
 
-/// An order every 10 seconds, every second one paid at once. Returns the results that the windows of the first hour count.
+/// An order arrives every 10 seconds, and every second one is paid immediately. Returns the number of results in the
+/// windows of the first hour.
 async fn orders_of_the_first_hour(event_time: EventTime) -> i64 {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);

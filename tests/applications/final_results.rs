@@ -47,7 +47,7 @@ pub(crate) fn values(cluster: &MemoryCluster, prefix: &str) -> Vec<i64> {
         .collect()
 }
 
-/// The results, with `key@start` as key.
+/// Converts windowed results to a stream with `key@start` as the key.
 pub(crate) fn named(windows: &KTable<Windowed<String>, i64>) -> Input {
     windows
         .to_stream()

@@ -24,7 +24,7 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The whole response.
+/// Sends a GET request, and returns the whole response.
 pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}\r\n");
@@ -34,7 +34,7 @@ pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
     response
 }
 
-/// Status and body.
+/// Sends a GET request, and returns the status and the body.
 pub(crate) async fn get(port: u16, path: &str, headers: &str) -> (u16, String) {
     let response = request(port, path, headers).await;
     let (head, body) = response.split_once("\r\n\r\n").unwrap();

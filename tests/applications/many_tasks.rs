@@ -9,7 +9,7 @@ use crate::{
     support::TIMEOUT,
 };
 
-/// More than one batch.
+/// More tasks than the state updater opens in one batch.
 const TASKS: i32 = 70;
 
 #[tokio::test]

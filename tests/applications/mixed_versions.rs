@@ -135,7 +135,8 @@ async fn an_incompatible_version_is_rejected_until_the_running_one_has_stopped()
     let mut shop = Shop::new();
     let mut running = shop.start(0, Version::First).await.unwrap();
     shop.count(&running).await;
-    // Each version also removes what its predecessor added. Task directories change their meaning on the way.
+    // Each version also removes what its predecessor added, so the same task directories belong to other
+    // sub-topologies.
     let versions = [
         Version::Reordered,
         Version::AddedSource,
@@ -202,7 +203,7 @@ async fn an_earlier_release_with_unknown_task_numbers_gets_no_task() {
     let new = shop.start(0, Version::First).await.unwrap();
     shop.count(&new).await;
     let old = shop.start_earlier_release(1, Version::Reordered).await;
-    // Time for the second rebalance, which would hand tasks over.
+    // Leave time for the second rebalance, which would hand tasks over.
     tokio::time::sleep(seconds(2)).await;
     shop.count(&new).await;
     assert_eq!(old.metrics().tasks_restored, 0);

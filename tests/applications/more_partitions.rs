@@ -12,7 +12,7 @@ use millstream::{
     dsl::prelude::*,
 };
 
-/// Records in each partition.
+/// Returns the number of records in each partition.
 fn filled(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
     let place = |partition| TopicPartition::new(topic, partition);
     let all: Vec<_> = (0..partitions).map(place).collect();
@@ -176,7 +176,7 @@ async fn counts_downstream_of_a_repartition_topic_keep_their_partition_count() {
     assert_eq!(running.error().unwrap().kind(), ErrorKind::PartitionsAdded);
     running.close(CloseOptions::default()).await.ok();
 
-    // A supervisor starts it again.
+    // Restart the application, as a process supervisor would.
     let running = start_app(app(dir.path()), &cluster, word_count()).await;
     lines.send_many(30);
     send(plain_producer(&cluster).as_mut(), "lines", PARTITIONS + 1, "", "oak");

@@ -57,7 +57,7 @@ async fn of_two_live_instances_with_one_name_the_older_stops_and_results_stay_ex
         };
         let mut lines = Lines::new(&cluster);
         let mut older = start("a").await.unwrap();
-        // The second round is a supervisor that restarts the loser.
+        // The second round simulates a process supervisor that restarts the stopped instance.
         for dir in ["b", "a"] {
             let newer = start(dir).await.unwrap();
             until("the older one stops", || {

@@ -17,7 +17,7 @@ use crate::support::{
     self, TIMEOUT, caught_up_app, close, plain_producer, run_app, site::now_ms, start_app, visit_records,
 };
 
-/// Before the simulator's clock begins, and a whole minute.
+/// A whole minute, earlier than the start of the simulator's clock.
 const START_MS: i64 = 1_699_990_020_000;
 const ORDERED_TOPIC: &str = "word-count-ordered-all-repartition";
 

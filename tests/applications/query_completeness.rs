@@ -1,4 +1,5 @@
-//! An interactive query is right or fails: with any partitioner, and during start, restoration, rebalance and shutdown.
+//! An interactive query either returns a correct result or fails: with any partitioner, and during start, restoration,
+//! rebalance and shutdown.
 
 use millstream::{ErrorKind, GroupProtocol, prelude::*, queries::Local};
 use tempfile::tempdir;

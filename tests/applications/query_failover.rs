@@ -99,7 +99,7 @@ impl Node {
     }
 }
 
-/// One partition, so that the first instance owns every key.
+/// Returns a cluster with one input partition, so that the first instance owns every key.
 fn cluster() -> MemoryCluster {
     let cluster = support::cluster();
     cluster.create_topics(&["in"], 1).unwrap();

@@ -112,7 +112,7 @@ async fn a_preview_equals_the_result_in_whichever_partition_the_key_is() {
     f.last("last", 2, [days(1)], |n| *n);
     let query = f.queryable::<String>();
     let payments = builder.stream(Consumed::<String, i64>::topic("in").event_time(|n: &i64| START_MS + n));
-    // Not the partitions that a query tries first.
+    // Put the keys in other partitions than those that a query tries first.
     let by_length = Repartitioned::named("by-length")
         .partitioner(|_: &str, key: &String, _: &i64, _: i32| Some(vec![key.len() as i32]));
     let cards = payments.repartition_with(by_length).group_by_key();

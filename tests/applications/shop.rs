@@ -32,7 +32,7 @@ impl Shop {
         }
     }
 
-    /// Default settings, so at-least-once.
+    /// Returns a builder with the default settings, which include at-least-once.
     pub(crate) fn app(&self) -> KafkaStreamsBuilder {
         KafkaStreams::builder("shop").state_dir(self.dir.path())
     }
@@ -49,7 +49,7 @@ impl Shop {
         self.run_as(self.app(), topology).await.unwrap();
     }
 
-    /// Key, value and timestamp.
+    /// Writes (key, value, timestamp) records.
     pub(crate) fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
         write_timed(&self.cluster, topic, records);
     }

@@ -179,7 +179,7 @@ async fn the_optimisation_is_switched_off_and_on_without_loss_in_a_classic_group
 
 #[tokio::test]
 async fn the_optimisation_of_a_versioned_table_is_switched_off_and_on_without_loss() {
-    // Tombstones have the time of the clock, prices a time near the epoch.
+    // Tombstones have wall-clock timestamps, and prices have timestamps near the epoch.
     let versioned = |optimizations| prices_in(optimizations, Materialized::named("prices").versioned(hours(2_000_000)));
     switched_off_and_on(GroupProtocol::Classic, versioned).await;
 }
@@ -224,7 +224,7 @@ async fn switching_off_keeps_rows_that_retention_has_deleted_from_the_source() {
 async fn switching_on_is_rejected_if_the_source_has_lost_rows() {
     let (cluster, kept, empty) = (cluster(), tempdir().unwrap(), tempdir().unwrap());
     write(&cluster, "prices", 0..KEYS, Some(3));
-    // One commit in all.
+    // The long interval makes the run commit only once.
     let starting = app(&kept).commit_interval(seconds(5));
     let first = start_app(starting, &cluster, prices(Optimizations::NONE)).await;
     until("prices are processed", || first.metrics().records_processed == 40).await;
@@ -296,7 +296,7 @@ async fn a_read_only_store_is_restored_through_its_processor() {
     }
 }
 
-/// Writes the price 3 for each key, then 4 from the future.
+/// Writes the price 3 for each key, then the price 4 with a timestamp in the future.
 fn with_future_prices(cluster: &MemoryCluster) -> Consumed<String, i64> {
     write(cluster, "prices", 0..KEYS, Some(3));
     let future = (0..KEYS).map(|n| (format!("{n:02}"), 4, i64::MAX / 2));
@@ -370,7 +370,7 @@ async fn a_standby_follows_the_source_topic_up_to_the_committed_offset() {
 mod extended {
     use super::*;
 
-    /// Each update subtracts the old row, so the total is right only if every restored or replicated row was.
+    /// Each update subtracts the old row, so the total is correct only if every restored or replicated row is correct.
     #[test]
     fn a_source_table_with_standbys_survives_simulated_faults() {
         let builder = optimized_builder();

@@ -57,7 +57,8 @@ async fn standby_is_promoted_without_restoration_in_a_classic_group() {
 }
 
 async fn taken_over_in(protocol: GroupProtocol) {
-    // The minimum that brokers allow. With less, a busy machine evicts an instance, and the other gets all tasks.
+    // This is the minimum that brokers allow. With less, an instance could time out on a busy machine and lose its
+    // tasks.
     let session = Duration::from_secs(6);
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
     let cluster = cluster(protocol);
@@ -66,7 +67,7 @@ async fn taken_over_in(protocol: GroupProtocol) {
     let second = start_app(app(dirs[1].path()), &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();
-    // A replicated record shows that the other instance has committed. A zombie processes records too.
+    // Only a replicated record shows that the other instance has committed, because a zombie also processes records.
     let has_work = |app: &KafkaStreams| app.metrics().records_processed > 0 && app.metrics().standby_records > 0;
     while !has_work(&first) || !has_work(&second) {
         assert!(start.elapsed() < TIMEOUT, "both have work");

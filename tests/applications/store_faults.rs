@@ -198,7 +198,7 @@ async fn every_store_rejects_an_update_that_exceeds_the_limit_of_its_changelog()
         let rejected = offsets.iter().filter(|offset| offset.as_deref() == Some("1"));
         assert_eq!(rejected.count(), KINDS.len(), "{offsets:?}");
 
-        // Another directory: the state comes from the changelogs.
+        // Use another directory, so that the state is restored from the changelogs.
         write(&cluster, "in", "ann", &[(1, 100)]);
         write(&cluster, "other", "ann", &[(1, 101)]);
         run(app(&second), &cluster, stores(&kinds, false)).await.unwrap();

@@ -321,7 +321,7 @@ async fn application_that_failed_before_its_first_commit_can_restart() {
     lines.flush();
     support::ended(&running).await;
     running.close(CloseOptions::default()).await.unwrap_err();
-    // A broker does this within ten minutes.
+    // A real broker runs this cleanup within ten minutes.
     cluster.clean_logs();
     let running = running_app(app(), &cluster, topology).await;
     close(running).await;

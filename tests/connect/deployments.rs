@@ -58,7 +58,7 @@ async fn rolling_deployment_adds_and_removes_a_source_that_holds_back_event_time
     new.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.numbers("out"), up_to(20));
 
-    // Its last position stays in the topic, and must hold nothing back.
+    // The removed source's last position stays in the topic, and must not hold back event time.
     let without = start(site.app("a")).await;
     close(new).await;
     site.write(20..22);

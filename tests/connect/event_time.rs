@@ -87,7 +87,7 @@ async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protoc
             sleep(PAUSE / 12).await;
         }
     };
-    // First without any position, then in the middle of the backlog, then in a failover.
+    // Check the source without any position, then in the middle of the backlog, then during a failover.
     stay_live().await;
     queue.withhold("0", PAYMENTS - 120);
     let has_closed = || counted(&site) >= 100 || apps.iter().any(|app| late(app) > 0);

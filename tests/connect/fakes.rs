@@ -18,7 +18,7 @@ pub(crate) fn sorted(numbers: impl Iterator<Item = usize>) -> Vec<usize> {
     numbers
 }
 
-/// The value and the ID are `n` as text.
+/// Returns a message whose value and ID are `n` as text.
 pub(crate) fn message(n: usize) -> Message {
     let mut message = Message::default();
     message.id = Some(n.to_string().into());
@@ -30,9 +30,9 @@ pub(crate) fn message(n: usize) -> Message {
 
 #[derive(Default)]
 pub(crate) struct System {
-    /// By split. A log keeps its messages.
+    /// The messages of each split. A log keeps them after they are acknowledged.
     pub(crate) waiting: BTreeMap<String, VecDeque<Message>>,
-    /// By split, the number of messages at its end that are a backlog and do not arrive yet.
+    /// The number of messages at the end of each split that count as backlog but are not delivered yet.
     withheld: BTreeMap<String, usize>,
     pub(crate) delivered: usize,
     pub(crate) acknowledged: usize,
@@ -171,7 +171,7 @@ impl Drop for Reader {
 #[derive(Default)]
 pub(crate) struct Table {
     pub(crate) values: Vec<String>,
-    /// `None` if it stores no offsets.
+    /// The stored offsets, or `None` if this target stores none.
     pub(crate) offsets: Option<BTreeMap<String, i64>>,
     pub(crate) error: Option<ConnectError>,
     /// The number of writes that take effect and then fail.
@@ -181,7 +181,7 @@ pub(crate) struct Table {
     pub(crate) hangs: bool,
 }
 
-/// Rejects the value `bad`.
+/// A sink target that rejects the value `bad`.
 #[derive(Clone, Default)]
 pub(crate) struct Target(Arc<Mutex<Table>>);
 

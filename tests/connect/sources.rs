@@ -75,7 +75,7 @@ async fn key_and_time_come_from_headers_and_keys_are_partitioned_by_default() {
     reader.unwrap().read_to_end(check).unwrap();
 }
 
-/// Each with a part of its reason.
+/// Returns invalid messages, each with a substring of the expected reason.
 fn invalid_messages() -> Vec<(Message, &'static str)> {
     vec![
         (changed(100, |m| m.key = None), "no key"),

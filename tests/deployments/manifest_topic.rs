@@ -18,7 +18,7 @@ fn manifests(site: &Site) -> Vec<(String, String)> {
     site.cluster.read(MANIFEST, StringSerde, StringSerde).unwrap()
 }
 
-/// Has counted one record in windows of a minute.
+/// Returns a site whose application has counted one record in one-minute windows, and that record's timestamp.
 async fn started(protocol: GroupProtocol) -> (Site, i64) {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(HOUR));
     site.write("in", [("ann", 1, t)]);
@@ -162,7 +162,8 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
     }
 }
 
-/// Both have passed their review before either records its manifest. Their topics are the same, so the group admits both.
+/// Both versions pass their review before either records its manifest. Their topics are the same, so the group admits
+/// both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_conflicting_versions_that_start_at_once_only_one_runs() {
     let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());

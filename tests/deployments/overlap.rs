@@ -45,7 +45,7 @@ fn joined(grace: Duration, origin: i64) -> Topology {
     })
 }
 
-/// A task that moved back to the previous version would get a shorter one.
+/// A task that moved back to the previous version would get a shorter hold.
 #[tokio::test]
 async fn a_longer_hold_before_a_window_is_not_rolled_out() {
     needs_a_full_stop(joined(minutes(1), 0), joined(hours(1), 0), "stream join").await;
@@ -55,7 +55,7 @@ async fn a_longer_hold_before_a_window_is_not_rolled_out() {
 async fn a_shorter_hold_before_a_window_of_the_same_task_needs_finish() {
     for protocol in PROTOCOLS {
         let (site, t) = (Site::new(&["in", "refunds", "out"], 1), ago(6 * HOUR));
-        // The match of bob advances the window while ann is held.
+        // The match for `bob` advances the window while the record of `ann` is held.
         site.write("in", [("ann", 1, t), ("bob", 1, t + 30 * MINUTE)]);
         site.write("refunds", [("bob", 1, t + 30 * MINUTE)]);
         site.run_in(protocol, joined(hours(1), t)).await;

@@ -22,7 +22,7 @@ async fn produce(site: &Site, is_default: bool, time: i64) {
     site.run_as(app, copy).await.unwrap();
 }
 
-/// Each writes the number of a key's records to `out`.
+/// Operators that each write the number of a key's records to `out`.
 const COUNTERS: [fn(&KStream<String, i64>); 5] = [
     |input| input.group_by_key().count_with("clicks").to_stream().to("out"),
     |input| {

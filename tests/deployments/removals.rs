@@ -26,7 +26,7 @@ fn per_minute(input: &KStream<String, i64>, emit: EmitStrategy) -> KTable<Window
     windows.emit(emit).count_with("clicks")
 }
 
-/// Each holds one result back after one record. The other parts are a text of the error, and the changelog.
+/// Operators that hold one result back after one record, each with the expected error text and its changelog.
 const HOLDERS: [(Define, &str, &str); 4] = [
     (
         |_, input| publish(&per_minute(input, EmitStrategy::OnWindowClose), 0),

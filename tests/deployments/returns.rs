@@ -1,4 +1,5 @@
-//! Operators that are removed and return. The offsets of the topics that only they read still describe their former state.
+//! Operators that are removed and added again. The offsets of the topics that only they read still describe their
+//! former state.
 use std::collections::BTreeMap;
 
 use millstream::prelude::*;
@@ -84,7 +85,7 @@ async fn a_foreign_key_join_has_the_current_rows() {
     check(add, &[1_001, 1_010], &[1_002, 1_000, 1_020]).await;
 }
 
-/// The marks of a task are in the offsets of its first input.
+/// A task's back-fill marks are stored in the offset metadata of its first input.
 #[tokio::test]
 async fn a_join_has_the_current_rows_if_the_first_input_returns() {
     for protocol in PROTOCOLS {

@@ -220,7 +220,7 @@ async fn another_ttl_and_another_time_limit_keep_the_state() {
     assert_eq!(site.values("out", "ann"), [1, 2]);
 }
 
-/// Windows grow from one minute to ten under the same store name. The manual asks for a rebuild, unchecked.
+/// Windows grow from one minute to ten under the same store name. The change must be rejected or give correct results.
 #[tokio::test]
 async fn another_window_size_is_rejected_or_right() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
@@ -335,7 +335,7 @@ async fn an_added_suppress_before_a_window_of_another_task_needs_a_full_stop() {
     assert_eq!(site.values("out", "all@0"), [2]);
 }
 
-/// No window is open, but results with the stamps of the longer hold may be on their way.
+/// No window is open, but results with the stamps of the longer hold may still be in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let (t, site) = (ago(6 * HOUR), Site::new(&["in", "out"], 2));

@@ -1,4 +1,4 @@
-//! What a new user meets first: the log, settings files, store sizes, and an exit without `close`.
+//! A new user's first experience: the log, settings files, store sizes, and an exit without `close`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../support/log.rs"]
@@ -8,7 +8,7 @@ mod settings;
 
 use millstream::prelude::*;
 
-/// Runs a test of this program in a process of its own. Returns false in that process.
+/// Runs a test of this program in a child process. Returns false when called in that child.
 fn in_child(test: &str, times: usize) -> bool {
     if std::env::var_os("IS_CHILD").is_some() {
         return false;

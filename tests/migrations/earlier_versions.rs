@@ -1,4 +1,4 @@
-//! Offsets that record no more than those of Kafka Streams and of earlier versions do.
+//! Migrations from offsets that have only the metadata of Kafka Streams or of earlier versions.
 use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};

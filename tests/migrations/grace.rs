@@ -81,7 +81,7 @@ async fn a_shorter_grace_period_loses_no_final_result() {
     }
 }
 
-/// Without new input, and on an instance without local state.
+/// The results are emitted without new input, and on an instance without local state.
 #[tokio::test]
 async fn a_shorter_grace_period_emits_what_it_closes_and_survives_a_failure() {
     static EMITTED: AtomicUsize = AtomicUsize::new(0);

@@ -132,7 +132,7 @@ async fn the_values_of_a_removed_distinct_count_are_deleted() {
         mode.run(&site, |builder| version(builder, false)).await;
         assert_eq!(site.rows_with(CHANGELOG, "address-"), before - 40, "{mode:?}");
         assert_eq!(site.values("out", "ann").last(), Some(&5));
-        // The records themselves leave with the longest horizon.
+        // The records themselves expire after the longest horizon.
         site.write("in", (3..300).map(|n| ("ann", 0, t + n * 30 * MINUTE)));
         mode.run(&site, |builder| version(builder, false)).await;
         assert_eq!(site.rows_with(CHANGELOG, "address-"), 0, "{mode:?}");

@@ -1,4 +1,4 @@
-//! Kills an instance at a request of its move.
+//! Kills an instance at a chosen request during its state move.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
@@ -15,7 +15,7 @@ use millstream::{
 use crate::Site;
 
 struct Crash {
-    /// The kind of request that is counted, or all.
+    /// The kind of request that is counted, or `None` to count all.
     kind: Option<RequestKind>,
     left: AtomicI64,
     has_moved: Box<dyn Fn() -> bool + Send + Sync>,
@@ -57,7 +57,7 @@ impl Network for Crash {
 }
 
 impl Site {
-    /// Kills a move after so many steps, or once it has committed offsets. Returns whether it has.
+    /// Kills a move after `steps` steps, or once it has committed offsets. Returns whether it has committed them.
     pub(crate) async fn crash(&self, id: &str, topology: Topology, kind: Option<RequestKind>, steps: i64) -> bool {
         let (cluster, group) = (self.cluster.clone(), id.to_owned());
         let crash = Arc::new(Crash {

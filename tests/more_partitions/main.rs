@@ -51,7 +51,7 @@ impl Site {
         self.successor("grown", "shop")
     }
 
-    /// Writes one record for each of so many keys.
+    /// Writes one record for each of `keys` keys.
     fn write_keys(&self, keys: i64) {
         self.write("in", (0..keys).map(|n| (format!("k{n}"), n, *ORIGIN + n)));
     }

@@ -152,7 +152,7 @@ async fn unprocessed_records_and_corrupt_logs_cannot_move() {
         ),
         rejected_after(2, counts(), expire, "in-1 has no committed offset"),
     );
-    // Offsets have the changelog positions of the commit before theirs.
+    // Offset metadata records the changelog positions of the previous commit, so two commits are needed.
     let site = site(2);
     for _ in 0..2 {
         site.write_keys(30);

@@ -1,4 +1,4 @@
-//! A moved application has the results of one that never moved.
+//! An application whose state has moved gives the same results as one that never moved.
 use millstream::{
     ProcessingGuarantee::{AtLeastOnce, ExactlyOnce},
     cluster::memory::RequestKind,
@@ -20,7 +20,7 @@ async fn results(old: i32, guarantee: ProcessingGuarantee, is_ordered: bool, (or
         site.run_as(tuned(site.app()), topology.clone()).await.unwrap();
         before = site.traces_of("shop");
         site.grow(6);
-        // An even number ends before a commit, and an odd one before its response.
+        // An even number of steps kills the move before a commit, and an odd number before its response.
         let mut steps = 10 + i64::from(old) + i64::from(is_ordered);
         while !site
             .crash("grown", topology.clone(), Some(RequestKind::EndTransaction), steps)

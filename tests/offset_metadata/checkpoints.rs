@@ -114,7 +114,8 @@ async fn stopped_with_held_records(guarantee: ProcessingGuarantee) -> MemoryClus
     cluster
 }
 
-/// Lets the held records go, and checks that each record is in the output once. `earlier` is that of another cluster.
+/// Releases the held records, and checks that each record is in the output once. `earlier` is the output on another
+/// cluster.
 async fn assert_continues_exactly(cluster: &MemoryCluster, guarantee: ProcessingGuarantee, mut earlier: Vec<i64>) {
     let (_app, _dir) = start(cluster, guarantee, hours(1)).await;
     write(cluster, 1, 1050..1100);

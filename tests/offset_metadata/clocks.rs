@@ -237,7 +237,7 @@ async fn timers_fire_once_across_an_offset_reset() {
     assert_eq!(site.read("out"), [("ann".to_owned(), 1), ("ben".to_owned(), 2)]);
 }
 
-/// Kafka Streams logs no clocks, and commits those that it has found with its own offsets and partition times.
+/// Kafka Streams writes no clocks to changelogs, and recommits the old ones with its own offsets and partition times.
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn clocks_that_kafka_streams_has_carried_along_reopen_no_window() {

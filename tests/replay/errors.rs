@@ -45,7 +45,7 @@ fn a_wrong_setting_is_an_error_that_lists_what_exists() {
     assert_eq!(run(fed()).0, []);
 }
 
-/// Has 5,000 rows, and the one before the last is unreadable.
+/// An input with 5,000 rows, of which the second to last is unreadable.
 struct Flawed(i64);
 
 impl Input for Flawed {

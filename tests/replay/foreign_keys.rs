@@ -83,7 +83,7 @@ const SHAPES: [fn(&Table, &Table) -> Table; 11] = [
     },
 ];
 
-/// `results` compares whole rounds with those of one row, in which nothing can overtake.
+/// `results` compares large rounds with rounds of a single row, in which no row can overtake another.
 #[test]
 fn results_do_not_depend_on_the_rounds() {
     let mut state = 1_u64;

@@ -253,7 +253,7 @@ fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
     assert!(matches!(pay(&driver, "a", "card"), Err(DriverError::NoReply)));
 }
 
-/// Adds a header, and cannot reach its registry.
+/// A serde that adds a header when it serializes, and fails to deserialize because its registry is unavailable.
 struct Registered;
 
 impl Serde<i64> for Registered {

@@ -19,7 +19,7 @@ use millstream::prelude::*;
 const REQUESTS: &str = "payments";
 const REPLIES: &str = "totals";
 
-/// Replies with the sum of the payments of a card, after so many repartitions.
+/// Replies with the sum of the payments of a card, after `repartitions` repartition topics.
 fn totals(repartitions: usize, event_time: EventTime, replies: impl Into<Replies>) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(event_time);

@@ -1,4 +1,4 @@
-//! Runs successive versions of one application on the same cluster, and has topology parts for them.
+//! Runs successive versions of one application on the same cluster, and provides topology parts for them.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
 }
 
-/// A full hour, about so long ago.
+/// Returns the timestamp `ms` milliseconds ago, rounded down to a full hour.
 pub fn ago(ms: i64) -> i64 {
     (now_ms() - ms) / HOUR * HOUR
 }
@@ -90,7 +90,7 @@ impl Site {
         }
     }
 
-    /// Key, value and timestamp.
+    /// Writes (key, value, timestamp) records.
     pub fn write<K: Into<String>>(&self, topic: &str, records: impl IntoIterator<Item = (K, i64, i64)>) {
         write_timed(&self.cluster, topic, records);
     }
@@ -171,7 +171,7 @@ pub fn unconfirmed(payments: &KStream<String, i64>) -> KStream<String, i64> {
     })
 }
 
-/// Returns the value of the call.
+/// Adds an async operator that returns each value unchanged.
 pub fn echo(stream: &KStream<String, i64>) -> KStream<String, i64> {
     let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
     stream.map_values_async(call, Async::named("echo"))

@@ -40,7 +40,7 @@ async fn cut_over_cannot_change_but_can_be_removed_in_a_rolling_deployment() {
         close(old).await;
         site.write("payments", site.payments(10..20));
         new.until_caught_up(TIMEOUT).await.unwrap();
-        // A rollback, and the removal again.
+        // Roll back, then remove the history again.
         close(new).await;
         close(site.run(app("a"), counting(Some(site.cut_over))).await).await;
         delete_topic(&site.cluster, HISTORY);

@@ -1,4 +1,4 @@
-//! The load: several instances, interruptions, and inputs that do not fit their topic.
+//! Loading the history: several instances, interruptions, and inputs that do not fit their topic.
 
 use millstream::{
     cluster::{Cluster, Isolation, TopicPartition},
@@ -11,7 +11,7 @@ use super::{
     *,
 };
 
-/// More than one transaction has.
+/// More rows than fit into one transaction.
 const MANY: i64 = 12_500;
 
 #[tokio::test(flavor = "multi_thread")]

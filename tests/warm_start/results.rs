@@ -56,7 +56,7 @@ async fn quiet_application_becomes_ready_and_purges_its_history() {
     })
     .await;
 
-    // The first of them is neither live nor in the history.
+    // The first of these records precedes the cut-over but is not in the history.
     site.write("payments", site.payments(-3..-2));
     site.write("payments", site.payments(0..1));
     app.until_caught_up(TIMEOUT).await.unwrap();
@@ -181,7 +181,7 @@ async fn calls_and_for_each_skip_history_unless_they_opt_in() {
     let app = site.app("a").history("payments", rows(site.payments(-20..0)));
     close(site.run(app, builder.build().unwrap()).await).await;
 
-    // By ID, so the offsets of the history and the topic must not collide.
+    // Calls are keyed by ID, so the IDs from the offsets of the history and of the topic must not collide.
     for (calls, expected) in [(skipping, 0..20), (taking, -20..20), (visited, 0..20)] {
         let mut values: Vec<i64> = calls.lock().unwrap().values().copied().collect();
         values.sort_unstable();

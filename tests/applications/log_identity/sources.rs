@@ -128,7 +128,7 @@ async fn a_recreated_repartition_topic_stops_until_the_loss_is_accepted() {
         .find(|t| t.ends_with("-repartition"))
         .unwrap();
     delete_topic(&cluster, &topic);
-    // The group coordinator may be first.
+    // The group coordinator may already have recreated the topic.
     let _exists = cluster.create_topic(&topic, 1, &[]);
     assert_error(&error_of(app).await, ErrorKind::OffsetsLost, "repartition topic");
     assert_error(

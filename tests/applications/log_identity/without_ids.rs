@@ -140,7 +140,7 @@ async fn a_topic_that_returns_without_its_offsets_is_not_continued() {
     cluster.expire_offsets("shop", &[TopicPartition::new("in", 0)]);
     cluster.create_topics(&["in"], 1).unwrap();
     ones(&cluster, "in", 25);
-    // The new topic is read whole if the task finds it still empty.
+    // The task reads all of the new topic if it finds that topic still empty.
     until("it stops or has read the new topic", || {
         app.state().is_final() || total(&cluster) == 35
     })

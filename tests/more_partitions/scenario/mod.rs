@@ -53,7 +53,7 @@ pub(crate) fn write(cluster: &impl Cluster, origin: i64, rounds: &[i64]) {
     }
 }
 
-/// The values of each key of `out`, as far as they are defined.
+/// The values of each key of `out`, reduced to what is deterministic.
 pub(crate) struct Results(BTreeMap<String, Vec<String>>);
 
 impl Results {
@@ -65,7 +65,7 @@ impl Results {
             values.push(value);
         }
         if !is_ordered {
-            // The records of other keys decide when an unmatched record leaves.
+            // Sort, because the records of other keys determine when an unmatched record is emitted.
             results.values_mut().for_each(|values| values.sort());
         }
         Self(results)
