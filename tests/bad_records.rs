@@ -108,7 +108,7 @@ fn written(cluster: &MemoryCluster) -> Vec<(String, i64)> {
 }
 
 /// Formats an error chain with both `Display` and `Debug`.
-fn everything_of(error: &Error) -> String {
+fn format_error_chain(error: &Error) -> String {
     let mut text = format!("{error}\n{error:?}");
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
@@ -159,7 +159,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
             text.contains("what to do: correct the topology or the record"),
             "{text}"
         );
-        assert_no_payload(bad.name, &everything_of(&error));
+        assert_no_payload(bad.name, &format_error_chain(&error));
         drop(broken);
         // An instance that skips the record continues after it and does not repeat earlier records.
         let starting = app(dir.path()).handlers(skip_unreadable(None));
@@ -195,7 +195,7 @@ async fn missing_timestamp_uses_partition_time_if_configured() {
 }
 
 /// Writes numbers as a producer with a different partitioner would.
-fn write_elsewhere(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
+fn write_with_other_partitioner(cluster: &MemoryCluster, topic: &str, keys: &[String]) {
     let mut writer = RawWriter::new(cluster, topic);
     for (partition, key) in (0..4).cycle().zip(keys) {
         writer.send(partition, Some(key.as_bytes()), Some(NUMBER), Some(1_795_000_000_000));
@@ -210,7 +210,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
     let cluster = cluster_with(&["orders", "customers"], 4);
     let orders = keys.iter().map(|key| (key.clone(), 7_i64));
     cluster.write("orders", StringSerde, I64Serde, orders).unwrap();
-    write_elsewhere(&cluster, "customers", &keys);
+    write_with_other_partitioner(&cluster, "customers", &keys);
     let builder = StreamsBuilder::new();
     let customers = builder.table::<String, i64>("customers");
     builder

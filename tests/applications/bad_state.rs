@@ -21,7 +21,7 @@ async fn start_error(dir: &Path) -> Error {
     error
 }
 
-fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
+fn assert_error_mentions(error: &Error, kind: ErrorKind, parts: &[&str]) {
     for part in parts {
         assert_error(error, kind, part);
     }
@@ -36,7 +36,7 @@ async fn directory_locked_by_an_instance_of_this_process_fails_start() {
         .start_on(cluster.clone(), word_count())
         .await
         .unwrap_err();
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::StateLocked,
         &["word-count is locked", "choose another state directory"],
@@ -81,7 +81,7 @@ async fn directory_locked_by_another_process_fails_start() {
     fs::write(&lock, "").unwrap();
     let other = OtherProcess::locks(&lock);
     let error = start_error(dir.path()).await;
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::StateLocked,
         &["word-count is locked", "stop the other process"],
@@ -98,7 +98,7 @@ async fn inaccessible_directory_fails_start() {
     for place in [file.as_path(), Path::new("/sys/kernel")] {
         let error = start_error(place).await;
         let path = place.join("word-count").to_string_lossy().into_owned();
-        assert_says(
+        assert_error_mentions(
             &error,
             ErrorKind::State,
             &[
@@ -121,7 +121,7 @@ async fn file_in_place_of_a_task_directory_fails_the_instance() {
     let app = start_app(app(dir.path()), &cluster, word_count()).await;
     let error = app.until_running(TIMEOUT).await.unwrap_err();
     assert!(start.elapsed() < TIMEOUT);
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::State,
         &["task 1_0", "word-count/1_0", "what to do: "],
@@ -135,7 +135,7 @@ async fn corrupt_identity_file_is_reported_and_left_unchanged() {
     let file = dir.path().join("word-count/kafka-streams-process-metadata");
     fs::write(&file, "{").unwrap();
     let error = start_error(dir.path()).await;
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::State,
         &["kafka-streams-process-metadata", "delete that file"],

@@ -125,7 +125,7 @@ async fn results_can_be_read_when_the_application_has_caught_up() {
 }
 
 /// Writes a record in an open transaction, to simulate a topic in which the coordinator has not written the marker yet.
-fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
+fn write_in_open_transaction(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     let config = ProducerConfig {
         client_id: "coordinator".into(),
         transactional_id: Some(format!("late in {topic}")),
@@ -148,7 +148,7 @@ fn unmarked(cluster: &MemoryCluster, topic: &str) -> Box<dyn Producer> {
     producer
 }
 
-fn mark(mut producer: Box<dyn Producer>) {
+fn commit_transaction(mut producer: Box<dyn Producer>) {
     while matches!(
         producer.poll_commit(&[], &GroupIdentity::non_member("late")).unwrap(),
         Step::Pending
@@ -171,12 +171,12 @@ async fn catching_up_waits_until_results_are_readable() {
     let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     let app = caught_up_app(app, &cluster, builder.build().unwrap()).await;
     for topic in ["late-spread-repartition", "counts", "of-b"] {
-        let results = unmarked(&cluster, topic);
+        let results = write_in_open_transaction(&cluster, topic);
         let left = u64::from(topic.starts_with("late-"));
         assert_eq!(app.lag().await.unwrap(), left, "{topic}");
         let soon = tokio::time::timeout(Duration::from_millis(300), app.until_caught_up(TIMEOUT));
         assert!(soon.await.is_err(), "the records of {topic} are not readable yet");
-        mark(results);
+        commit_transaction(results);
         app.until_caught_up(TIMEOUT).await.unwrap();
     }
     let copied = cluster.read("of-b", StringSerde, StringSerde).unwrap();

@@ -51,14 +51,14 @@ const KEYS: i64 = 20;
 const POISON: i64 = -1;
 
 /// An application that counts by key. Each input value is also the size of a record that it writes to `padding`.
-struct Scene {
+struct Fixture {
     cluster: MemoryCluster,
     app: KafkaStreams,
     commit: Option<Box<dyn Message>>,
     _dir: tempfile::TempDir,
 }
 
-impl Scene {
+impl Fixture {
     /// Starts the application, and returns while the commit of one record per key is in flight.
     async fn start() -> Self {
         let (cluster, gate, dir) = (
@@ -139,7 +139,7 @@ impl Scene {
 
 #[tokio::test]
 async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
-    let mut scene = Scene::start().await;
+    let mut scene = Fixture::start().await;
     scene.process_more().await;
     let handle = scene.app.handle();
     let store = handle.local(&handle.store::<i64, i64>("counts").unwrap()).unwrap();
@@ -153,7 +153,7 @@ async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
 #[tokio::test]
 async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
     for delivery in [Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Scene::start().await;
+        let mut scene = Fixture::start().await;
         scene.process_more().await;
         scene.deliver(delivery);
         assert_eq!(scene.assert_counted_once().await, 1, "{delivery:?}");
@@ -163,7 +163,7 @@ async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
 #[tokio::test]
 async fn output_beyond_the_memory_limit_waits_for_the_commit() {
     for delivery in [Delivery::Answered, Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Scene::start().await;
+        let mut scene = Fixture::start().await;
         scene.write(200 << 10);
         tokio::time::sleep(millis(200)).await;
         assert!(scene.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
@@ -175,7 +175,7 @@ async fn output_beyond_the_memory_limit_waits_for_the_commit() {
 
 #[tokio::test]
 async fn a_failing_record_stops_the_thread_after_the_commit_of_earlier_ones() {
-    let mut scene = Scene::start().await;
+    let mut scene = Fixture::start().await;
     scene.process_more().await;
     scene.write(POISON);
     tokio::time::sleep(millis(200)).await;

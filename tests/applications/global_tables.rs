@@ -16,7 +16,7 @@ use millstream::{
     dsl::{engine::Topology, prelude::*},
 };
 
-const BOTH: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
+const GUARANTEES: [ProcessingGuarantee; 2] = [AtLeastOnce, ExactlyOnce];
 const TIMESTAMP: i64 = 1_795_000_000_000;
 
 /// Visits, as (visitor, city), joined with the names of cities.
@@ -58,13 +58,13 @@ fn app(guarantee: ProcessingGuarantee, dir: &Path) -> KafkaStreamsBuilder {
         .state_dir(dir)
 }
 
-struct World {
+struct Fixture {
     cluster: MemoryCluster,
     cities: RawWriter,
     visits: RawWriter,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         support::logging();
         let cluster = MemoryCluster::new();
@@ -125,7 +125,7 @@ impl World {
     }
 
     /// Repeats the visit until it joins with `name`, because global table updates are not ordered with the stream.
-    async fn sees(&mut self, visitor: &str, city: &str, name: &str) {
+    async fn visit_until_joined(&mut self, visitor: &str, city: &str, name: &str) {
         let start = Instant::now();
         loop {
             let before = self.out().remove(visitor).map_or(0, |seen| seen.len());
@@ -147,9 +147,9 @@ async fn ended(app: &KafkaStreams) -> Error {
 
 #[tokio::test]
 async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates() {
-    for guarantee in BOTH {
+    for guarantee in GUARANTEES {
         for materialized in [names(), names().in_memory()] {
-            let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+            let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
             for code in 0..3_000 {
                 world.send_city(code % 2, &format!("c{code}"), Some(format!("city {code}").as_bytes()));
             }
@@ -167,9 +167,9 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
             world.city("c2999", None);
             world.city("nowhere", Some("Atlantis"));
             for visitor in ["a", "bb", "ccc"] {
-                world.sees(visitor, "c0", "Rome").await;
-                world.sees(visitor, "c2999", "?").await;
-                world.sees(visitor, "nowhere", "Atlantis").await;
+                world.visit_until_joined(visitor, "c0", "Rome").await;
+                world.visit_until_joined(visitor, "c2999", "?").await;
+                world.visit_until_joined(visitor, "nowhere", "Atlantis").await;
             }
             assert_eq!(
                 app.metrics().records_restored,
@@ -186,13 +186,13 @@ async fn every_thread_sees_all_rows_from_the_first_record_on_and_their_updates()
 #[tokio::test]
 async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
     for (materialized, again) in [(names as fn() -> _, 1), (|| names().in_memory(), 101)] {
-        let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+        let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
         for code in 0..100 {
             world.city(&format!("c{code}"), Some("old"));
         }
         let starting = app(ExactlyOnce, dir.path());
         let first = start_app(starting, &world.cluster, visits(materialized())).await;
-        world.sees("a", "c7", "old").await;
+        world.visit_until_joined("a", "c7", "old").await;
         assert_eq!(first.metrics().records_restored, 100);
         // Simulate a kill: no flush and no leave request.
         first.close(CloseOptions::default().timeout(Duration::ZERO)).await.ok();
@@ -210,7 +210,7 @@ async fn restart_restores_the_tail_on_disk_and_everything_in_memory() {
 
 #[tokio::test]
 async fn store_that_does_not_match_its_topic_is_rebuilt() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for code in ["c1", "c2", "c4"] {
         world.city(code, Some("old"));
     }
@@ -239,7 +239,7 @@ async fn store_that_does_not_match_its_topic_is_rebuilt() {
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn corrupt_directory_is_rebuilt() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let starting = app(ExactlyOnce, dir.path());
     let started = start_app(starting, &world.cluster, visits(names())).await;
@@ -273,7 +273,7 @@ fn corrupt_tables(dir: &Path) -> usize {
 #[cfg(feature = "rocksdb")]
 #[tokio::test]
 async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_store() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let cluster = world.cluster.clone();
     let start = || app(ExactlyOnce, dir.path()).start_on(cluster.clone(), visits(names()));
@@ -302,7 +302,7 @@ async fn corruption_during_reads_stops_the_instance_and_a_restart_rebuilds_the_s
 
 #[tokio::test]
 async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     world.visit("a", "c1");
     for _ in 0..20 {
@@ -329,7 +329,7 @@ fn counted() -> Topology {
 async fn undeserializable_rows_stop_the_instance_or_are_skipped() {
     // The bad record arrives either before start-up, so that `start` fails, or while the instance runs.
     for before in [true, false] {
-        let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+        let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
         world.send_city(1, "c1", Some(&7i64.to_be_bytes()));
         world.cities.flush();
         if before {
@@ -410,9 +410,9 @@ impl Processor<String, String, (), ()> for Longest {
 }
 
 /// Lists all cities; a visit to `write` tries to write, which is not allowed here.
-struct Atlas(Option<KeyValueStore<String, String>>);
+struct CityLister(Option<KeyValueStore<String, String>>);
 
-impl Processor<String, String, String, String> for Atlas {
+impl Processor<String, String, String, String> for CityLister {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         self.0 = Some(ctx.store("longest")?);
         Ok(())
@@ -432,7 +432,7 @@ impl Processor<String, String, String, String> for Atlas {
     }
 }
 
-fn atlas() -> Topology {
+fn city_lister_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder.add_global_store(
         Store::<String, String>::key_value("longest"),
@@ -441,19 +441,19 @@ fn atlas() -> Topology {
     );
     builder
         .stream::<String, String>("visits")
-        .process_with(|| Atlas(None), Processing::new())
+        .process_with(|| CityLister(None), Processing::new())
         .to("out");
     builder.build().unwrap()
 }
 
 #[tokio::test]
 async fn global_store_is_writable_only_by_its_own_processor() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     for (code, name) in [("c1", "Rome"), ("c2", "Paris"), ("c1", "Roma aeterna"), ("c2", "P")] {
         world.city(code, Some(name));
     }
     let starting = app(ExactlyOnce, dir.path());
-    let app = start_app(starting, &world.cluster, atlas()).await;
+    let app = start_app(starting, &world.cluster, city_lister_topology()).await;
     world.visit("a", "all");
     assert_eq!(world.seen("a", 1).await, ["Roma aeterna Paris"]);
     world.visit("a", "write");
@@ -465,7 +465,7 @@ async fn global_store_is_writable_only_by_its_own_processor() {
 
 #[tokio::test]
 async fn a_topology_of_global_tables_alone_runs_and_stops() {
-    let (mut world, dir) = (World::new(), tempfile::tempdir().unwrap());
+    let (mut world, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     world.city("c1", Some("Rome"));
     let builder = StreamsBuilder::new();
     builder.global_table::<String, String>("cities");

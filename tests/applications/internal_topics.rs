@@ -49,13 +49,13 @@ async fn processed_repartition_records_are_purged() {
 }
 
 /// Counts in the first of many stores, and writes to all of them.
-struct Everywhere(Vec<KeyValueStore<String, i64>>);
+struct ManyStoreWriter(Vec<KeyValueStore<String, i64>>);
 
 fn name(number: usize) -> String {
     format!("{}-{number}", "a-name-that-says-everything".repeat(3))
 }
 
-impl Processor<Option<String>, String, String, i64> for Everywhere {
+impl Processor<Option<String>, String, String, i64> for ManyStoreWriter {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, i64>) -> Result<(), BoxError> {
         for number in 0..STORES {
             self.0.push(ctx.store(&name(number))?);
@@ -92,7 +92,7 @@ async fn a_task_may_have_any_number_of_stores() {
         }
         builder
             .stream::<Option<String>, String>("lines")
-            .process_with(|| Everywhere(Vec::new()), processing)
+            .process_with(|| ManyStoreWriter(Vec::new()), processing)
             .to("counts");
         builder.build().unwrap()
     };

@@ -16,11 +16,11 @@ use millstream::{
 };
 
 /// Returns the first report that satisfies the condition.
-async fn report_when(app: &MetricsHandle, what: &str, is_so: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
+async fn report_when(app: &MetricsHandle, what: &str, condition: impl Fn(&MetricsReport) -> bool) -> MetricsReport {
     let start = Instant::now();
     loop {
         let report = app.report();
-        if is_so(&report) {
+        if condition(&report) {
             return report;
         }
         assert!(start.elapsed() < TIMEOUT, "not {what}: {report:#?}");

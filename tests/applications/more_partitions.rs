@@ -13,7 +13,7 @@ use millstream::{
 };
 
 /// Returns the number of records in each partition.
-fn filled(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
+fn record_counts(cluster: &MemoryCluster, topic: &str, partitions: i32) -> Vec<i64> {
     let place = |partition| TopicPartition::new(topic, partition);
     let all: Vec<_> = (0..partitions).map(place).collect();
     let mut admin = cluster.admin("look").unwrap();
@@ -54,13 +54,13 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
         || (0..100).for_each(|n| send(producer.as_mut(), "parcels", 0, &format!("parcel {n}"), "to Bern"));
     hundred();
     let start = Instant::now();
-    while filled(&cluster, "labels", 2).iter().sum::<i64>() < 100 {
+    while record_counts(&cluster, "labels", 2).iter().sum::<i64>() < 100 {
         assert!(start.elapsed() < TIMEOUT);
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.add_partitions("labels", 8).unwrap();
-    while filled(&cluster, "labels", 8)[2..].contains(&0) {
-        assert!(start.elapsed() < TIMEOUT, "{:?}", filled(&cluster, "labels", 8));
+    while record_counts(&cluster, "labels", 8)[2..].contains(&0) {
+        assert!(start.elapsed() < TIMEOUT, "{:?}", record_counts(&cluster, "labels", 8));
         hundred();
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -89,7 +89,7 @@ async fn new_partitions_of_a_global_topic_are_read() {
     let mut producer = plain_producer(&cluster);
     send(producer.as_mut(), "prices", 2, "tea", "three");
     let start = Instant::now();
-    while filled(&cluster, "priced", 1) == [0] {
+    while record_counts(&cluster, "priced", 1) == [0] {
         assert!(start.elapsed() < TIMEOUT);
         send(producer.as_mut(), "sales", 0, "tea", "sold");
         tokio::time::sleep(Duration::from_millis(50)).await;

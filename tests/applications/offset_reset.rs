@@ -91,18 +91,18 @@ async fn reset_by_duration_starts_at_the_end_if_all_records_are_older() {
 }
 
 /// A cluster in which a leader rejects a valid offset once, after some records.
-struct Mistaken(MemoryCluster, Arc<AtomicBool>);
+struct SpuriousErrorCluster(MemoryCluster, Arc<AtomicBool>);
 
-struct MistakenConsumer {
+struct SpuriousErrorConsumer {
     inner: Box<dyn Consumer>,
     admin: Box<dyn Admin>,
     read: bool,
     refused: Arc<AtomicBool>,
 }
 
-impl Cluster for Mistaken {
+impl Cluster for SpuriousErrorCluster {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> ClusterResult<Box<dyn Consumer>> {
-        Ok(Box::new(MistakenConsumer {
+        Ok(Box::new(SpuriousErrorConsumer {
             inner: self.0.consumer(config, waker)?,
             admin: self.0.admin("bounds")?,
             read: false,
@@ -120,7 +120,7 @@ impl Cluster for Mistaken {
     }
 }
 
-impl Consumer for MistakenConsumer {
+impl Consumer for SpuriousErrorConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> ClusterResult<()> {
         self.inner.assign(partition, start)
     }
@@ -167,7 +167,10 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
     let refused = Arc::new(AtomicBool::new(false));
     let app = KafkaStreams::builder("all")
         .state_dir(dir.path())
-        .start_on(Mistaken(cluster.clone(), refused.clone()), builder.build().unwrap())
+        .start_on(
+            SpuriousErrorCluster(cluster.clone(), refused.clone()),
+            builder.build().unwrap(),
+        )
         .await
         .unwrap();
     until_seen(&cluster, &["one", "two"]).await;

@@ -85,7 +85,7 @@ async fn look_up(
     result
 }
 
-async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology, read: bool) {
+async fn delete_row_while_an_instance_is_stopped(topology: fn() -> Topology, read: bool) {
     let cluster = MemoryCluster::new();
     let forgetful = [("cleanup.policy", "compact"), ("delete.retention.ms", "1")];
     cluster.create_topic("customers", 1, &forgetful).unwrap();
@@ -109,10 +109,10 @@ async fn one_instance_is_away_while_a_row_is_deleted(topology: fn() -> Topology,
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_table_does_not_resurrect_a_deleted_row() {
-    one_instance_is_away_while_a_row_is_deleted(table, true).await;
+    delete_row_while_an_instance_is_stopped(table, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_global_table_does_not_resurrect_a_deleted_row() {
-    one_instance_is_away_while_a_row_is_deleted(global_table, false).await;
+    delete_row_while_an_instance_is_stopped(global_table, false).await;
 }

@@ -380,7 +380,7 @@ async fn unorderable_topologies_are_rejected() {
 }
 
 #[tokio::test]
-async fn idle_time_and_finish_close_windows_behind_chained_repartitions() {
+async fn idle_time_and_finish_close_windows_after_chained_repartitions() {
     for closes_when_idle in [true, false] {
         let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
         send(

@@ -6,7 +6,7 @@ use crate::support::{self, TIMEOUT, close, cluster_with, drain};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
 /// Tags each value with its source topic.
-fn gathering() -> Topology {
+fn pattern_topology() -> Topology {
     let builder = StreamsBuilder::new();
     builder
         .stream(Consumed::<Option<String>, String>::pattern("log-.*"))
@@ -19,7 +19,7 @@ fn write(cluster: &MemoryCluster, topic: &str, values: &[&str]) {
     cluster.write(topic, StringSerde, StringSerde, records).unwrap();
 }
 
-async fn gathered(cluster: &MemoryCluster, wanted: &[&str]) {
+async fn until_output_is(cluster: &MemoryCluster, wanted: &[&str]) {
     let start = Instant::now();
     loop {
         let records = cluster.read("gathered", StringSerde, StringSerde).unwrap();
@@ -45,20 +45,20 @@ async fn new_matching_topics_are_read_by_existing_and_new_tasks() {
             .commit_interval(Duration::from_millis(30))
             .metadata_max_age(Duration::from_millis(50))
             .state_dir(dir.path())
-            .start_on(cluster.clone(), gathering())
+            .start_on(cluster.clone(), pattern_topology())
     };
     let running = app().await.unwrap();
-    gathered(&cluster, &["a", "b"]).await;
+    until_output_is(&cluster, &["a", "b"]).await;
 
     cluster.create_topics(&["log-mail"], 2).unwrap();
     write(&cluster, "log-mail", &["c", "d", "e"]);
     write(&cluster, "log-web", &["f"]);
-    gathered(&cluster, &["a", "b", "c", "d", "e", "f"]).await;
+    until_output_is(&cluster, &["a", "b", "c", "d", "e", "f"]).await;
     drain(running).await;
 
     write(&cluster, "log-mail", &["g"]);
     let again = app().await.unwrap();
-    gathered(&cluster, &["a", "b", "c", "d", "e", "f", "g"]).await;
+    until_output_is(&cluster, &["a", "b", "c", "d", "e", "f", "g"]).await;
     close(again).await;
 }
 
@@ -67,7 +67,7 @@ async fn streams_group_rejects_patterns_with_advice() {
     let cluster = MemoryCluster::new();
     let dir = tempfile::tempdir().unwrap();
     let app = KafkaStreams::builder("logs").state_dir(dir.path());
-    let refused = app.start_on(cluster, gathering()).await.err().unwrap();
+    let refused = app.start_on(cluster, pattern_topology()).await.err().unwrap();
     assert_eq!(refused.kind(), ErrorKind::Topology);
     assert!(refused.message().contains("GroupProtocol::Classic"), "{refused}");
 }

@@ -48,15 +48,15 @@ fn send(lines: &mut Lines, words: i32) {
 
 #[tokio::test]
 async fn standby_is_promoted_without_restoration() {
-    taken_over_in(GroupProtocol::Streams).await;
+    assert_standby_promotion(GroupProtocol::Streams).await;
 }
 
 #[tokio::test]
 async fn standby_is_promoted_without_restoration_in_a_classic_group() {
-    taken_over_in(GroupProtocol::Classic).await;
+    assert_standby_promotion(GroupProtocol::Classic).await;
 }
 
-async fn taken_over_in(protocol: GroupProtocol) {
+async fn assert_standby_promotion(protocol: GroupProtocol) {
     // This is the minimum that brokers allow. With less, an instance could time out on a busy machine and lose its
     // tasks.
     let session = Duration::from_secs(6);

@@ -9,13 +9,13 @@ use millstream::{
 };
 
 /// `start` must detect any invalid setup within this time.
-const LIMIT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn app(dir: &std::path::Path) -> KafkaStreamsBuilder {
     KafkaStreams::builder("word-count").state_dir(dir)
 }
 
-fn assert_says(error: &Error, kind: ErrorKind, parts: &[&str]) {
+fn assert_error_mentions(error: &Error, kind: ErrorKind, parts: &[&str]) {
     for part in parts.iter().chain(&["what to do: "]) {
         assert_error(error, kind, part);
     }
@@ -31,7 +31,7 @@ async fn start_error(port: u16, guarantee: ProcessingGuarantee, startup_limit: D
         .start(word_count())
         .await
         .unwrap_err();
-    assert!(start.elapsed() < LIMIT, "{:?}: {error}", start.elapsed());
+    assert!(start.elapsed() < START_TIMEOUT, "{:?}: {error}", start.elapsed());
     error
 }
 
@@ -45,7 +45,7 @@ async fn unreachable_broker_fails_start() {
         .port();
     let error = start_error(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
     let address = format!("127.0.0.1:{port}");
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::BrokerUnavailable,
         &[&address, "check bootstrap_servers"],
@@ -56,14 +56,14 @@ async fn unreachable_broker_fails_start() {
 async fn unresponsive_broker_fails_start() {
     let port = old_broker::start_silent();
     let error = start_error(port, ProcessingGuarantee::AtLeastOnce, Duration::from_secs(2)).await;
-    assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
+    assert_error_mentions(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
 #[tokio::test]
 async fn unreachable_broker_fails_start_with_the_default_timeout() {
     let port = old_broker::start_silent();
     let error = start_error(port, ProcessingGuarantee::ExactlyOnce, Duration::from_secs(25)).await;
-    assert_says(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
+    assert_error_mentions(&error, ErrorKind::BrokerUnavailable, &["check bootstrap_servers"]);
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn broker_without_streams_groups_fails_start() {
         for guarantee in [ProcessingGuarantee::AtLeastOnce, ProcessingGuarantee::ExactlyOnce] {
             let port = old_broker::start(early_access);
             let error = start_error(port, guarantee, Duration::from_secs(25)).await;
-            assert_says(
+            assert_error_mentions(
                 &error,
                 ErrorKind::UnsupportedBroker,
                 &[
@@ -94,8 +94,8 @@ async fn missing_source_topic_fails_start() {
         .start_on(MemoryCluster::new(), word_count())
         .await
         .unwrap_err();
-    assert!(start.elapsed() < LIMIT, "also with the default timeout");
-    assert_says(
+    assert!(start.elapsed() < START_TIMEOUT, "also with the default timeout");
+    assert_error_mentions(
         &error,
         ErrorKind::MissingSourceTopic,
         &["source topics are missing: lines", "create the source topics"],
@@ -117,7 +117,7 @@ async fn joined_topics_with_different_partition_counts_fail_start() {
         .start_on(cluster, builder.build().unwrap())
         .await
         .unwrap_err();
-    assert_says(
+    assert_error_mentions(
         &error,
         ErrorKind::IncorrectlyPartitioned,
         &[
@@ -143,10 +143,10 @@ async fn join_with_a_mismatched_repartition_topic_fails() {
     let app = app(dir.path()).start_on(cluster(), builder.build().unwrap()).await;
     let error = match app {
         Err(error) => error,
-        Ok(app) => app.until_running(LIMIT).await.unwrap_err(),
+        Ok(app) => app.until_running(START_TIMEOUT).await.unwrap_err(),
     };
-    assert!(start.elapsed() < LIMIT, "{error}");
-    assert_says(
+    assert!(start.elapsed() < START_TIMEOUT, "{error}");
+    assert_error_mentions(
         &error,
         ErrorKind::IncorrectlyPartitioned,
         &[
@@ -172,7 +172,7 @@ async fn rule_violations_are_reported_first() {
         "bootstrap_servers",
         "correct the configuration",
     ];
-    assert_says(&error, ErrorKind::Configuration, &parts);
+    assert_error_mentions(&error, ErrorKind::Configuration, &parts);
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn unknown_property_is_rejected() {
             .start(word_count())
             .await
             .unwrap_err();
-        assert_says(&error, ErrorKind::Configuration, &[name, "correct the configuration"]);
+        assert_error_mentions(&error, ErrorKind::Configuration, &[name, "correct the configuration"]);
         assert!(
             !format!("{error} {error:?}").contains("canary"),
             "the value may be a secret: {error:?}"

@@ -12,7 +12,7 @@ use millstream::{
 const TASKS: i32 = 6;
 const PAGES: i32 = 6_000;
 
-fn shouting() -> Topology {
+fn stateless_topology() -> Topology {
     let builder = StreamsBuilder::new();
     let words = builder.stream::<Option<String>, String>("words");
     words.map_values(|word| word.to_uppercase()).to("loud");
@@ -27,9 +27,9 @@ fn words() -> MemoryCluster {
     cluster
 }
 
-async fn shout(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Error> {
+async fn start_stateless(cluster: &MemoryCluster, dir: &Path) -> Result<KafkaStreams, Error> {
     let app = KafkaStreams::builder("shouting").state_dir(dir);
-    let app = app.start_on(cluster.clone(), shouting()).await?;
+    let app = app.start_on(cluster.clone(), stateless_topology()).await?;
     app.until_running(TIMEOUT).await?;
     Ok(app)
 }
@@ -40,7 +40,7 @@ async fn stateless_application_runs_without_a_writable_directory() {
     // Even root cannot create a directory under a file.
     let file = dir.path().join("file");
     fs::write(&file, "").unwrap();
-    if let Err(error) = shout(&words(), &file.join("state")).await {
+    if let Err(error) = start_stateless(&words(), &file.join("state")).await {
         panic!("it has no store: {error}");
     }
 }
@@ -48,8 +48,8 @@ async fn stateless_application_runs_without_a_writable_directory() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_stateless_instances_run_side_by_side() {
     let (cluster, dir) = (words(), tempfile::tempdir().unwrap());
-    let first = shout(&cluster, dir.path()).await.unwrap();
-    let second = match shout(&cluster, dir.path()).await {
+    let first = start_stateless(&cluster, dir.path()).await.unwrap();
+    let second = match start_stateless(&cluster, dir.path()).await {
         Ok(second) => second,
         Err(error) => panic!("it has no store: {error}"),
     };

@@ -212,7 +212,7 @@ async fn every_store_rejects_an_update_that_exceeds_the_limit_of_its_changelog()
 }
 
 #[tokio::test]
-async fn a_row_that_outgrows_the_producer_stops_the_application_only_if_the_handler_says_so() {
+async fn a_row_too_large_for_the_producer_stops_the_application_only_if_the_handler_fails_it() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     write(&cluster, "in", "robot", &[(400_000, 1); 3]);
     write(&cluster, "in", "ann", &[(5, 2)]);

@@ -6,7 +6,7 @@ use crate::support::{self, Lines, PARTITIONS, TIMEOUT, assert_exactly_once, clos
 use millstream::prelude::*;
 
 /// Waits until the instance has this many active threads and all tasks are running.
-async fn until_there_are(app: &KafkaStreams, threads: usize) {
+async fn until_thread_count(app: &KafkaStreams, threads: usize) {
     let start = Instant::now();
     loop {
         let report = app.metrics_handle().report();
@@ -33,7 +33,7 @@ async fn counts_stay_exact_while_threads_are_added_and_removed() {
     for threads in [1, 3, 2, 4, 1, 2] {
         handle.set_stream_threads(threads).unwrap();
         lines.send_many(100);
-        until_there_are(&app, threads).await;
+        until_thread_count(&app, threads).await;
     }
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
     close(app).await;

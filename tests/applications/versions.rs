@@ -37,7 +37,7 @@ fn unnamed(filtered: bool) -> Topology {
 
 /// The operators that a release adds to the count.
 #[derive(Clone, Copy, PartialEq)]
-enum More {
+enum Addition {
     Nothing,
     /// An upstream filter.
     Filter,
@@ -60,17 +60,17 @@ impl Processor<Option<String>, String, (), ()> for Idle {
 }
 
 /// Counts words, with explicit names for all stores and internal topics.
-fn named(more: More) -> Topology {
+fn named(more: Addition) -> Topology {
     let builder = StreamsBuilder::new();
     let mut words = builder.stream::<Option<String>, String>("lines");
     match more {
-        More::Nothing => {}
-        More::Filter => words = words.filter(|_, word| !word.is_empty()),
-        More::Store => {
+        Addition::Nothing => {}
+        Addition::Filter => words = words.filter(|_, word| !word.is_empty()),
+        Addition::Store => {
             let store = Processing::new().with_store(Store::<String, i64>::key_value("extra"));
             let _ = words.process_with(|| Idle, store);
         }
-        More::Count => {
+        Addition::Count => {
             let grouped = words.group_by_with(|_, word| word.len().to_string(), Grouped::named("lengths"));
             let _ = grouped.count_with("per-length");
         }
@@ -99,7 +99,13 @@ async fn run(cluster: &MemoryCluster, dir: &Path, topology: Topology, lines: &mu
 async fn named_operators_keep_their_state_when_others_are_added() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    for more in [More::Nothing, More::Filter, More::Store, More::Nothing, More::Count] {
+    for more in [
+        Addition::Nothing,
+        Addition::Filter,
+        Addition::Store,
+        Addition::Nothing,
+        Addition::Count,
+    ] {
         run(&cluster, dir.path(), named(more), &mut lines).await;
     }
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
@@ -130,7 +136,7 @@ async fn version_that_would_lose_state_is_rejected_and_names_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_there_is_any_state_a_topology_may_change_as_it_likes() {
+async fn any_topology_change_is_accepted_before_there_is_state() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     for filtered in [false, true] {
         let app = running_app(app(dir.path()), &cluster, unnamed(filtered)).await;
@@ -165,13 +171,13 @@ async fn a_longer_retention_reaches_the_changelog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_the_version_before_runs_nothing_is_touched() {
+async fn nothing_changes_while_the_previous_version_runs() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    let old = start_app(app(dir.path()), &cluster, named(More::Nothing)).await;
+    let old = start_app(app(dir.path()), &cluster, named(Addition::Nothing)).await;
     let beside = tempfile::tempdir().unwrap();
     let new = app(beside.path()).startup_timeout(Duration::from_secs(1));
-    let error = new.start_on(cluster.clone(), named(More::Store)).await.unwrap_err();
+    let error = new.start_on(cluster.clone(), named(Addition::Store)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TopologyChanged);
     assert!(error.message().contains("still members"), "{error}");
     for word in ["oak", "elm", "oak"] {
@@ -184,15 +190,15 @@ async fn while_the_version_before_runs_nothing_is_touched() {
 
 /// A cluster that becomes permanently unreachable for an instance during a deployment.
 #[derive(Clone)]
-struct Leaving {
+struct DisconnectingCluster {
     cluster: MemoryCluster,
     /// The number of group requests that still succeed.
     left: Arc<AtomicU32>,
 }
 
-struct LeavingGroups(Box<dyn GroupAdmin>, Arc<AtomicU32>);
+struct DisconnectingGroupAdmin(Box<dyn GroupAdmin>, Arc<AtomicU32>);
 
-impl LeavingGroups {
+impl DisconnectingGroupAdmin {
     fn pass(&mut self) -> Checked<&mut dyn GroupAdmin> {
         let gone = |_| ClusterError {
             class: ErrorClass::Fatal,
@@ -206,7 +212,7 @@ impl LeavingGroups {
     }
 }
 
-impl GroupAdmin for LeavingGroups {
+impl GroupAdmin for DisconnectingGroupAdmin {
     fn describe(&mut self, group: &str, timeout: Duration) -> Checked<Option<GroupDescription>> {
         self.pass()?.describe(group, timeout)
     }
@@ -221,7 +227,7 @@ impl GroupAdmin for LeavingGroups {
     }
 }
 
-impl Cluster for Leaving {
+impl Cluster for DisconnectingCluster {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Checked<Box<dyn Consumer>> {
         self.cluster.consumer(config, waker)
     }
@@ -236,7 +242,7 @@ impl Cluster for Leaving {
     }
     fn group_admin(&self, client_id: &str) -> Checked<Option<Box<dyn GroupAdmin>>> {
         let groups = self.cluster.group_admin(client_id)?.unwrap();
-        Ok(Some(Box::new(LeavingGroups(groups, self.left.clone()))))
+        Ok(Some(Box::new(DisconnectingGroupAdmin(groups, self.left.clone()))))
     }
 }
 
@@ -244,11 +250,11 @@ impl Cluster for Leaving {
 async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
     let mut interrupted = 0;
     for requests in 0.. {
-        let more = [More::Store, More::Nothing][requests as usize % 2];
-        let leaving = Leaving {
+        let more = [Addition::Store, Addition::Nothing][requests as usize % 2];
+        let leaving = DisconnectingCluster {
             cluster: cluster.clone(),
             left: Arc::new(AtomicU32::new(requests)),
         };
@@ -272,10 +278,10 @@ async fn a_deployment_that_is_killed_anywhere_is_finished_by_the_next_start() {
 async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let mut lines = Lines::new(&cluster);
-    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
     let offsets = cluster.committed_offsets("word-count");
     cluster.delete_group("word-count").unwrap();
-    let error = try_run(&cluster, dir.path(), named(More::Nothing), &mut lines)
+    let error = try_run(&cluster, dir.path(), named(Addition::Nothing), &mut lines)
         .await
         .unwrap_err();
     assert_eq!(error.kind(), ErrorKind::OffsetsLost);
@@ -283,7 +289,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
 
     // First remedy: restore the group's offsets.
     commit_offsets(&cluster, "word-count", &offsets);
-    run(&cluster, dir.path(), named(More::Nothing), &mut lines).await;
+    run(&cluster, dir.path(), named(Addition::Nothing), &mut lines).await;
     assert_exactly_once(&counted(&cluster, &lines.words).await, &lines.words);
 
     // Second remedy: delete the application's internal topics and state, and count everything again.
@@ -295,7 +301,7 @@ async fn nothing_is_counted_twice_after_the_group_was_deleted() {
     let mut admin = cluster.admin("operator").unwrap();
     admin.delete_topics(&internal.collect::<Vec<_>>(), TIMEOUT).unwrap();
     app(dir.path()).clean_up().unwrap();
-    let app = start_app(app(dir.path()), &cluster, named(More::Nothing)).await;
+    let app = start_app(app(dir.path()), &cluster, named(Addition::Nothing)).await;
     let counts = || support::committed(&cluster, "counts");
     let has_restarted = || counts()["oak"].iter().filter(|n| **n == 1).count() >= 2;
     until("counting starts again", has_restarted).await;

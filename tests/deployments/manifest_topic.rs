@@ -165,7 +165,7 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
 /// Both versions pass their review before either records its manifest. Their topics are the same, so the group admits
 /// both.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_conflicting_versions_that_start_at_once_only_one_runs() {
+async fn of_two_conflicting_versions_that_start_together_only_one_runs() {
     let (site, second) = (Site::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
     let version = |advance| {
         topology(|builder| {

@@ -139,7 +139,7 @@ async fn another_window_size_starts_empty_under_a_new_name() {
 }
 
 #[tokio::test]
-async fn always_accepts_a_rejected_change_for_good() {
+async fn always_accepts_a_rejected_change_permanently() {
     let (site, t) = (Site::new(&["in", "out"], 1), ago(6 * HOUR));
     site.write("in", [("ann", 1, t)]);
     site.run(windowed("clicks", 1, t)).await.unwrap();

@@ -39,7 +39,7 @@ fn commit_only(site: &Site, time: i64, values: &[(&str, i64)]) {
 }
 
 #[tokio::test]
-async fn their_operators_are_not_filled_again_and_a_new_ranking_is_recognized() {
+async fn existing_operators_are_not_backfilled_and_a_new_ranking_is_recognized() {
     let (site, t) = (Site::new(&["in", "out", "totals"], 1), ago(HOUR));
     let version = |is_ranked: bool| {
         topology(|builder| {

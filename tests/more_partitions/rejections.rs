@@ -202,10 +202,10 @@ async fn held_results_that_would_become_late_need_a_multiple() {
     site.run_as(site.moved(), chained).await.unwrap();
 }
 
-struct Nowhere;
+struct UnusedSink;
 
 #[async_trait]
-impl Sink for Nowhere {
+impl Sink for UnusedSink {
     fn describe(&self) -> String {
         "nowhere".into()
     }
@@ -225,7 +225,13 @@ async fn sinks_history_and_other_topologies_cannot_move() {
     site.grow(6);
     rejected(&site, site.moved(), counts(), "the topology differs").await;
     rejected(&site, site.successor("grown", "typo"), counts(), "typo has no manifest").await;
-    rejected(&site, site.moved().sink("out", Nowhere), counts(), "sources and sinks").await;
+    rejected(
+        &site,
+        site.moved().sink("out", UnusedSink),
+        counts(),
+        "sources and sinks",
+    )
+    .await;
     let warm = topology(|builder| {
         builder.event_time(EventTime::ordered());
         let _ = builder

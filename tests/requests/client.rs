@@ -255,7 +255,7 @@ async fn a_backdated_rule_takes_effect_the_lead_time_after_it_was_written() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_at_once() {
+async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediately() {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let requests = TopicInfo {
         name: REQUESTS.to_owned(),

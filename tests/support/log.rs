@@ -12,9 +12,9 @@ fn log() -> MutexGuard<'static, Vec<u8>> {
     LOG.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-struct Keeper;
+struct LogCapture;
 
-impl Write for Keeper {
+impl Write for LogCapture {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         log().extend_from_slice(bytes);
         Ok(bytes.len())
@@ -25,7 +25,7 @@ impl Write for Keeper {
     }
 }
 
-impl MakeWriter<'_> for Keeper {
+impl MakeWriter<'_> for LogCapture {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {
@@ -40,7 +40,7 @@ pub fn keep() {
         tracing_subscriber::fmt()
             .with_max_level(tracing::Level::TRACE)
             .with_ansi(false)
-            .with_writer(Keeper)
+            .with_writer(LogCapture)
             .init();
     });
 }

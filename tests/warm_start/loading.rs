@@ -15,7 +15,7 @@ use super::{
 const MANY: i64 = 12_500;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn instances_that_start_at_once_load_each_row_once() {
+async fn instances_that_start_together_load_each_row_once() {
     let site = Site::new();
     site.write("payments", site.payments(-10..10));
     let start = |instance| {

@@ -231,7 +231,7 @@ fn contradicting_options_are_build_errors() {
 }
 
 #[test]
-fn store_behind_a_call_that_skips_history_causes_a_warning() {
+fn store_downstream_of_a_call_that_skips_history_causes_a_warning() {
     let warnings = |options: Async<String, i64, i64>| {
         let builder = ordered();
         let call = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
