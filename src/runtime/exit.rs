@@ -7,17 +7,17 @@ use std::{
 };
 
 /// Bounds the wait for a thread that is blocked, or that has itself called `exit`.
-const LIMIT: Duration = Duration::from_secs(3);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) type Kill = dyn Fn() + Send + Sync;
 
 static RUNNING: Mutex<Vec<Weak<Kill>>> = Mutex::new(Vec::new());
 
-/// Makes `exit` call `kill` and wait until the result is dropped.
+/// Registers `kill` to run when the process exits. The exit then waits until the returned guard is dropped.
 pub(super) fn guard(kill: impl Fn() + Send + Sync + 'static) -> Arc<Kill> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        // Hooks run in reverse order, so RocksDB must have registered the one that stops its own threads.
+        // Hooks run in reverse order. RocksDB must register its own first, so that its threads stop after ours.
         crate::state::initialize_rocksdb();
         shutdown_hooks::add_shutdown_hook(stop_all);
     });
@@ -32,7 +32,7 @@ extern "C" fn stop_all() {
     let running = std::mem::take(&mut *RUNNING.lock().unwrap_or_else(PoisonError::into_inner));
     running.iter().filter_map(Weak::upgrade).for_each(|kill| kill());
     let start = Instant::now();
-    while running.iter().any(|instance| instance.strong_count() > 0) && start.elapsed() < LIMIT {
+    while running.iter().any(|instance| instance.strong_count() > 0) && start.elapsed() < EXIT_TIMEOUT {
         std::thread::sleep(Duration::from_millis(2));
     }
 }

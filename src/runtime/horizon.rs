@@ -1,11 +1,12 @@
-//! Determines how far an idle source partition may promise in an ordered topology.
+//! Computes the *horizon* of an ordered topology: the event time up to which an idle source partition is complete.
 //!
-//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. The end offsets
-//! of that moment are the horizon. Tasks publish what they have seen with their offsets. So order depends neither on the clocks of
-//! the instances nor on the age of the data, and a partition that cannot be read is never mistaken for an idle one.
+//! If any task has seen a record of time T, then all records up to T are in their partitions `max_delay` later. T and
+//! the end offsets at that moment are the horizon. Tasks publish the highest time they have seen in their offset
+//! metadata. The order therefore depends neither on the clocks of the instances nor on the age of the data, and a
+//! partition that cannot be read is never mistaken for an idle one.
 //!
-//! A source with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which does not pass the
-//! time that the source has committed.
+//! A source connector with a backlog or an outage breaks that assumption, so its topic has a horizon of its own, which
+//! does not pass the watermark that the source has committed.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -35,15 +36,15 @@ use crate::{
 const INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// How often offsets and partition counts are looked up while time does not advance.
-const REFRESH: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const BACKOFF: Duration = Duration::from_millis(500);
-const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Each source partition is in the end offsets of one of them.
+/// The current horizons. Each source partition is covered by exactly one of them.
 #[derive(Default)]
 pub(super) struct Horizons {
     common: Horizon,
-    /// One for each topic that has a source.
+    /// One horizon for each topic that a source connector writes.
     limited: Vec<Horizon>,
 }
 
@@ -85,14 +86,14 @@ impl SharedHorizon {
     }
 }
 
-/// Runs on the state updater's thread, which may wait for brokers.
+/// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
 pub(crate) struct HorizonTracker {
     topology: Topology,
     application_id: String,
     shared: Arc<SharedHorizon>,
     state: Arc<StateMachine>,
     connectors: Arc<Connectors>,
-    /// The times of the topics that have a source, at the last lookup.
+    /// The horizon times of the topics that source connectors write, at the last lookup.
     limited: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
@@ -103,7 +104,7 @@ pub(crate) struct HorizonTracker {
     step_at: Duration,
     refresh_at: Duration,
     seen: i64,
-    /// When `seen` last rose, if it was close to the clock then.
+    /// When `seen` last increased, if it was close to the wall clock then.
     live_at: Option<Duration>,
     /// Future horizon times, and when each takes effect.
     upcoming: VecDeque<(i64, Duration)>,
@@ -179,7 +180,7 @@ impl HorizonTracker {
             match self.look_up(admin) {
                 Ok(Some(horizon)) => {
                     *self.shared.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizon);
-                    self.refresh_at = now.elapsed + REFRESH;
+                    self.refresh_at = now.elapsed + REFRESH_INTERVAL;
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -216,12 +217,13 @@ impl HorizonTracker {
         }
     }
 
-    /// Whether it must run even if the instance has no task.
+    /// Returns whether the warm start is incomplete, in which case the tracker must run even without tasks.
     pub(super) fn awaits_history(&self) -> bool {
         self.state.awaits_history()
     }
 
-    /// The instance becomes ready when all tasks of the application are done, because a query may need any of them.
+    /// Detects the end of the warm start. It waits for all tasks of the application, because a query may need any of
+    /// them.
     fn follow_warm_start(&self, committed: &[OffsetToCommit]) {
         if !self.awaits_history() {
             return;
@@ -241,8 +243,8 @@ impl HorizonTracker {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let partitions = admin.partitions(&names, REQUEST_LIMIT)?;
-        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+        let partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
+        let bounds = admin.offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         Ok(partitions.into_iter().zip(bounds).collect())
     }
 
@@ -272,13 +274,14 @@ impl HorizonTracker {
             let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(seen)) <= slack;
             self.live_at = is_live.then_some(now.elapsed);
         }
-        // Otherwise the first record after a pause would be further ahead of the other writers than the slack.
+        // Advance with the clock after live input. Otherwise the first record after a pause would be further ahead of
+        // the other writers than the slack allows.
         let live = self
             .live_at
-            .map(|at| coarse(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
+            .map(|at| round_down(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
         let idle = settings
             .idle_delay()
-            .map(|idle| coarse(before(now.wall_ms, idle.saturating_sub(delay)), idle));
+            .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
         live.into_iter().chain(idle).fold(seen, i64::max)
     }
 
@@ -293,7 +296,7 @@ impl HorizonTracker {
         let plan = self.topology.order_plan();
         let name = |topic: &TopicRef| topic.full_name(&self.application_id);
         let names: Vec<String> = plan.sources.iter().map(name).collect();
-        self.partitions = admin.partitions(&names, REQUEST_LIMIT)?;
+        self.partitions = admin.partitions(&names, REQUEST_TIMEOUT)?;
         let partitions = |topic: &TopicRef| {
             let name = name(topic);
             self.partitions.iter().filter(move |p| *p.topic == *name)
@@ -318,7 +321,7 @@ impl HorizonTracker {
             }
         }
         // Records of open transactions count: they may still be committed.
-        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_LIMIT)?;
+        let bounds = admin.offsets(&sources, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
         horizon.ends = sources
             .into_iter()
             .zip(bounds.into_iter().map(|(_, end)| end))
@@ -336,8 +339,8 @@ impl HorizonTracker {
     }
 }
 
-/// Rounds a time that follows the clock, because each step costs a marker from every writer to every partition.
-fn coarse(time: i64, tolerance: Duration) -> i64 {
+/// Rounds down a clock-driven time, because each advance costs a marker from every writer to every partition.
+fn round_down(time: i64, tolerance: Duration) -> i64 {
     time - time % (tolerance.as_millis() / 8).clamp(100, 1000) as i64
 }
 

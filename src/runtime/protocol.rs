@@ -1,7 +1,8 @@
 //! Chooses the group protocol of an instance that has no setting for it.
 //!
-//! The group's coordinator supplies both facts that decide, so instances that start together agree. A group keeps its
-//! protocol while it is empty, so neither a broker upgrade nor an outage changes it.
+//! The choice depends only on the existing group and the brokers' features. The coordinator supplies both, so instances
+//! that start together agree. A group keeps its protocol while it is empty, so neither a broker upgrade nor an outage
+//! changes it.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::{
     error::Result,
 };
 
-const REQUEST_LIMIT: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Duration = Duration::from_millis(200);
 
 /// A protocol, and the reason for choosing it.
@@ -57,14 +58,14 @@ const UNKNOWN: Choice = Choice {
 };
 
 fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
-    // A new connection, because a broker reports its features only when one opens.
+    // Use a new connection, because a broker reports its features only when a connection opens.
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
     };
-    let (protocol, reason) = match groups.protocol(group, REQUEST_LIMIT)? {
+    let (protocol, reason) = match groups.protocol(group, REQUEST_TIMEOUT)? {
         Some(GroupKind::Streams) => (GroupProtocol::Streams, "the existing group uses it"),
         Some(_) => (GroupProtocol::Classic, "the existing group uses it"),
-        None => match groups.describe(group, REQUEST_LIMIT) {
+        None => match groups.describe(group, REQUEST_TIMEOUT) {
             Ok(_) => (GroupProtocol::Streams, "the cluster has streams groups"),
             Err(error) if error.code == UNSUPPORTED_VERSION => {
                 (GroupProtocol::Classic, "the cluster has no streams groups")

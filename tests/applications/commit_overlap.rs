@@ -1,4 +1,5 @@
-//! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever becomes of that commit.
+//! A stream thread keeps processing while its commit is in flight, and stays exactly-once whatever the outcome of that
+//! commit.
 
 use std::sync::{
     Arc, Mutex,
@@ -15,7 +16,7 @@ use millstream::{
 
 use crate::support::{TIMEOUT, close, until};
 
-/// Delays one EndTxn request until the test decides its fate.
+/// Holds one EndTxn request until the test decides how it is delivered.
 #[derive(Default)]
 struct Gate {
     is_armed: AtomicBool,
@@ -46,19 +47,19 @@ impl Network for Gate {
 }
 
 const KEYS: i64 = 20;
-/// An input value that fails.
+/// An input value that makes processing fail.
 const POISON: i64 = -1;
 
-/// Counts by key. An input value is also the size of a record for the topic `padding`.
-struct Scene {
+/// An application that counts by key. Each input value is also the size of a record that it writes to `padding`.
+struct Fixture {
     cluster: MemoryCluster,
     app: KafkaStreams,
     commit: Option<Box<dyn Message>>,
     _dir: tempfile::TempDir,
 }
 
-impl Scene {
-    /// Returns with the commit of one record for each key in flight.
+impl Fixture {
+    /// Starts the application, and returns while the commit of one record per key is in flight.
     async fn start() -> Self {
         let (cluster, gate, dir) = (
             MemoryCluster::new(),
@@ -124,7 +125,7 @@ impl Scene {
         }
     }
 
-    /// Returns the number of aborts.
+    /// Checks that each record was counted exactly once. Returns the number of aborts.
     async fn assert_counted_once(self) -> u64 {
         self.app.until_caught_up(TIMEOUT).await.unwrap();
         for key in 0..KEYS {
@@ -138,7 +139,7 @@ impl Scene {
 
 #[tokio::test]
 async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
-    let mut scene = Scene::start().await;
+    let mut scene = Fixture::start().await;
     scene.process_more().await;
     let handle = scene.app.handle();
     let store = handle.local(&handle.store::<i64, i64>("counts").unwrap()).unwrap();
@@ -152,7 +153,7 @@ async fn results_wait_for_the_commit_and_queries_see_only_what_is_committed() {
 #[tokio::test]
 async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
     for delivery in [Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Scene::start().await;
+        let mut scene = Fixture::start().await;
         scene.process_more().await;
         scene.deliver(delivery);
         assert_eq!(scene.assert_counted_once().await, 1, "{delivery:?}");
@@ -162,7 +163,7 @@ async fn later_work_is_repeated_if_the_commit_fails_or_its_response_is_lost() {
 #[tokio::test]
 async fn output_beyond_the_memory_limit_waits_for_the_commit() {
     for delivery in [Delivery::Answered, Delivery::RequestLost, Delivery::AnswerLost] {
-        let mut scene = Scene::start().await;
+        let mut scene = Fixture::start().await;
         scene.write(200 << 10);
         tokio::time::sleep(millis(200)).await;
         assert!(scene.app.metrics().records_processed <= 2 * KEYS.unsigned_abs());
@@ -174,7 +175,7 @@ async fn output_beyond_the_memory_limit_waits_for_the_commit() {
 
 #[tokio::test]
 async fn a_failing_record_stops_the_thread_after_the_commit_of_earlier_ones() {
-    let mut scene = Scene::start().await;
+    let mut scene = Fixture::start().await;
     scene.process_more().await;
     scene.write(POISON);
     tokio::time::sleep(millis(200)).await;

@@ -1,4 +1,4 @@
-//! The load: several instances, interruptions, and inputs that do not fit their topic.
+//! Loading the history: several instances, interruptions, and inputs that do not fit their topic.
 
 use millstream::{
     cluster::{Cluster, Isolation, TopicPartition},
@@ -11,11 +11,11 @@ use super::{
     *,
 };
 
-/// More than one transaction has.
+/// More rows than fit into one transaction.
 const MANY: i64 = 12_500;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn instances_that_start_at_once_load_each_row_once() {
+async fn instances_that_start_together_load_each_row_once() {
     let site = Site::new();
     site.write("payments", site.payments(-10..10));
     let start = |instance| {

@@ -28,8 +28,8 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) type Outcome<T = ()> = Result<T, ConnectError>;
 
-/// Handles its commands in order, until the first error. Dropping it cancels the current call, and drops the connection on
-/// the executor.
+/// The asynchronous task that runs an adapter. It handles commands in order until the first error. Dropping this handle
+/// cancels the current call, and drops the connection on the executor.
 pub(super) struct AdapterTask<C, R> {
     commands: UnboundedSender<C>,
     replies: Receiver<Outcome<R>>,
@@ -83,7 +83,7 @@ impl<C: Send + 'static, R: Send + 'static> AdapterTask<C, R> {
     }
 
     pub(super) fn send(&self, command: C) {
-        // If the task has ended, the next poll says why.
+        // If the task has ended, the next poll returns the cause.
         self.commands.unbounded_send(command).ok();
     }
 
@@ -102,7 +102,7 @@ impl<C, R> Drop for AdapterTask<C, R> {
     }
 }
 
-async fn within<T>(executor: &dyn Spawn, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
+async fn with_timeout<T>(executor: &dyn Spawn, limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     match select(pin!(future), executor.sleep_until(executor.now() + limit)).await {
         Either::Left((output, _)) => Some(output),
         Either::Right(_) => None,
@@ -115,7 +115,9 @@ async fn call<T>(executor: &dyn Spawn, future: impl Future<Output = Outcome<T>>)
             "no response within {CALL_TIMEOUT:?}"
         )))
     };
-    within(executor, CALL_TIMEOUT, future).await.unwrap_or_else(timed_out)
+    with_timeout(executor, CALL_TIMEOUT, future)
+        .await
+        .unwrap_or_else(timed_out)
 }
 
 pub(super) enum ToReader {
@@ -138,7 +140,7 @@ pub(super) async fn read(
     let mut reader = call(&*executor, source.open(&split, position.as_deref())).await?;
     let mut unacknowledged = 0_usize;
     loop {
-        match within(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
+        match with_timeout(&*executor, KEEP_ALIVE_INTERVAL, port.commands.next()).await {
             Some(Some(ToReader::Read(limit))) => {
                 let batch = call(&*executor, reader.read(limit)).await?;
                 unacknowledged += usize::from(!batch.messages.is_empty());
@@ -157,7 +159,7 @@ pub(super) async fn read(
 }
 
 pub(super) enum FromWriter {
-    /// Has the offset that is stored in the target.
+    /// The writer is open. Contains the next offset, if the target stores one.
     Opened(Option<i64>),
     Written(Vec<SinkRecord>),
     Rejected(Vec<SinkRecord>, ConnectError),

@@ -6,13 +6,13 @@ use super::runner::Context;
 use crate::{
     cluster::{self, ErrorClass, GroupRequest, GroupResponse, Isolation, RequestId, TopicPartition},
     error::Result,
-    runtime::REQUEST_LIMIT,
+    runtime::REQUEST_TIMEOUT,
     task::order::processed_below,
 };
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Ordered tasks wait for the source's event time, which only advances with a read. So one is allowed if the lag has not
-/// changed for this long.
+/// Ordered tasks wait for the source's event time, which only advances with a read. To avoid a deadlock, one read is
+/// allowed if the lag has not changed for this long.
 const ORDERED_STALL: Duration = Duration::from_secs(3);
 
 pub(super) struct LagLimit {
@@ -21,7 +21,7 @@ pub(super) struct LagLimit {
     partitions: Vec<TopicPartition>,
     request: Option<RequestId>,
     check_at: Duration,
-    /// The last known lag, and since when it has had that value.
+    /// The last known lag, and the time at which it reached that value.
     lag: Option<(u64, Duration)>,
     allows_one_read: bool,
 }
@@ -39,7 +39,7 @@ impl LagLimit {
         }
     }
 
-    /// An unknown lag counts as too high.
+    /// Returns whether the source must pause. An unknown lag counts as too high.
     pub(super) fn is_exceeded(&mut self, cx: &mut Context, now: Duration) -> Result<bool> {
         match self.check(cx, now) {
             Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
@@ -57,7 +57,7 @@ impl LagLimit {
         if let Some(GroupResponse::FetchOffsets(committed)) = cx.response(&mut self.request).transpose()? {
             let bounds = cx
                 .admin
-                .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_LIMIT)?;
+                .offsets(&self.partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
             let lag_of = |(partition, (first, end)): (&TopicPartition, (i64, i64))| {
                 let offset = committed.iter().find(|offset| offset.partition == *partition);
                 let done = offset.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
@@ -71,10 +71,12 @@ impl LagLimit {
             }
         }
         // A response is lost if it arrives while the split is being claimed.
-        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_LIMIT;
+        let is_awaited = self.request.is_some() && now < self.check_at + REQUEST_TIMEOUT;
         if now >= self.check_at && !is_awaited {
             self.check_at = now + INTERVAL;
-            self.partitions = cx.admin.partitions(std::slice::from_ref(&self.topic), REQUEST_LIMIT)?;
+            self.partitions = cx
+                .admin
+                .partitions(std::slice::from_ref(&self.topic), REQUEST_TIMEOUT)?;
             self.request = Some(cx.group.send(GroupRequest::fetch_offsets(self.partitions.clone())));
         }
         Ok(())

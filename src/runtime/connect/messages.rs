@@ -1,4 +1,4 @@
-//! Turns a message into a record, or finds why it is invalid.
+//! Validates the messages of a source and converts them to records.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -6,7 +6,7 @@ use crate::{
     cluster::{self, Admin, ErrorClass},
     connect::{Message, SourceOptions},
     log_throttle,
-    runtime::{REQUEST_LIMIT, sources::SourceRecord},
+    runtime::{REQUEST_TIMEOUT, sources::SourceRecord},
 };
 
 /// The timestamps that a topic accepts and keeps, relative to the clock.
@@ -18,7 +18,7 @@ pub(super) struct TimeLimits {
 
 impl TimeLimits {
     pub(super) fn of(admin: &mut dyn Admin, topic: &str) -> cluster::Result<Self> {
-        let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_LIMIT) {
+        let mut setting = |name| match admin.topic_setting(&[topic.to_owned()], name, REQUEST_TIMEOUT) {
             Err(error) if error.class == ErrorClass::Fatal => {
                 if log_throttle::left_out(&format!("{topic} {error}")).is_some() {
                     tracing::warn!(topic, %error, "a source cannot check messages against the retention of its topic");
@@ -52,7 +52,7 @@ impl TimeLimits {
     }
 }
 
-/// Returns the record, and why it is invalid. An invalid one keeps the key of its message.
+/// Returns the record and, if the message is invalid, the reason. An invalid message keeps its original key.
 pub(super) fn convert(
     options: &SourceOptions,
     limits: TimeLimits,
@@ -81,7 +81,8 @@ pub(super) fn convert(
     (record, problem)
 }
 
-/// The ID lets an operator find the message in its system. A publisher may have chosen it.
+/// Appends the message ID, so that users can find the message in its system. The ID is untrusted, so it is truncated
+/// and escaped.
 fn with_id(problem: String, id: Option<&[u8]>) -> String {
     match id {
         Some(id) if !id.is_empty() => format!("{problem} (message ID {})", id[..id.len().min(80)].escape_ascii()),

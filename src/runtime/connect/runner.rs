@@ -1,7 +1,7 @@
-//! Starts and stops the splits of one source, or the partitions of one sink, as their tasks come and go.
+//! Starts and stops the splits of one source, or the partitions of one sink, as their tasks are assigned and revoked.
 //!
-//! Part `i` runs where task `i mod n` of its sub-topology is active. This only decides who works: two owners at once are
-//! safe, because the protocols fence.
+//! A *part* is a split or a sink partition. Part `i` runs where task `i mod n` of its sub-topology is active. This only
+//! distributes the work: two simultaneous owners are safe, because the protocols use fencing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,14 +19,14 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     log_throttle,
-    runtime::{Next, REQUEST_LIMIT, State, assembly::Blueprint, stream::UncaughtAction},
+    runtime::{Next, REQUEST_TIMEOUT, State, assembly::Blueprint, stream::UncaughtAction},
 };
 
-/// The interval at which the assignment is looked at.
-const TICK: Duration = Duration::from_millis(100);
+/// The interval at which the assignment is checked.
+const ASSIGNMENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which partition counts are looked up. Instances must agree on them soon after a change.
-const REFRESH: Duration = Duration::from_secs(10);
-/// How long a worker may take to complete what it has begun.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a stopping worker may take to complete its work in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A split of a source, or a partition of a sink.
@@ -34,16 +34,17 @@ pub(super) trait Worker: Send {
     /// Returns `Stopped` only when it is asked to stop. An error stops the instance.
     fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next>;
 
-    /// Releases what it has in the shared clients.
+    /// Releases the worker's resources in the shared clients.
     fn release(&mut self, _cx: &mut Context) {}
 }
 
+/// The arguments for one step of a [`Worker`].
 #[derive(Clone, Copy)]
 pub(super) struct Turn {
     pub(super) now: Now,
-    /// The task that the worker moves with.
+    /// The task whose assignment the worker follows.
     pub(super) task: TaskId,
-    /// Whether it must complete what it has begun, and stop.
+    /// Whether the worker must complete its work in flight and then stop.
     pub(super) is_stopping: bool,
 }
 
@@ -53,12 +54,12 @@ pub(super) struct Context {
     pub(super) client_id: String,
     pub(super) waker: Arc<dyn Waker>,
     pub(super) admin: Box<dyn Admin>,
-    /// For the group of the sink, or that of the application.
+    /// The client for the sink's consumer group or, for a source, the application's group.
     pub(super) group: Box<dyn GroupClient>,
     /// The responses that have arrived for this step.
     responses: Vec<(RequestId, cluster::Result<GroupResponse>)>,
     consumer: Option<Box<dyn Consumer>>,
-    /// For the next dead letter of a sink.
+    /// A producer that is kept for the next dead letter of a sink.
     pub(super) idle_producer: Option<Box<dyn Producer>>,
 }
 
@@ -106,7 +107,7 @@ pub(crate) struct Runner {
     plan: Plan,
     cx: Context,
     slots: BTreeMap<usize, Slot>,
-    /// Runs on every instance, because all tasks depend on it.
+    /// Tracks the source's watermark. It runs on every instance, because all tasks depend on it.
     time: Option<TimeFollower>,
     /// The numbers of parts and of tasks.
     counts: Option<(usize, usize)>,
@@ -115,7 +116,7 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    /// Returns one for each source and sink, with its waker.
+    /// Returns a runner for each source and sink, with its waker.
     pub(crate) fn all<W: Waker + Default + 'static>(
         b: &Arc<Blueprint>,
         client_id: &str,
@@ -178,9 +179,9 @@ impl Runner {
             return Ok(Next::Stopped);
         }
         if is_closing || now.elapsed >= self.tick_at {
-            self.tick_at = now.elapsed + TICK;
+            self.tick_at = now.elapsed + ASSIGNMENT_CHECK_INTERVAL;
             let owned = if is_closing { BTreeMap::new() } else { self.owned(now)? };
-            self.follow(&owned, now);
+            self.apply_assignment(&owned, now);
         }
         let cx = &mut self.cx;
         cx.responses.clear();
@@ -224,7 +225,7 @@ impl Runner {
             wake_at = now.elapsed;
             false
         });
-        // The other workers stop in order.
+        // `fail` only requests a stop, so the other workers shut down cleanly.
         errors.into_iter().for_each(|error| self.fail(error));
         Ok(match wake_at <= now.elapsed {
             true => Next::Again,
@@ -241,10 +242,10 @@ impl Runner {
         }
         if now.elapsed >= self.refresh_at {
             match self.look_up_counts() {
-                Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH),
+                Ok(Some(counts)) => (self.counts, self.refresh_at) = (Some(counts), now.elapsed + REFRESH_INTERVAL),
                 Err(error) if error.class == ErrorClass::Fatal => return Err(error.into()),
                 missing => {
-                    self.refresh_at = now.elapsed + 5 * TICK;
+                    self.refresh_at = now.elapsed + 5 * ASSIGNMENT_CHECK_INTERVAL;
                     let cause = missing
                         .err()
                         .map_or("a topic is missing".to_owned(), |error| error.message);
@@ -270,7 +271,10 @@ impl Runner {
         let named = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
         let inputs: BTreeSet<String> = named.map(|topic| topic.full_name(&b.config.application_id)).collect();
         let topics: BTreeSet<String> = inputs.iter().chain([&endpoint.topic]).cloned().collect();
-        let found = self.cx.admin.partition_counts(&Vec::from_iter(topics), REQUEST_LIMIT)?;
+        let found = self
+            .cx
+            .admin
+            .partition_counts(&Vec::from_iter(topics), REQUEST_TIMEOUT)?;
         let count = |topic: &String| found.iter().find(|(name, _)| name == topic).map(|(_, n)| *n as usize);
         let tasks = inputs
             .iter()
@@ -282,7 +286,7 @@ impl Runner {
         Ok(parts.zip(tasks))
     }
 
-    fn follow(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
+    fn apply_assignment(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
         for (part, slot) in &mut self.slots {
             match owned.get(part) {
                 Some(task) => (slot.task, slot.stop_by) = (*task, None),
@@ -301,7 +305,8 @@ impl Runner {
         }
     }
 
-    /// It is never replaced, because the same message would be delivered and fail again.
+    /// Stops the instance. A failed worker is never replaced, because the same message would be redelivered and fail
+    /// again.
     fn fail(&self, error: Error) {
         let (b, (role, endpoint)) = (&self.cx.b, self.plan.endpoint());
         let what = format!("the {role} {} ({}) has failed", endpoint.name, endpoint.description);

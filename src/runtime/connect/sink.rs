@@ -1,8 +1,8 @@
 //! Publishes one partition of a topic.
 //!
 //! The worker reads its group's offset, opens a writer, and resumes from that offset or the target's. It collects the next
-//! batch while one is written, and commits only what has been written. After a failure it starts over, and holds no record
-//! until the target is back.
+//! batch while one is written, and commits only what has been written. After a failure it starts over, and buffers no
+//! records until the target is available again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,7 @@ use crate::{
     error::{ErrorKind, Result},
     failpoint::fail_point,
     runtime::{
-        Next, REQUEST_LIMIT,
+        Next, REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, retry_if_missing},
     },
 };
@@ -46,7 +46,7 @@ enum Stage {
     Backoff,
     /// Fetches the group's offset.
     Fetching(Option<RequestId>),
-    /// Has the ID of the topic.
+    /// Waits for the writer to open. The string is the topic ID.
     Opening(Writer, String),
     Publishing(Box<Pipeline>),
 }
@@ -54,10 +54,10 @@ enum Stage {
 struct Pipeline {
     writer: Writer,
     is_writing: bool,
-    /// The rest of a rejected batch, with the first part at the end.
+    /// The remaining parts of a rejected batch, which is bisected to find the bad record. The last one is written next.
     parts: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
-    /// The next batch, with its size.
+    /// The next batch, with its size in bytes.
     next: (Vec<SinkRecord>, usize),
     /// The consumer's position.
     position: i64,
@@ -94,7 +94,7 @@ impl SinkWorker {
         }
     }
 
-    /// Returns whether there is more to do at once.
+    /// Advances the current stage. Returns whether there is more to do immediately.
     fn advance(&mut self, cx: &mut Context, turn: Turn) -> Attempt<bool> {
         match &mut self.stage {
             Stage::Publishing(_) => return self.publish(cx, turn),
@@ -124,7 +124,9 @@ impl SinkWorker {
 
     fn bounds(&self, cx: &mut Context) -> Attempt<(i64, i64)> {
         let partitions = std::slice::from_ref(&self.partition);
-        let bounds = cx.admin.offsets(partitions, Isolation::ReadUncommitted, REQUEST_LIMIT);
+        let bounds = cx
+            .admin
+            .offsets(partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT);
         Ok(bounds.map_err(retry_if_missing)?.pop().unwrap_or_default())
     }
 
@@ -132,7 +134,7 @@ impl SinkWorker {
         let (endpoint, (first, end)) = (&self.plan.endpoint, self.bounds(cx)?);
         let mut ids = cx
             .admin
-            .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_LIMIT)?;
+            .topic_ids(std::slice::from_ref(&endpoint.topic), REQUEST_TIMEOUT)?;
         let topic_id = topic_id(ids.pop().flatten(), &endpoint.topic);
         let known = self.offset.take().into_iter().chain(committed);
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
@@ -144,7 +146,7 @@ impl SinkWorker {
             topic_id: topic_id.clone(),
             partition: self.partition.partition,
         };
-        // Committed while the target is down, so that it is an error if retention deletes these records.
+        // Commit a start offset even while the target is down, so that records lost to retention cause an error.
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
@@ -217,7 +219,7 @@ impl SinkWorker {
             }
             if pipeline.is_writing {
                 pipeline.writer.send(records);
-                // Nothing may wake the worker before the write ends.
+                // Start collecting the next batch now, because the worker may not be woken before the write ends.
                 pipeline.fetch(cx, &self.partition)?;
             } else if end.is_some_and(|end| end <= offset.next) {
                 self.retry.failures = 0;
@@ -231,7 +233,7 @@ impl SinkWorker {
         Ok(false)
     }
 
-    /// Returns when the next commit is due, if the offset is not committed yet.
+    /// Commits the offset if that is due. Returns when to call again, or `None` if the offset is committed.
     fn commit(&mut self, cx: &mut Context, turn: Turn) -> Result<Option<Duration>> {
         let now = turn.now.elapsed;
         let has_failed = match cx.response(&mut self.commit) {
@@ -252,7 +254,7 @@ impl SinkWorker {
         let due = match is_new {
             true if turn.is_stopping && !has_failed => now,
             true => self.commit_sent_at + COMMIT_INTERVAL,
-            // While it fails, it may be a zombie.
+            // Only a publishing worker recommits, because a failing one may be a zombie.
             false if matches!(self.stage, Stage::Publishing(_)) && !turn.is_stopping => {
                 self.commit_sent_at + RECOMMIT_INTERVAL
             }
@@ -282,7 +284,7 @@ impl Pipeline {
             match (consumer.fetch(partition, BATCH_RECORDS - records.len())).map_err(retry_if_missing)? {
                 Fetched::Records(batch) if !batch.is_empty() => {
                     for record in (0..batch.len()).map(|n| batch.get(n)) {
-                        let record = owned(&record);
+                        let record = to_sink_record(&record);
                         let headers = record.headers.iter().map(|(_, value)| value);
                         let parts = [&record.key, &record.value].into_iter().chain(headers);
                         *bytes += parts.flatten().map(Vec::len).sum::<usize>();
@@ -301,7 +303,7 @@ impl Pipeline {
     }
 }
 
-fn owned(record: &RawRecord<'_>) -> SinkRecord {
+fn to_sink_record(record: &RawRecord<'_>) -> SinkRecord {
     let (decoded, mut headers) = (Headers::new(), Vec::new());
     record.headers.read_into(&decoded);
     decoded.for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));

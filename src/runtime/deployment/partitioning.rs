@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Attempt, Failure, Operator, REQUEST_LIMIT};
+use super::{Attempt, Failure, Operator, REQUEST_TIMEOUT};
 use crate::{
     cluster::{
         TopologyDescription,
@@ -12,7 +12,8 @@ use crate::{
     error::{Error, ErrorKind},
 };
 
-/// An operator that already has state only warns: its results are right if the topics have no key in common.
+/// Fails if the partition counts differ. An operator that already has state only causes a warning, because its results
+/// are correct if the topics have no key in common.
 pub(super) fn check(
     topology: &Topology,
     application_id: &str,
@@ -31,7 +32,7 @@ pub(super) fn check(
     counts.extend(
         operator
             .admin
-            .partition_counts(&all_inputs(description), REQUEST_LIMIT)?,
+            .partition_counts(&all_inputs(description), REQUEST_TIMEOUT)?,
     );
     derive(description, &mut counts);
     for keyed in topology.keyed_inputs() {

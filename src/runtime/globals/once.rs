@@ -1,7 +1,7 @@
-//! Writes one dead letter for a record of a global table, however many instances read it and however often.
+//! Writes exactly one dead letter per failed record of a global table, although every instance reads that record.
 //!
-//! All instances use the same transactional ID, and commit the letters together with the offsets of their records, in a
-//! group of their own. An instance first fences the others and then reads those offsets, so it skips what they wrote.
+//! All instances use the same transactional ID, and commit the dead letters together with the offsets of their records,
+//! in a dedicated group. An instance first fences the others and then reads those offsets, so it skips what they wrote.
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -17,10 +17,10 @@ use crate::{
     task::{Output, TaskCollector},
 };
 
-const ATTEMPTS: u32 = 6;
-/// Grows with each attempt, so that the instance that fenced this one can finish.
+const MAX_ATTEMPTS: u32 = 6;
+/// The backoff is multiplied by the number of failures, so that the instance that fenced this one can finish.
 const BACKOFF: Duration = Duration::from_millis(100);
-const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A dead letter that has not been written yet.
 pub(super) struct Letter {
@@ -34,7 +34,7 @@ pub(super) struct Letter {
 }
 
 impl Letter {
-    /// Copies a dead letter that names its source record.
+    /// Copies a dead letter. Returns `None` if its headers do not identify the source record.
     pub(super) fn of(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
         let header = |name: &str| {
             let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
@@ -86,7 +86,7 @@ struct Attempt {
 
 #[derive(Default)]
 pub(super) struct Once {
-    /// No letter may be added until [`poll`](Self::poll) is done.
+    /// The pending dead letters. None may be added until [`poll`](Self::poll) is done.
     pub(super) letters: Vec<Letter>,
     attempt: Option<Attempt>,
     failures: u32,
@@ -109,7 +109,7 @@ impl Once {
                 *self = Self::default();
                 Ok(Step::Done(()))
             }
-            Err(error) if self.failures + 1 < ATTEMPTS => {
+            Err(error) if self.failures + 1 < MAX_ATTEMPTS => {
                 tracing::debug!(%error, "could not commit the dead letters of a global table; retrying");
                 (self.attempt, self.failures) = (None, self.failures + 1);
                 self.retry_at = now + BACKOFF * self.failures;
@@ -133,7 +133,7 @@ impl Once {
                     collector,
                     group: maker.b.cluster.group(&maker.client_id, &id, maker.waker.clone())?,
                     stage: Stage::Fencing,
-                    ends_at: now + ATTEMPT_LIMIT,
+                    ends_at: now + ATTEMPT_TIMEOUT,
                 })
             }
         };

@@ -5,13 +5,13 @@ use crate::{
     config::StreamsConfig,
     dsl::topology::HistoryPlan,
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, Scan, create_topic, retry_if_missing},
     },
 };
 
 pub(in crate::runtime) fn create_positions_topic(admin: &mut dyn Admin, config: &StreamsConfig) -> cluster::Result<()> {
-    // A new owner reads the whole topic, and only closed segments are compacted.
+    // Keep segments small, because a new owner reads the whole topic, and only closed segments are compacted.
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "52428800"),
@@ -49,8 +49,8 @@ impl PositionReader {
         self.scan = None;
     }
 
-    /// Succeeds once it has read the committed positions up to the end of the topic. Under `ReadCommitted` that end is the
-    /// last stable offset, which never waits but can miss the last commit.
+    /// Succeeds once the committed positions have been read up to the end of the topic. Under `ReadCommitted` that end
+    /// is the last stable offset, so the read never waits but can miss the last commit.
     pub(in crate::runtime) fn poll(&mut self, cluster: &dyn Cluster, admin: &mut dyn Admin, end: Isolation) -> Attempt {
         self.poll_with(cluster, admin, end, |_, _| {})
     }
@@ -67,13 +67,13 @@ impl PositionReader {
             Some(running) => running,
             None => {
                 let topic = HistoryPlan::positions_topic(&self.application_id);
-                let Some(partition) = admin.partitions(&[topic], REQUEST_LIMIT)?.into_iter().next() else {
+                let Some(partition) = admin.partitions(&[topic], REQUEST_TIMEOUT)?.into_iter().next() else {
                     return match end {
                         Isolation::ReadCommitted => Ok(()),
                         Isolation::ReadUncommitted => Err(super::writer::pending("the positions topic is missing")),
                     };
                 };
-                let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_LIMIT);
+                let bounds = admin.offsets(std::slice::from_ref(&partition), end, REQUEST_TIMEOUT);
                 let (first, end) = bounds.map_err(retry_if_missing)?.first().copied().unwrap_or_default();
                 let ranges = vec![(partition, first.max(self.next)..end)];
                 (Scan::new(cluster, &self.application_id, ranges)?, end)

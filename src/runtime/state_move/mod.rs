@@ -1,8 +1,9 @@
 //! Decides at start-up whether rows must move between partitions, and requests that in the committed offsets.
 //!
-//! The request precedes the first record with the new partitioning and has the end offsets of the repartition topics, so tasks
-//! can tell the records before the move from those after it. Brokers accept it only while the group has no members. Everything
-//! that can prevent a move is checked before. The tasks then [move the rows](crate::restore::Mover).
+//! The request is committed before the first record with the new partitioning, and contains the end offsets of the
+//! repartition topics, so tasks can tell the records before the move from those after it. Brokers accept the commit
+//! only while the group has no members. Everything that can prevent a move is checked first. The tasks then [move the
+//! rows](crate::restore::Mover).
 
 pub(crate) mod growth;
 mod input_partitioning;
@@ -14,7 +15,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use reader::{Offsets, Reader};
 use survey::Survey;
 
-use super::{REQUEST_LIMIT, startup::Startup, updater::soft};
+use super::{REQUEST_TIMEOUT, startup::Startup, updater::retry_if_transient};
 use crate::{
     cluster::{Admin, Cluster, ErrorClass, Isolation, OffsetToCommit, TaskId, TopicPartition},
     config::StreamsConfig,
@@ -48,7 +49,7 @@ pub(crate) fn prepare(
         reader,
         topology,
         engine,
-        met_members: false,
+        found_members: false,
         is_required: false,
     };
     let mut failed_at = None;
@@ -58,7 +59,7 @@ pub(crate) fn prepare(
             other => return other.map(|()| None),
         };
         // A killed instance remains a member until its session times out.
-        let session = request.met_members.then(|| config.group.session_timeout());
+        let session = request.found_members.then(|| config.group.session_timeout());
         let limit = config.startup_timeout + session.unwrap_or_default();
         if failed_at.is_none() {
             tracing::warn!("waiting up to {limit:?}: {}", error.message());
@@ -66,7 +67,7 @@ pub(crate) fn prepare(
         if now.elapsed < *failed_at.get_or_insert(steps.clock.now().elapsed) + limit {
             return Ok(Some(BACKOFF));
         }
-        if request.met_members {
+        if request.found_members {
             let error = Error::new(ErrorKind::TopologyChanged, error.message().to_owned());
             return Err(error.advised("stop all instances, then start this version; see docs/keys.md"));
         }
@@ -85,8 +86,8 @@ struct Request<'a> {
     reader: Reader<'a>,
     topology: Topology,
     engine: &'a StateEngine,
-    met_members: bool,
-    /// Whether the instance must not start without the result.
+    found_members: bool,
+    /// Whether start-up must fail if the check cannot complete.
     is_required: bool,
 }
 
@@ -94,12 +95,14 @@ impl Request<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
-        // First for all, because the decision for one sub-topology also keeps the rows of those upstream in place.
+        // Decide this for all sub-topologies first, because the decision for one also keeps the rows of those upstream
+        // in place.
         for part in topology.subtopologies() {
             self.keep_partitions(part)?;
         }
         for part in topology.subtopologies() {
-            // Ordered tasks cannot finish their input while upstream tasks promise nothing. They report misplaced rows themselves.
+            // Skip ordered topologies: their tasks cannot drain their input while upstream tasks send no markers. They
+            // report misplaced rows themselves.
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }
@@ -135,7 +138,11 @@ impl Request<'_> {
         if stores.is_empty() {
             return Ok(None);
         }
-        let partitions = self.reader.admin.partitions(&inputs, REQUEST_LIMIT).map_err(soft)?;
+        let partitions = self
+            .reader
+            .admin
+            .partitions(&inputs, REQUEST_TIMEOUT)
+            .map_err(retry_if_transient)?;
         let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
             return Ok(None);
         };
@@ -208,9 +215,9 @@ impl Request<'_> {
         let group = &self.reader.config.application_id;
         let current = self.reader.committed(bounds.into_keys().collect(), true);
         if current.is_ok_and(|current| current == *seen) {
-            match groups.commit(group, &offsets, REQUEST_LIMIT) {
+            match groups.commit(group, &offsets, REQUEST_TIMEOUT) {
                 Err(error) if error.class == ErrorClass::Migrated => {}
-                Err(error) => return Err(soft(error)),
+                Err(error) => return Err(retry_if_transient(error)),
                 Ok(()) => {
                     tracing::info!(
                         ?topics,
@@ -220,7 +227,7 @@ impl Request<'_> {
                 }
             }
         }
-        self.met_members = true;
+        self.found_members = true;
         let message = format!(
             "the key encoding of {} has changed, so rows must move between partitions, but other instances of {group} are \
              still running, or were killed less than a session timeout ago",

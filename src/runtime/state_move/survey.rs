@@ -1,7 +1,8 @@
-//! Finds the repartition topics of a sub-topology whose keys now lead to other partitions than their rows.
+//! Finds the repartition topics of a sub-topology whose keys now hash to other partitions than those that hold their
+//! rows.
 //!
-//! A partition whose task has never checked its keys is read in full. Of the others, the last records are enough, because a
-//! new schema changes every key.
+//! A partition whose task has never checked its keys is read in full. For the others, the last records are enough,
+//! because a new schema changes every key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +27,8 @@ use crate::{
 
 const SAMPLE_RECORDS: i64 = 64;
 const SOURCE_SAMPLE_RECORDS: i64 = 1_000;
-/// Bounds the memory of full scans.
-const SCANS_AT_ONCE: usize = 16;
+/// The maximum number of concurrent full scans, which bounds their memory.
+const MAX_CONCURRENT_SCANS: usize = 16;
 
 /// A changelog partition, with the store's keys.
 type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
@@ -37,7 +38,7 @@ pub(super) struct Survey<'a> {
     part: &'a Subtopology,
     /// The logged stores that have a route, each with its changelog.
     stores: &'a [(StoreKeys, String)],
-    /// Those of the inputs and the changelogs.
+    /// The offset ranges of the inputs and the changelogs.
     bounds: BTreeMap<TopicPartition, Range<i64>>,
     committed: &'a Offsets,
 }
@@ -51,7 +52,7 @@ pub(super) struct Findings {
     pub(super) has_unreadable_keys: bool,
     has_outdated_keys: bool,
     /// By repartition topic: the partition and key hash of rows that may be misplaced, or `None` for rows of unknown keys.
-    doubts: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
+    suspect_rows: BTreeMap<String, BTreeSet<Option<(i32, u32)>>>,
 }
 
 impl Findings {
@@ -59,12 +60,12 @@ impl Findings {
         let Some(topic) = scan.keys.repartition_topic() else {
             return;
         };
-        let (mut doubts, mut is_changed, mut is_unrouted) = (BTreeSet::new(), false, false);
+        let (mut suspect_rows, mut is_changed, mut is_unrouted) = (BTreeSet::new(), false, false);
         for finding in scan.findings() {
             match finding {
                 Finding::Misplaced => is_changed = true,
-                Finding::MaybeMisplaced(hash) => doubts.extend([Some((scan.partition, hash))]),
-                Finding::Shared => doubts.extend([None]),
+                Finding::MaybeMisplaced(hash) => suspect_rows.extend([Some((scan.partition, hash))]),
+                Finding::Shared => suspect_rows.extend([None]),
                 Finding::Unrouted => is_unrouted = true,
                 Finding::Unreadable => self.has_unreadable_keys = true,
                 Finding::Outdated => self.has_outdated_keys = true,
@@ -73,8 +74,11 @@ impl Findings {
         self.changed.extend(is_changed.then(|| topic.clone()));
         self.unrouted
             .extend(is_unrouted.then(|| scan.keys.spec.name.to_string()));
-        if !doubts.is_empty() {
-            self.doubts.entry(topic.clone()).or_default().append(&mut doubts);
+        if !suspect_rows.is_empty() {
+            self.suspect_rows
+                .entry(topic.clone())
+                .or_default()
+                .append(&mut suspect_rows);
         }
     }
 }
@@ -99,7 +103,8 @@ impl<'a> Survey<'a> {
         })
     }
 
-    /// Unless `with_checked` is set, the partitions of tasks that have checked their keys are left out.
+    /// Scans for misplaced rows and records. Unless `with_checked` is set, skips the partitions of tasks that have
+    /// checked their keys.
     pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
         let routes = self.topology.input_routes(self.part, &reader.config.application_id);
@@ -114,7 +119,7 @@ impl<'a> Survey<'a> {
         let samples = self.scan(reader, &sampled, SAMPLE_RECORDS)?;
         let changed = sampled.into_iter().zip(&samples).filter(|(_, s)| s.suggests_change());
         suspects.extend(changed.map(|(changelog, _)| changelog));
-        for changelogs in suspects.chunks(SCANS_AT_ONCE) {
+        for changelogs in suspects.chunks(MAX_CONCURRENT_SCANS) {
             // One misplaced row is enough for each topic.
             let is_open =
                 |(keys, _): &&Changelog<'_>| keys.repartition_topic().is_some_and(|t| !findings.changed.contains(t));
@@ -126,7 +131,7 @@ impl<'a> Survey<'a> {
         for (input, route) in &routes {
             if !findings.changed.contains(&route.topic)
                 && (self.has_misplaced_records(reader, input, route, with_checked)?
-                    || self.confirms_doubts(reader, route, &findings)?)
+                    || self.confirms_suspect_rows(reader, route, &findings)?)
             {
                 findings.changed.insert(route.topic.clone());
             }
@@ -144,7 +149,7 @@ impl<'a> Survey<'a> {
         if changelogs.any(|(_, range)| !range.is_empty()) {
             return Ok(false);
         }
-        // No row shows it, so the producers decide: those of the joined topics if there are any.
+        // There are no rows to examine, so sample the keys of the joined source topics, or else of the upstream ones.
         let id = &reader.config.application_id;
         let joined = self.part.sources.iter().filter(|t| matches!(t, TopicRef::External(_)));
         let mut sources: Vec<String> = joined.map(|topic| topic.full_name(id)).collect();
@@ -221,11 +226,12 @@ impl<'a> Survey<'a> {
         Ok(is_misplaced)
     }
 
-    /// Returns whether a custom store has a row exactly where the original bytes of a recent input key lead.
+    /// Returns whether a custom store has a row in the partition that the original bytes of a recent input key hash to.
     ///
-    /// Its keys always had the application's encoding, and need not be those of its records, so they prove nothing alone.
-    fn confirms_doubts(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
-        let Some(doubts) = findings.doubts.get(&route.topic) else {
+    /// Such a store's keys always had the application's encoding, and may differ from the record keys, so they alone
+    /// prove nothing.
+    fn confirms_suspect_rows(&self, reader: &mut Reader<'_>, route: &KeyRoute, findings: &Findings) -> Result<bool> {
+        let Some(suspect_rows) = findings.suspect_rows.get(&route.topic) else {
             return Ok(false);
         };
         let bounds = reader.bounds(
@@ -242,7 +248,7 @@ impl<'a> Survey<'a> {
         reader.read(&ranges, |_, record| {
             if let Some((key, bytes)) = record.key.and_then(|key| Some((key, partition_key(route, key)?))) {
                 let before = partition_of(key, count);
-                let has_row = doubts.contains(&None) || doubts.contains(&Some((before, murmur2(&bytes))));
+                let has_row = suspect_rows.contains(&None) || suspect_rows.contains(&Some((before, murmur2(&bytes))));
                 is_confirmed |= has_row && before != partition_of(&bytes, count);
             }
             Ok(())
@@ -269,7 +275,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// The key can be of another type, or one that a task would pass to the deserialization handler.
+/// Returns the bytes by which `key` is partitioned now, or `None` if it has another type or cannot be deserialized.
 fn partition_key(route: &KeyRoute, key: &[u8]) -> Option<Vec<u8>> {
     catch_unwind(AssertUnwindSafe(|| route.partition_key(key))).ok()?.ok()?
 }

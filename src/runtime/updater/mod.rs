@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    Next, REQUEST_LIMIT,
+    Next, REQUEST_TIMEOUT,
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
     identity::Identified,
@@ -132,6 +132,7 @@ impl UpdaterHandle {
     }
 }
 
+/// The clients and shared state that the state updater uses for both active tasks and standby replicas.
 pub(crate) struct UpdaterParts {
     pub(crate) application_id: String,
     pub(crate) topology: Topology,
@@ -170,7 +171,7 @@ struct Prepared {
     standby: Option<Vec<(StoreIndex, i64)>>,
     /// When the changelogs' end offsets were requested, in milliseconds since the epoch.
     since_ms: i64,
-    /// Covers the restoration.
+    /// The tracing span of the restoration.
     span: tracing::Span,
 }
 
@@ -285,8 +286,9 @@ impl StateUpdater {
                 stores.update(&task, self.parts.consumer.as_ref(), now.elapsed);
                 let restoring = |task, prepared, next| (Ok(Some(Stage::Restoring(task, prepared))), next);
                 match progress {
-                    // If the task committed first and the process died, the next version would be compared with the
-                    // previous one, and could drop the pending work of this one.
+                    // Hold the task until the manifest is recorded. If it committed first and the process died, the
+                    // next version would be compared with the previous one, and could drop the pending work of this
+                    // one.
                     Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
                         let pause = if std::mem::replace(&mut self.opened, true) {
                             BACKOFF
@@ -401,7 +403,7 @@ impl UpdaterParts {
         let partitions: Vec<TopicPartition> = wanted.iter().map(|(_, p, ..)| p.clone()).collect();
         let bounds = lookups
             .offsets(self.admin.as_mut(), &partitions, Isolation::ReadUncommitted)
-            .map_err(soft)?;
+            .map_err(retry_if_transient)?;
         let with_bounds = wanted.into_iter().zip(bounds);
         Ok(with_bounds
             .map(|((store, partition, limit, logged), (first, end))| Changelog {
@@ -430,7 +432,10 @@ impl UpdaterParts {
     pub(super) fn count_inputs(&mut self, subtopology: &Subtopology) -> Result<()> {
         let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
         let names: Vec<String> = named.map(|topic| topic.full_name(&self.application_id)).collect();
-        let counts = self.admin.partition_counts(&names, REQUEST_LIMIT).map_err(soft)?;
+        let counts = self
+            .admin
+            .partition_counts(&names, REQUEST_TIMEOUT)
+            .map_err(retry_if_transient)?;
         self.views.learn_counts(&counts);
         Ok(())
     }
@@ -441,7 +446,7 @@ impl UpdaterParts {
 }
 
 /// Converts a client error. An unknown topic is retriable, because it may be being created.
-pub(super) fn soft(error: ClusterError) -> Error {
+pub(super) fn retry_if_transient(error: ClusterError) -> Error {
     let retry = matches!(error.class, ErrorClass::Retry | ErrorClass::Unknown) || error.is_unknown_topic();
     if retry {
         Error::new(ErrorKind::Retry, error.message.clone()).caused_by(error)

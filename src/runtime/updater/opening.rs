@@ -3,7 +3,8 @@
 use std::{thread, time::Duration};
 
 use super::{
-    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_LIMIT, Stage, StateUpdater, respond, soft, store_specs,
+    BACKOFF, OPEN_TIMEOUT, OpenRequest, Prepared, REQUEST_TIMEOUT, Stage, StateUpdater, respond, retry_if_transient,
+    store_specs,
 };
 use crate::{
     clock::{Now, before},
@@ -18,13 +19,13 @@ use crate::{
 };
 
 const BATCH_TASKS: usize = 64;
-/// Opening RocksDB mostly waits for the disk.
+/// The number of threads that open databases. Opening RocksDB mostly waits for the disk.
 const OPENING_THREADS: usize = 4;
 /// How long a changelog may appear truncated before it counts as lost. A new partition leader may not know the high
 /// watermark yet.
 const CHANGELOG_LOSS_DELAY: Duration = Duration::from_secs(10);
 
-/// What the brokers have reported about a task.
+/// The offsets and metadata that were fetched for a task before it is opened.
 struct Planned<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
@@ -106,7 +107,8 @@ impl StateUpdater {
         })
     }
 
-    /// Errors are ignored, because `open` tries again and handles them. The database of a standby replica is locked.
+    /// Opens the databases in parallel. Errors, such as the lock of a standby replica, are ignored, because `open`
+    /// tries again and handles them.
     fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<Planned<'_>>]) {
         let specs = store_specs(subtopology);
         let engine = &self.parts.engine;
@@ -171,14 +173,15 @@ impl StateUpdater {
                 opened
             }
         };
-        if retain(&mut database, &request.retained, &changelogs)? {
+        if extend_retentions(&mut database, &request.retained, &changelogs)? {
             standby = None;
         }
         let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
         history.apply(&mut inputs);
         identified.history_ends = history.ends;
         for table in &mut tables {
-            // No record of a recreated topic has been processed.
+            // If the source topic was recreated, the survey has reset the limit, because none of its records is
+            // processed.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
         }
@@ -210,7 +213,7 @@ impl StateUpdater {
             .unzip();
         let counts = lookups
             .partition_counts(self.parts.admin.as_mut(), &names)
-            .map_err(soft)?;
+            .map_err(retry_if_transient)?;
         self.parts.views.learn_counts(&counts);
         let mut partitions = Vec::new();
         for (source, name) in sources.into_iter().zip(&names) {
@@ -253,8 +256,8 @@ impl StateUpdater {
         };
         let since_ms = before(wall_ms, age);
         let partition = std::slice::from_ref(partition);
-        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_LIMIT);
-        Ok(found.map_err(soft)?.first().copied().flatten())
+        let found = self.parts.admin.offsets_since(partition, since_ms, REQUEST_TIMEOUT);
+        Ok(found.map_err(retry_if_transient)?.first().copied().flatten())
     }
 }
 
@@ -273,8 +276,12 @@ fn checkpoints(standby: &TaskDatabase, changelogs: &[Changelog]) -> Vec<(StoreIn
     changelogs.iter().map(of).collect()
 }
 
-/// Extends the retention of stores, and empties those that have to be restored with it. Returns whether there was one.
-fn retain(database: &mut TaskDatabase, retained: &[ExpiredResults], changelogs: &[Changelog]) -> Result<bool> {
+/// Extends the retention of stores, and wipes those that must be restored with it. Returns whether any was wiped.
+fn extend_retentions(
+    database: &mut TaskDatabase,
+    retained: &[ExpiredResults],
+    changelogs: &[Changelog],
+) -> Result<bool> {
     let mut is_wiped = false;
     for results in retained {
         let store = database.extend_retention(&results.store, results.retention_ms);

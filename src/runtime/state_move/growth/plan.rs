@@ -5,7 +5,7 @@ use std::{
     ops::Range,
 };
 
-use super::{Move, START_OVER, complete, copy::Progress, failure, in_store, rejection, rows::Store};
+use super::{Move, RESTART_ADVICE, complete, copy::Progress, failure, in_store, rejection, rows::Store};
 use crate::{
     cluster::{
         Isolation, OffsetToCommit, TopicInfo, TopicPartition,
@@ -19,7 +19,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_LIMIT,
+        REQUEST_TIMEOUT,
         deployment::{Attempt, Failure, ManifestReader, Stored, create_topic},
         sources::{create_positions_topic, pending},
         state_move::reader::Offsets,
@@ -35,14 +35,14 @@ pub(super) struct Plan {
     topics: Vec<TopicInfo>,
     pub(super) stores: Vec<Store>,
     pub(super) offsets: Vec<OffsetToCommit>,
-    /// Changes with the old state and with the new partition counts.
+    /// A hash of the old application's offsets and the new partition counts, to detect changes during the move.
     pub(super) fingerprint: u64,
 }
 
-/// What the brokers have of the old application, and the partition counts of the inputs of this one.
+/// The offsets and topics of the old application, and the partition counts of the new application's inputs.
 pub(super) struct Inventory {
     pub(super) committed: Offsets,
-    /// Those of the source topics and the old internal topics.
+    /// The offset ranges of the source topics and the old internal topics.
     pub(super) bounds: BTreeMap<TopicPartition, Range<i64>>,
     pub(super) new_counts: BTreeMap<String, i32>,
 }
@@ -57,7 +57,8 @@ pub(super) fn lineage(offset: &OffsetToCommit) -> Option<Lineage> {
 }
 
 impl Inventory {
-    /// Returns how many partitions of an input the old application has read. Offsets also vouch for those that have expired.
+    /// Returns how many partitions of an input the old application has read. A partition whose offset has expired
+    /// counts if the metadata of another offset covers it.
     pub(super) fn old_count(&self, topic: &str) -> i32 {
         let covered = self
             .committed
@@ -156,7 +157,7 @@ impl Move<'_> {
     fn members(&mut self, group: &str) -> Attempt<usize> {
         Ok(self
             .groups
-            .members(group, REQUEST_LIMIT)?
+            .members(group, REQUEST_TIMEOUT)?
             .map_or(0, |group| group.members.len()))
     }
 
@@ -164,7 +165,7 @@ impl Move<'_> {
         let (from, description) = (self.from, describe(self.topology, self.reader.config));
         if self.members(from)? > 0 {
             let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
-            self.require_rest(rejection(cause, "stop all instances of the old application"))?;
+            self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
         }
         let committed = self.operator().committed(from)?;
         if committed.is_empty() {
@@ -185,7 +186,7 @@ impl Move<'_> {
                 .map_err(failure)?
         {
             let error = Error::new(ErrorKind::Retry, format!("{from} has an open transaction"));
-            self.require_rest(Failure::Retriable(error))?;
+            self.fail_unless_dry_run(Failure::Retriable(error))?;
         }
         let parts = || description.subtopologies.iter();
         let sources: Vec<String> = parts().flat_map(|part| part.source_topics.clone()).collect();
@@ -273,7 +274,7 @@ impl Move<'_> {
         Ok(stores)
     }
 
-    /// Fails if this application has anything that is not from this move.
+    /// Fails if this application has records, offsets or members that do not come from this move.
     pub(super) fn check_target(&mut self, plan: &Plan, progress: Option<&Progress>) -> Attempt {
         let id = &self.reader.config.application_id;
         progress.map_or(Ok(()), |progress| progress.check(plan))?;
@@ -286,7 +287,7 @@ impl Move<'_> {
         if let Some(TopicInfo { name, partitions, .. }) = plan.topics.iter().find(differs) {
             return Err(rejection(
                 format!("{name} exists, but not with {partitions} partitions"),
-                START_OVER,
+                RESTART_ADVICE,
             ));
         }
         let is_used = match progress {
@@ -298,7 +299,7 @@ impl Move<'_> {
             return Ok(());
         }
         match Progress::read_latest(&mut self.reader)?.as_ref() == progress {
-            true => Err(rejection(format!("{id} has already run"), START_OVER)),
+            true => Err(rejection(format!("{id} has already run"), RESTART_ADVICE)),
             false => Err(pending("another instance is moving the state")),
         }
     }

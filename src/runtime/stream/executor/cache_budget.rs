@@ -21,7 +21,7 @@ const UPDATES_PER_SAMPLE: usize = 64;
 /// The number of flushed updates after which the cost counts as known.
 const SAMPLES: usize = 32;
 /// The maximum weight of earlier measurements, in updates.
-const HISTORY: usize = 1024;
+const MAX_WEIGHT: usize = 1024;
 /// With room for this many updates, the caches are checked after each batch instead of each record.
 const AMPLE_ROOM: usize = 64 * BATCH;
 
@@ -54,7 +54,7 @@ impl Cost {
         for (average, added) in self.spills.iter_mut().zip(spills) {
             *average = (*average * old + *added as f64) / all;
         }
-        self.weight = (self.weight + updates).min(HISTORY);
+        self.weight = (self.weight + updates).min(MAX_WEIGHT);
         self.flushed = self.flushed.saturating_add(updates);
     }
 
@@ -68,7 +68,7 @@ impl Cost {
 pub(super) struct CacheBudget {
     seconds: f64,
     pace: Arc<dyn Pace>,
-    /// By sub-topology, in the order of [`TaskGraph::table_caches`].
+    /// The costs by sub-topology, in the order of [`TaskGraph::table_caches`].
     costs: BTreeMap<u32, Vec<Cost>>,
     /// The current task's part of [`Cost::waiting`].
     counted: Vec<usize>,
@@ -81,8 +81,8 @@ impl CacheBudget {
             available = available.saturating_sub(config.effective_commit_interval());
         }
         Self {
-            // A smaller share would cost deduplication where it saves most. The rest is for a cache that overflows just before
-            // the commit, and for the commit itself.
+            // Use a third of the time. A smaller share would reduce deduplication where it saves the most work. The
+            // rest is reserved for a cache that overflows just before the commit, and for the commit itself.
             seconds: (available / 3).max(LONGEST).as_secs_f64(),
             pace,
             costs: BTreeMap::new(),
@@ -123,7 +123,7 @@ impl CacheBudget {
             .zip(self.costs.get(&task.id().subtopology).into_iter().flatten())
     }
 
-    /// Negative if the budget is exceeded.
+    /// Returns the unused part of the budget, which is negative if the budget is exceeded.
     fn seconds_left(&self) -> f64 {
         self.seconds
             - self
@@ -151,8 +151,8 @@ impl CacheBudget {
             .map(|room| cached_updates(task.graph()) + room)
     }
 
-    /// Flushes samples, and what exceeds the budget of time or memory.
-    pub(super) fn relieve(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
+    /// Flushes the updates that are due as samples, and those that exceed the time or memory budget.
+    pub(super) fn flush_excess(&mut self, task: &Task, round: &mut Round<'_>) -> Result<()> {
         if !task.is_dirty() {
             return Ok(());
         }
@@ -170,7 +170,7 @@ impl CacheBudget {
         Ok(())
     }
 
-    /// Chooses a cache and a number of its updates.
+    /// Returns the index of the next cache to flush, and the number of updates to flush from it.
     fn next_flush(&self, task: &Task) -> Option<(usize, usize)> {
         let waiting: usize = self.caches(task).map(|(_, cost)| cost.waiting).sum();
         let filled = || {
@@ -221,13 +221,13 @@ impl CacheBudget {
         if let Some(cost) = costs.get_mut(index) {
             cost.record(updates, seconds, &spills, self.seconds);
         }
-        add_up(costs);
+        compute_totals(costs);
         result.map_err(|error| task.failure(*error))
     }
 }
 
 /// Computes [`Cost::total`], downstream caches first.
-fn add_up(costs: &mut [Cost]) {
+fn compute_totals(costs: &mut [Cost]) {
     for index in (0..costs.len()).rev() {
         if let Some([cost, downstream @ ..]) = costs.get_mut(index..) {
             let spills = cost.spills.iter().skip(index + 1).zip(downstream);

@@ -1,8 +1,8 @@
 //! Keeps the offsets of idle partitions from expiring, and makes an expiry detectable.
 //!
 //! A stateless task remembers only its offset, yet its output may be part of the state downstream. Each thread
-//! therefore probes which source partitions of the application have an offset (the coverage), and spreads that over
-//! the metadata of its offsets.
+//! therefore probes which source partitions of the application have an offset (the *coverage*), and records that in the
+//! metadata of its own offsets.
 //!
 //! Offsets are recommitted only after a successful probe, because a commit would fail during an outage that an idle
 //! application can otherwise survive.
@@ -39,8 +39,8 @@ pub(super) struct Expiry {
     missing: BTreeSet<TopicPartition>,
     /// The result of the last probe.
     pub(super) offsets: Vec<OffsetToCommit>,
-    /// The coverage is known, so tasks may be opened.
-    pub(super) is_informed: bool,
+    /// Whether the coverage is known. No task is opened until it is.
+    pub(super) has_coverage: bool,
 }
 
 impl Expiry {
@@ -51,7 +51,7 @@ impl Expiry {
             .map(|topic| (topic.full_name(&cx.config.application_id).into(), (None, 0)))
             .collect();
         Self {
-            is_informed: covered.is_empty(),
+            has_coverage: covered.is_empty(),
             covered,
             probe: None,
             probe_at: now.elapsed,
@@ -88,7 +88,7 @@ impl Expiry {
     }
 
     /// Returns whether the coverage has changed.
-    fn learn(&mut self, offsets: &[OffsetToCommit]) -> bool {
+    fn update_coverage(&mut self, offsets: &[OffsetToCommit]) -> bool {
         let before = self.covered.clone();
         let lineage =
             |o: &OffsetToCommit| Lineage::of_offset(&o.partition.topic, o.offset, &o.metadata).unwrap_or_default();
@@ -142,7 +142,7 @@ impl TaskManager {
             if !partitions.is_empty() {
                 let request = GroupRequest::fetch_offsets(partitions.into_iter().collect());
                 expiry.probe = Some((self.offsets.send(request), recommits));
-                self.offsets.pump();
+                self.offsets.collect_responses();
             }
         }
         let Some((id, recommits)) = expiry.probe else { return };
@@ -151,21 +151,21 @@ impl TaskManager {
         };
         expiry.probe = None;
         match response {
-            Ok(GroupResponse::FetchOffsets(offsets)) => self.probed(&offsets, recommits, now),
+            Ok(GroupResponse::FetchOffsets(offsets)) => self.on_probe_response(&offsets, recommits, now),
             Err(error) if error.class != ErrorClass::Fatal => {
                 tracing::debug!(%error, "could not read the group's offsets; retrying");
                 expiry.probe_at = now.elapsed + BACKOFF;
             }
-            // Opening a task or committing reports a fatal error.
-            _ => self.probed(&[], recommits, now),
+            // Ignore a fatal error here: opening a task or committing will report it.
+            _ => self.on_probe_response(&[], recommits, now),
         }
     }
 
-    fn probed(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
+    fn on_probe_response(&mut self, offsets: &[OffsetToCommit], recommits: bool, now: Now) {
         let expiry = &mut self.expiry;
-        expiry.is_informed = true;
+        expiry.has_coverage = true;
         expiry.offsets = offsets.to_vec();
-        if expiry.learn(offsets) {
+        if expiry.update_coverage(offsets) {
             expiry.probe_soon(now);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
                 task.logs.coverage = expiry.coverage().logs;
@@ -177,7 +177,8 @@ impl TaskManager {
             let found: BTreeSet<_> = offsets.iter().map(|o| &o.partition).collect();
             let missed = std::mem::take(&mut expiry.missing);
             for task in self.slots.values_mut().filter_map(Slot::running_mut) {
-                // A missing offset waits one interval: its topic may just have been deleted, and brokers would reject the commit.
+                // Recommit a missing offset only after one more interval: its topic may just have been deleted, and
+                // brokers would reject the commit.
                 task.recommit(|p| found.contains(p) || missed.contains(p));
                 task.repeat_markers();
                 expiry
