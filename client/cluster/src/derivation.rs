@@ -55,6 +55,7 @@ pub fn inputs(s: &SubtopologyDescription) -> impl Iterator<Item = &str> {
     s.source_topics.iter().map(String::as_str).chain(repartitions)
 }
 
+/// Returns the names of the topics in a co-partition group.
 pub fn members<'a>(s: &'a SubtopologyDescription, group: &CopartitionGroup) -> Vec<&'a str> {
     let at = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     let sources = group

@@ -52,7 +52,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Names a partition of a topic.
+    /// Creates a topic partition.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         let topic = topic.into();
         Self { topic, partition }
@@ -135,13 +135,13 @@ impl ClusterError {
         }
     }
 
-    /// Reclassifies the error, for a request on which its code demands another action.
+    /// Reclassifies the error, for a request on which its code requires a different action.
     #[doc(hidden)]
     pub fn of_class(self, class: ErrorClass) -> Self {
         Self { class, ..self }
     }
 
-    /// Names the partition that the error concerns.
+    /// Sets the partition that the error concerns.
     #[doc(hidden)]
     pub fn at(self, partition: TopicPartition) -> Self {
         let partition = Some(partition);
@@ -354,14 +354,14 @@ pub trait Consumer: Send {
         let _ = (partition, position);
         None
     }
-    /// States the leader epoch of the record below the position (KIP-320). Call it right after `assign` or `seek`. If the log
-    /// has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
+    /// Sets the expected leader epoch of the record just below the position (KIP-320). Call it right after `assign` or
+    /// `seek`. If the log has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
         let _ = (partition, leader_epoch);
     }
 }
 
-/// A topic of one producer, resolved once.
+/// A producer's handle for a topic, which avoids a lookup by name for each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TopicHandle(pub u32);
 /// A serialized record to send.
@@ -409,7 +409,7 @@ pub enum Sent {
     Full,
 }
 
-/// Offsets that become part of a transaction.
+/// The offset of one partition, to be committed or as committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetToCommit {
     /// The input partition.
@@ -719,7 +719,7 @@ impl GroupRequest {
 /// The response to a [`GroupRequest`].
 #[derive(Clone, Debug)]
 pub enum GroupResponse {
-    /// A StreamsGroupHeartbeat.
+    /// A StreamsGroupHeartbeat response.
     Heartbeat(HeartbeatResponse),
     /// All offsets were committed.
     CommitOffsets,

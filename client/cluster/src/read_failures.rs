@@ -12,8 +12,9 @@ use crate::{ClusterError, TopicPartition};
 
 /// How often a consumer repeats its reports.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Shorter interruptions, such as a change of leader, are routine.
+/// The shortest failure that is shown. Shorter interruptions, such as a leader change, are routine.
 const ROUTINE: Duration = Duration::from_secs(10);
+/// How long a report remains valid if it is not repeated.
 const EXPIRY: Duration = Duration::from_secs(15);
 
 /// A source, changelog or global partition that cannot be read. The instance keeps retrying.
@@ -22,7 +23,7 @@ const EXPIRY: Duration = Duration::from_secs(15);
 pub struct UnreadablePartition {
     /// The partition.
     pub partition: TopicPartition,
-    /// For how long reading has failed.
+    /// How long reads have been failing.
     pub lasting: Duration,
     /// Why the last attempt failed.
     pub last_error: String,

@@ -11,7 +11,7 @@ pub enum RecordSize {
 }
 
 impl ProducerRecord<'_> {
-    /// Returns the bytes of key, value and headers.
+    /// Returns the total size of the key, value and headers in bytes.
     #[inline]
     #[doc(hidden)]
     pub fn payload_bytes(&self) -> usize {
@@ -24,7 +24,7 @@ impl ProducerRecord<'_> {
 }
 
 impl ClusterError {
-    /// Rejects one record. The producer remains usable.
+    /// Creates the error for a record that exceeds a size limit. The producer remains usable.
     #[doc(hidden)]
     pub fn too_large(bytes: usize, limit: &str) -> Self {
         Self {

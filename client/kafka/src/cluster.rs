@@ -29,7 +29,8 @@ use crate::{
 pub enum Client {
     /// The native client. It is the default, and available in every build.
     Native,
-    /// librdkafka. In builds with the feature `rdkafka`; selected automatically if a property needs it, such as `ssl.providers`.
+    /// librdkafka. It requires the feature `rdkafka`, and is selected automatically if a property such as
+    /// `ssl.providers` needs it.
     Rdkafka,
 }
 
@@ -56,7 +57,8 @@ impl Client {
     }
 }
 
-/// Event Hubs closes connections that send over 1,046,528 bytes in a request, and silently drops those idle for 240 s.
+/// Returns the property defaults for a provider. Azure Event Hubs closes connections that send over 1,046,528 bytes in
+/// a request, and silently drops those that are idle for 240 s.
 fn defaults_of(bootstrap: &str) -> Vec<(String, String)> {
     if !bootstrap.to_ascii_lowercase().contains(".servicebus.") {
         return Vec::new();
@@ -172,7 +174,7 @@ impl KafkaCluster {
         Self::open(Some(client), bootstrap, properties, None)
     }
 
-    /// Selects the client from the properties if `client` is `None`.
+    /// Implements the `connect` methods. Selects the client from the properties if `client` is `None`.
     #[doc(hidden)]
     pub fn open(
         client: Option<Client>,
@@ -316,7 +318,7 @@ mod tests {
         }
     }
 
-    /// No connection is opened.
+    /// This test opens no connection.
     #[test]
     fn event_hubs_has_a_lower_default_request_size() {
         let producer = |bootstrap, size: Option<&str>| {

@@ -1,7 +1,7 @@
 //! The leader epochs of the offsets that a consumer has read from one partition (KIP-320).
 use std::ops::Range;
 
-/// One entry for each epoch, in offset order.
+/// The offset range of each leader epoch, in offset order.
 #[derive(Default)]
 pub(crate) struct LeaderEpochs(Vec<(Range<i64>, i32)>);
 

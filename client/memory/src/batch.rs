@@ -221,7 +221,7 @@ struct Part {
 pub(crate) struct FetchedBatch {
     parts: Vec<Part>,
     len: usize,
-    /// The most recently used part. Records are read in order, so it usually holds the next one too.
+    /// The index of the most recently used part. Records are read in order, so it usually holds the next record too.
     hint: Cell<usize>,
 }
 

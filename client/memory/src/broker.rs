@@ -14,7 +14,7 @@ struct Watcher {
     consumer: u64,
     isolation: Isolation,
     waker: Arc<dyn Waker>,
-    /// Set when a fetch has reached the end. A consumer that lags fetches again without a wake-up.
+    /// Whether the last fetch reached the end. A consumer that lags fetches again without a wake-up.
     waiting: bool,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Broker {
     pub(crate) transactions: Transactions,
     pub(crate) groups: Groups,
     watchers: FxHashMap<TopicPartition, Vec<Watcher>>,
-    /// Woken by the dispatcher after it has released the lock.
+    /// The wakers that the dispatcher calls after it has released the lock.
     pub(crate) to_wake: Vec<Arc<dyn Waker>>,
     /// The number of requests of each kind.
     pub(crate) requests: FxHashMap<RequestKind, u64>,
@@ -116,7 +116,7 @@ impl Broker {
         }
     }
 
-    /// Wakes the consumers that wait for the partition. `stable` includes the `read_committed` ones.
+    /// Wakes the consumers that wait for the partition. `read_committed` consumers are woken only if `stable` is set.
     pub(crate) fn grown(&mut self, partition: &TopicPartition, stable: bool) {
         let Some(watchers) = self.watchers.get_mut(partition) else {
             return;

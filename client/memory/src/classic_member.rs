@@ -108,7 +108,7 @@ impl ClassicMember for MemoryClassicMember {
     }
 }
 
-/// A member's request. Its response is `None` if it must wait for other members.
+/// A member's request. The immediate response is `None` if the request must wait for other members.
 #[derive(Clone)]
 struct MemberRequest {
     client_id: Arc<str>,

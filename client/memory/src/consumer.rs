@@ -35,7 +35,7 @@ struct Position {
     seen: SeenLog,
 }
 
-/// The log that a position refers to.
+/// Identifies the log that a position refers to, to detect a recreated topic or a truncation.
 #[derive(Default)]
 struct SeenLog {
     topic_id: Option<TopicId>,
@@ -268,7 +268,7 @@ impl Consumer for MemoryConsumer {
         self.assigned.get(partition)?.seen.truncated_at
     }
 
-    /// Each truncation begins an epoch.
+    /// Returns the number of truncations, because each one begins a leader epoch.
     fn leader_epoch(&self, partition: &TopicPartition, _position: i64) -> Option<i32> {
         self.assigned.get(partition)?.seen.truncations?.try_into().ok()
     }

@@ -16,12 +16,12 @@ use crate::{
 #[derive(Clone)]
 pub struct MemoryCluster {
     shared: Arc<Shared>,
-    /// `None` if requests and responses are delivered immediately.
+    /// The simulated network, or `None` if requests and responses are delivered immediately.
     network: Option<Arc<dyn Network>>,
 }
 
 struct Shared {
-    /// Generated on first use.
+    /// The cluster ID, which is generated on first use.
     id: OnceLock<String>,
     broker: Mutex<Broker>,
     clock: Arc<dyn Clock>,
@@ -48,7 +48,8 @@ impl MemoryCluster {
     /// Creates a cluster with the given settings and clock.
     #[must_use]
     pub fn with(config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
-        // The target of a sink outlives the cluster, and identifies records by topic ID and offset.
+        // Topic IDs must differ between clusters: the external system of a sink outlives the cluster, and identifies
+        // records by topic ID and offset.
         Self::with_topic_ids_after(uuid::Uuid::new_v4().as_u64_pair().1 >> 1, config, clock)
     }
 

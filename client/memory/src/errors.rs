@@ -14,7 +14,7 @@ impl ToError for ErrorCode {
     fn error(self, message: impl Into<String>) -> ClusterError {
         let class = match self {
             OFFSET_OUT_OF_RANGE | INCONSISTENT_TOPIC_ID | LOG_TRUNCATED => ErrorClass::Corrupted,
-            // The members with another protocol may leave.
+            // INCONSISTENT_GROUP_PROTOCOL is retriable because the members with another protocol may leave.
             UNSTABLE_OFFSET_COMMIT | REBALANCE_IN_PROGRESS | INCONSISTENT_GROUP_PROTOCOL => ErrorClass::Retry,
             // A sequence error leaves the partition usable, but not this transaction.
             OUT_OF_ORDER_SEQUENCE_NUMBER => ErrorClass::AbortTransaction,

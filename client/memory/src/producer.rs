@@ -448,7 +448,7 @@ impl Producer for MemoryProducer {
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {
-        // A failed transaction must still be aborted, so clear the error that demands it.
+        // A failed transaction must still be aborted, so clear the error that requires the abort.
         if let Some(error) = &self.failed
             && error.class == ErrorClass::AbortTransaction
         {

@@ -26,8 +26,8 @@ impl<A> Promise<A> {
         }
     }
 
-    /// Stores the response and returns the waker. Call that only after releasing the lock, because it may call the
-    /// cluster.
+    /// Stores the response and returns the client's waker. Call the waker only after releasing the broker lock, because
+    /// it may call the cluster.
     pub(crate) fn fulfil(self, response: Result<A>) -> Arc<dyn Waker> {
         *self.response.lock().unwrap_or_else(PoisonError::into_inner) = Some(response);
         self.waker

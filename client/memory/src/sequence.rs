@@ -3,7 +3,7 @@ use std::collections::VecDeque;
 
 #[cfg(feature = "mutants")]
 thread_local! {
-    /// Injects a bug for a mutation test of the simulation on this thread: retried batches are appended again.
+    /// Injects a bug on this thread for a mutation test of the simulation: retried batches are appended again.
     pub static NO_DEDUPLICATION: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
@@ -31,11 +31,11 @@ pub(crate) enum Verdict {
 pub(crate) struct ProducerState {
     epoch: i16,
     next_sequence: Option<i32>,
-    /// (first sequence, record count, base offset)
+    /// The base sequence, record count and base offset of the most recent batches.
     recent: VecDeque<(i32, i64, i64)>,
 }
 
-/// Sequence numbers wrap from `i32::MAX` to 0.
+/// Returns the sequence number after `count` records. It wraps from `i32::MAX` to 0.
 pub(crate) fn advance(sequence: i32, count: i64) -> i32 {
     let modulus = i64::from(i32::MAX) + 1;
     i32::try_from((i64::from(sequence) + count) % modulus).unwrap_or(0)
@@ -79,7 +79,7 @@ impl ProducerState {
         }
     }
 
-    /// A marker with a newer epoch fences everything older and begins a new sequence.
+    /// Applies a transaction marker. One with a newer epoch fences all older epochs and restarts the sequence.
     pub(crate) fn marker(&mut self, epoch: i16) {
         if epoch > self.epoch {
             self.epoch = epoch;

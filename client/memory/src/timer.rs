@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::dispatch::MemoryCluster;
 
-/// Bounds the sleep, because a new request may add an earlier timeout.
+/// The longest sleep of the timer thread. It is bounded because a new request may add an earlier timeout.
 const MAX_SLEEP_MS: i64 = 20;
 
 impl MemoryCluster {

@@ -50,13 +50,13 @@ pub(crate) struct TopicConfig {
     pub(crate) raw: BTreeMap<String, String>,
     pub(crate) compact: bool,
     pub(crate) delete: bool,
-    /// -1 means unlimited.
+    /// `retention.ms`; -1 means unlimited.
     pub(crate) retention_ms: i64,
-    /// Per partition; -1 means unlimited.
+    /// `retention.bytes`, per partition; -1 means unlimited.
     pub(crate) retention_bytes: i64,
     /// How long tombstones stay after the first compaction.
     pub(crate) delete_retention_ms: i64,
-    /// How long after its timestamp a record is not compacted.
+    /// How long after its timestamp a record is exempt from compaction.
     pub(crate) min_compaction_lag_ms: i64,
     /// The maximum record size, or `i64::MAX` if it is not set.
     pub(crate) max_message_bytes: i64,
@@ -222,7 +222,7 @@ impl Topics {
     }
 }
 
-/// Kafka's rule for topic names.
+/// Returns whether Kafka allows this topic name.
 pub(crate) fn is_legal_name(name: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     !name.is_empty() && name.len() <= 249 && name != "." && name != ".." && name.chars().all(legal)

@@ -85,7 +85,7 @@ impl Transactions {
 }
 
 impl Broker {
-    /// InitProducerId. An idempotent producer gets a new ID, and a transactional one the next epoch. Any open
+    /// Implements InitProducerId. An idempotent producer gets a new ID, a transactional one the next epoch. Any open
     /// transaction is aborted under that epoch, which fences the previous producer in each of its partitions.
     pub(crate) fn init_producer(
         &mut self,
@@ -157,7 +157,7 @@ impl Broker {
         Ok(())
     }
 
-    /// AddOffsetsToTxn and TxnOffsetCommit: offsets that become visible if the transaction commits.
+    /// Implements AddOffsetsToTxn and TxnOffsetCommit. The offsets become visible if the transaction commits.
     pub(crate) fn add_offsets(
         &mut self,
         id: &str,

@@ -5,9 +5,9 @@ use std::{cell::RefCell, rc::Rc};
 /// One record header; a value may be null.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Name; need not be unique.
+    /// The header's name, which need not be unique.
     pub key: Rc<str>,
-    /// Bytes, or null.
+    /// The header's value; `None` is null.
     pub value: Option<Rc<[u8]>>,
 }
 
@@ -77,7 +77,8 @@ impl Headers {
     }
 }
 
-/// Most records have the header keys of their predecessors, so a thread keeps the last short key of each length.
+/// Returns the key as an `Rc`, usually without allocating. Most records have the same header keys as the previous one,
+/// so each thread caches the last short key of each length.
 fn shared_key(key: &str) -> Rc<str> {
     thread_local!(static RECENT: RefCell<[Option<Rc<str>>; 64]> = const { RefCell::new([const { None }; 64]) });
     let shared = RECENT.try_with(|recent| match recent.borrow_mut().get_mut(key.len())? {
@@ -92,22 +93,22 @@ fn shared_key(key: &str) -> Rc<str> {
 pub struct RawRecord<'a> {
     /// The topic, for pattern subscriptions. Otherwise the source's topic applies.
     pub topic: Option<&'a str>,
-    /// Key bytes.
+    /// The key; `None` is null.
     pub key: Option<&'a [u8]>,
-    /// Value bytes; `None` is a tombstone.
+    /// The value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
-    /// Milliseconds since the epoch.
+    /// The timestamp, in milliseconds since the epoch.
     pub timestamp: i64,
-    /// Offset in its partition.
+    /// The record's offset in its partition.
     pub offset: i64,
-    /// Headers, not yet decoded.
+    /// The headers, not yet decoded.
     pub headers: RawHeaders<'a>,
 }
 
 /// Borrowed headers, decoded on demand.
 #[derive(Clone, Copy)]
 pub enum RawHeaders<'a> {
-    /// The record has none.
+    /// The record has no headers.
     None,
     /// Headers that are not yet decoded.
     Lazy(&'a dyn HeaderSource),

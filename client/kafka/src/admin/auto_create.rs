@@ -6,11 +6,11 @@ use millstream_cluster::Result;
 use crate::connection::metadata::{self, topic_name};
 use crate::pool::Pool;
 
-/// The response does not show whether creation has begun, so the request is repeated.
+/// The number of requests. A response does not show whether creation has begun, so the request is repeated.
 const ATTEMPTS: u32 = 5;
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// Returns the topics that still have no partitions.
+/// Requests the automatic creation of the topics, and returns those that still have no partitions.
 pub(super) async fn request(pool: &mut Pool, mut missing: Vec<String>) -> Result<Vec<String>> {
     for attempt in 0..ATTEMPTS {
         if missing.is_empty() {

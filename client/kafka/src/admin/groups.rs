@@ -71,7 +71,7 @@ async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescrip
     }))
 }
 
-/// The members of a group, and whether it has ever had any.
+/// The members of a group and whether it has ever had any, or `None` if the group does not exist.
 type Membership = Option<(GroupMembers, bool)>;
 
 async fn members(pool: &mut Pool, group_id: &str) -> Result<Membership> {
@@ -125,7 +125,7 @@ async fn describe_members(connection: &mut Connection, group_id: &str) -> Result
     }
 }
 
-/// Each broker lists only the groups that it coordinates.
+/// Lists all groups. It queries every broker, because each lists only the groups that it coordinates.
 async fn all_groups(pool: &mut Pool) -> Result<Vec<String>> {
     let mut groups = BTreeSet::new();
     for broker in pool.metadata([]).await?.brokers {

@@ -25,22 +25,22 @@ use crate::{
 };
 
 const LIST_OFFSETS: (i16, i16) = (2, 7);
-/// Before version 3 the request needs the ACLs of a broker.
+/// The supported versions. Before version 3, the request requires the ACLs of a broker.
 const OFFSET_FOR_LEADER_EPOCH: (i16, i16) = (3, 4);
-/// Delays results that contain an error, so that the caller may retry immediately.
+/// The delay before failed results are returned, so that the caller needs no backoff of its own.
 const BACKOFF: Duration = Duration::from_millis(100);
 
 /// An end offset to look up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EndOf {
     Log(Isolation),
-    /// The result is negative if the leader does not know the epoch.
+    /// The end of a leader epoch. The offset is negative if the leader does not know the epoch.
     Epoch(i32),
 }
 
 type Results<K, V> = Vec<(K, Result<V>)>;
 
-/// Runs one lookup at a time on the wire thread, and wakes the caller when it is done.
+/// Runs one lookup at a time on the I/O thread, and wakes the caller when it is done.
 pub(crate) struct Lookup<K, V> {
     shared: Arc<Shared>,
     pool: Arc<Mutex<Pool>>,
@@ -163,7 +163,7 @@ async fn end(
     }
 }
 
-/// Returns the error code and the offset.
+/// Requests one end offset from the leader. Returns the error code and the offset.
 async fn request_end(
     pool: &mut Pool,
     leader: i32,

@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// Returns `None` if the broker has no IDs. A topic that does not exist is an error.
+/// Returns the ID of a topic, or `None` if the broker has no IDs. Fails if the topic does not exist.
 pub(crate) fn of(metadata: &MetadataResponse, topic: &str) -> Result<Option<TopicId>> {
     let mut topics = metadata.topics.iter();
     let found = topics.find(|found| found.name.as_ref().is_some_and(|name| **name == *topic));

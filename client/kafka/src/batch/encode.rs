@@ -41,7 +41,7 @@ pub(crate) struct Builder {
     max_timestamp: i64,
 }
 
-/// A complete batch that has not been stamped.
+/// A complete batch that still lacks the fields that `stamp` writes.
 #[derive(Debug)]
 pub(crate) struct Sealed {
     pub(crate) bytes: Vec<u8>,

@@ -26,7 +26,7 @@ pub(crate) struct Aborted {
 /// Tracks which batches belong to aborted transactions. Each response has its own list, which applies only to it.
 #[derive(Default)]
 struct Transactions {
-    /// Sorted by first offset.
+    /// The aborted transactions that have not been reached yet, sorted by first offset.
     aborted: VecDeque<Aborted>,
     /// The producers whose records are skipped until their next transaction marker.
     ignored: Vec<i64>,
@@ -44,7 +44,7 @@ impl Transactions {
         }
     }
 
-    /// Handles a transaction marker, which ends the producer's current transaction whatever the outcome of its next.
+    /// Handles a transaction marker: the producer's transaction has ended, so its records are no longer skipped.
     fn ended(&mut self, producer_id: i64) {
         // Remove every entry, because a response may list the same transaction twice.
         self.ignored.retain(|ignored| *ignored != producer_id);

@@ -1,4 +1,4 @@
-//! Measures a record as a broker will.
+//! Computes the size of a record as a broker measures it.
 use millstream_cluster::{ClusterError, ProducerRecord, RecordSize, Result};
 
 use super::{

@@ -9,7 +9,7 @@ use super::errors::fatal;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApiVersions {
     versions: HashMap<i16, (i16, i16)>,
-    /// `None` if the broker does not know them yet.
+    /// The level of each finalized feature, or `None` if the broker does not know them yet.
     finalized_features: Option<HashMap<String, i16>>,
 }
 

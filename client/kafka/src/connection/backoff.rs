@@ -17,7 +17,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// For connections, metadata and coordinator lookups.
+    /// The backoff for connections, metadata requests and coordinator lookups.
     pub(crate) const BROKER: Self = Self::new(Duration::from_millis(50), Duration::from_secs(1));
 
     pub(crate) const fn new(first: Duration, limit: Duration) -> Self {

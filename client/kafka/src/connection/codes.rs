@@ -44,7 +44,7 @@ pub(crate) fn is_retriable(code: impl Into<ErrorCode>) -> bool {
         )
 }
 
-/// Retriable errors, UNKNOWN_SERVER_ERROR and BROKER_NOT_AVAILABLE.
+/// Whether the error is retriable, UNKNOWN_SERVER_ERROR or BROKER_NOT_AVAILABLE.
 pub(crate) fn is_transient(code: impl Into<ErrorCode>) -> bool {
     let code = code.into();
     is_retriable(code) || matches!(code, UNKNOWN_SERVER_ERROR | BROKER_NOT_AVAILABLE)

@@ -17,7 +17,7 @@ pub(crate) type Address = (String, u16);
 
 pub(crate) struct Directory {
     bootstrap: Vec<Address>,
-    /// False with `metadata.recovery.strategy=none`.
+    /// Whether to return to the bootstrap servers on request. `false` with `metadata.recovery.strategy=none`.
     pub(super) rebootstraps: bool,
     known: Mutex<Known>,
     generation: AtomicU64,
@@ -25,10 +25,10 @@ pub(crate) struct Directory {
 
 #[derive(Default)]
 struct Known {
-    /// From the latest Metadata response to any client.
+    /// The brokers in the latest Metadata response to any client.
     brokers: Vec<Address>,
     last_good: Option<Address>,
-    /// The oldest failure comes first.
+    /// The addresses that have failed, oldest failure first.
     failed: Vec<Address>,
 }
 
@@ -46,7 +46,8 @@ impl Directory {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Addresses for a request that any broker can serve: the last good one first, the one that failed last at the end.
+    /// Returns the addresses to try for a request that any broker can serve. The last one that worked comes first, and
+    /// the one that failed most recently comes last.
     pub(crate) fn candidates(&self) -> Vec<Address> {
         let known = self.known();
         let bootstrap = self.bootstrap.iter().filter(|address| !known.brokers.contains(address));
@@ -62,7 +63,7 @@ impl Directory {
         !self.known().brokers.is_empty()
     }
 
-    /// Counts rebootstraps (KIP-1102). Connections and addresses of an earlier generation must not be used.
+    /// Returns the number of rebootstraps (KIP-1102). Connections and addresses that predate one must not be used.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Relaxed)
     }

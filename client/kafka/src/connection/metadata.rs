@@ -32,7 +32,7 @@ pub(crate) struct Topic {
     pub(crate) leaders: Vec<Leader>,
     /// Kafka's error code, or 0.
     pub(crate) error: i16,
-    /// Since when every response has reported the topic as unknown. A new topic takes time to propagate to all brokers.
+    /// When the current run of unknown-topic responses began. A new topic takes time to propagate to all brokers.
     pub(crate) unknown_since: Option<Instant>,
 }
 

@@ -48,7 +48,7 @@ pub(crate) struct Connection {
     client_id: StrBytes,
     correlation: i32,
     settings: Settings,
-    /// The generation of the directory in which it was opened.
+    /// The value of `Directory::generation` when the connection was opened.
     generation: u64,
     /// Whether the broker has served a request that requires authentication.
     is_accepted: bool,
@@ -281,7 +281,7 @@ impl Connection {
         Ok(response)
     }
 
-    /// `limit` bounds the time to the start of the response, and then each gap within it.
+    /// Sends a request and reads its response. `limit` bounds the wait for the first bytes, and each later gap.
     async fn round_trip(&mut self, out: &[u8], limit: Duration) -> Result<Bytes> {
         let address = &self.address;
         let lost = |error: std::io::Error| match explained(&error) {

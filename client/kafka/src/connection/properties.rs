@@ -98,7 +98,7 @@ impl Properties {
         self.get(name).filter(|value| !value.is_empty())
     }
 
-    /// Whether a property with two values is set to `other`. Any third value counts as `default`, with a warning.
+    /// Returns whether a two-valued property is set to `other`. Any third value counts as `default`, with a warning.
     pub(crate) fn is_switched(&self, name: &str, default: &str, other: &str) -> bool {
         let value = self.non_empty(name).unwrap_or(default).trim();
         if !value.eq_ignore_ascii_case(default) && !value.eq_ignore_ascii_case(other) {

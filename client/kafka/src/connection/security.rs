@@ -53,6 +53,8 @@ fn starts_with_any(name: &str, starts: &[&str]) -> bool {
     starts.iter().any(|start| name.starts_with(start))
 }
 
+/// Rejects security settings that would have no effect, or would not apply to every connection.
+///
 /// # Errors
 /// `Fatal`, with the name of every such setting and without values.
 pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, authenticated: bool) -> Result<()> {
@@ -102,8 +104,8 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
     }
 }
 
-/// Reports the settings that setting up TLS and SASL did not read. They are not errors, because one file often serves
-/// several environments that differ only in the protocol or mechanism.
+/// Warns of security settings that the TLS and SASL setup did not read. They are not errors, because one file often
+/// serves several environments that differ only in the protocol or mechanism.
 pub(super) fn warn_of_unused(properties: &Properties) {
     for name in properties.unused().into_iter().filter(|name| is_security(name)) {
         let shown = spellings(name);
@@ -126,7 +128,7 @@ fn repeats_common_value(properties: &Properties, name: &str, value: &str) -> boo
         .eq_ignore_ascii_case(value.trim())
 }
 
-/// A translated name, with the Java property that it may have come from.
+/// Formats a translated name together with the Java property that it may have come from.
 pub(super) fn spellings(name: &str) -> String {
     let bare = bare_name(name);
     let prefix = name.strip_suffix(bare).unwrap_or_default();

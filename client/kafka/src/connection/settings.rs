@@ -23,11 +23,12 @@ use super::{
 /// The maximum number of concurrent connection attempts per cluster. After an outage all clients reconnect together,
 /// and handshakes are expensive for brokers.
 const MAX_CONCURRENT_CONNECTS: usize = 16;
-/// Brokers close connections that have been idle for 10 minutes.
+/// The maximum idle time of a reused connection. Brokers close connections that have been idle for 10 minutes.
 const MAX_IDLE: Duration = Duration::from_secs(540);
 /// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
-/// Its default for other requests: a lost response must be retried well within a session and within `startup_timeout`.
+/// The default of `request.timeout.ms` for all other requests. A lost response must be retried well within the session
+/// timeout and `startup_timeout`.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses, credentials and timeouts. Cheap to clone.

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
     use crate::connection::{Properties, Settings};
 
-    /// Everything but security that the native client reads.
+    /// Returns the native client's settings, except security, as text after setting one property.
     fn applied(name: &str, value: &str) -> millstream_cluster::Result<String> {
         let codec = if name.ends_with("level") { "gzip" } else { "none" };
         let set = [("compression.codec", codec), (name, value)];

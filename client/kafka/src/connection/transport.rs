@@ -28,7 +28,7 @@ use super::{
 /// TCP keepalive detects a dead peer after this idle time and three probes.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-/// How long an attempt to connect runs alone before the next address of the host is tried too (RFC 8305).
+/// How long a connection attempt runs before the host's next address is tried concurrently (RFC 8305).
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A connected byte stream. Any thread may poll it, with any waker. Writes may be buffered until `poll_flush`.

@@ -28,12 +28,12 @@ enum Action {
     Fail,
 }
 
-/// The errors (empty for all others), Java's action, and ours with the reason where it differs.
+/// The errors (empty matches all others), the Java client's action, and this client's action and reason if it differs.
 type Row = (&'static [ResponseError], Action, Option<(Action, &'static str)>);
 
 const PERMANENT: Option<(Action, &str)> = Some((Fail, "the same request would fail forever"));
 
-/// `FetchCollector.handleInitializeErrors`.
+/// The Fetch errors. Java's actions are from `FetchCollector.handleInitializeErrors`.
 const FETCH: &[Row] = &[
     (&[OffsetOutOfRange], OutOfRange, None),
     (
@@ -68,7 +68,8 @@ const FETCH: &[Row] = &[
     ),
 ];
 
-/// `OffsetFetcherUtils.handleListOffsetResponse` and `onSuccessfulResponseForResettingPositions`.
+/// The ListOffsets errors. Java's actions are from `OffsetFetcherUtils.handleListOffsetResponse` and
+/// `onSuccessfulResponseForResettingPositions`.
 const LIST_OFFSETS: &[Row] = &[
     (&[TopicAuthorizationFailed], Fail, None),
     (&[ClusterAuthorizationFailed, InvalidTopicException], Refresh, PERMANENT),
@@ -81,7 +82,8 @@ const LIST_OFFSETS: &[Row] = &[
     (&[], Refresh, None),
 ];
 
-/// `Metadata.handleMetadataResponse`, for an error that persists. Here a retry is a refresh.
+/// The Metadata errors, if they persist. Java's actions are from `Metadata.handleMetadataResponse`. A retry of this
+/// request is itself a refresh.
 const METADATA: &[Row] = &[
     (&[TopicAuthorizationFailed, InvalidTopicException], Fail, None),
     (
@@ -110,7 +112,7 @@ pub(super) fn topic(id: u128, error: i16) -> Topic {
     }
 }
 
-/// `respond` applies an error code and returns whether the metadata is refreshed.
+/// Checks every error code against `table`. `respond` applies a code and returns whether the metadata is refreshed.
 fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Instant) -> bool) {
     let now = Instant::now();
     for code in (-1..200).filter(|code| *code != 0) {

@@ -24,7 +24,8 @@ const LAST_LANE: u8 = LANES - 1;
 const MIN_PARTITION_BYTES: usize = 64 << 10;
 /// How long a request may be in flight before the next lane is used.
 const LANE_DELAY: Duration = Duration::from_millis(10);
-/// Planning requests visits every partition. Doing that whenever one of many runs low would be quadratic.
+/// The delay between two planning passes, per assigned partition. A pass visits every partition, so running one
+/// whenever any buffer runs low would take quadratic time.
 const PLANNING_DELAY_PER_PARTITION: Duration = Duration::from_micros(5);
 const MANY_PARTITIONS: u32 = 64;
 

@@ -53,13 +53,13 @@ pub(crate) struct NativeConsumer {
     /// No requests are planned before this time.
     plan_at: Instant,
     waker: Arc<dyn Waker>,
-    /// The assignment number of the partition that the caller is fetching.
+    /// The assignment ID of the partition that the caller is fetching.
     fetching: Option<u64>,
     /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
     others_ready: bool,
-    /// When each lane was last used.
+    /// When each fetch connection, keyed by broker and lane, was last used.
     lanes: FxHashMap<(i32, u8), Instant>,
-    /// Used by `bounds`, which blocks. It connects on first use.
+    /// The admin client for `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,
     failures: ReadFailures,
     report_at: Instant,

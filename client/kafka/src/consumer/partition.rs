@@ -26,7 +26,7 @@ use crate::{
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
+/// How many times a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const ATTEMPTS: u32 = 3;
 /// How long a preferred read replica is used before the leader is consulted again.
 const REPLICA_FOR: Duration = Duration::from_secs(300);
@@ -37,7 +37,7 @@ const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
 const PROPAGATION: Duration = Duration::from_secs(3);
 /// How long a partition waits for a connection before its broker counts as unreachable.
 pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
-/// Longer than any `fetch.wait.max.ms`.
+/// How long a fetch may wait for a response before it is reported as failing. It exceeds any `fetch.wait.max.ms`.
 const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
 
 /// The position of the next fetch.
@@ -60,7 +60,7 @@ impl From<StartOffset> for Next {
 
 /// An assigned partition.
 pub(super) struct Assigned {
-    /// Changes with each assignment or seek, so that responses to earlier requests are ignored.
+    /// An ID that changes with each assignment or seek, so that responses to earlier requests are ignored.
     pub(super) number: u64,
     /// The ID of the topic in which the partition was first found.
     pub(super) topic_id: Option<TopicId>,
@@ -73,11 +73,11 @@ pub(super) struct Assigned {
     /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
     pub(super) served: u64,
     pub(super) not_before: Option<Instant>,
-    /// Since when the metadata has lacked the partition.
+    /// When the partition was first found to be missing from the metadata.
     missing_since: Option<Instant>,
-    /// Since when the partition has needed a fetch without a successful response.
+    /// When the partition began to wait for a successful fetch response.
     pub(super) waiting_since: Option<Instant>,
-    /// Since when its request has been waiting for a connection.
+    /// When the partition began to wait for a connection on which to send its request.
     pub(super) unsent_since: Option<Instant>,
     /// The last error since the last successful response.
     pub(super) last_error: Option<String>,
@@ -201,7 +201,7 @@ impl Assigned {
         true
     }
 
-    /// Checks the metadata of its topic. Returns whether the partition is in it.
+    /// Checks the metadata of the partition's topic. Returns whether it lists the partition.
     pub(super) fn check_metadata(&mut self, key: &TopicPartition, topic: &Topic, now: Instant) -> Result<bool> {
         if error_action(topic.error) == ErrorAction::Fail {
             return Err(rejected(key, topic.error));
@@ -259,7 +259,7 @@ impl Assigned {
         true
     }
 
-    /// Restarts under a new assignment number, so that every accepted response has been validated against this epoch.
+    /// Restarts under a new assignment ID, so that every accepted response has been validated against this epoch.
     pub(super) fn validate(&mut self, number: u64, leader_epoch: i32) {
         if let (Next::At(_), position @ 1..) = (self.next, self.position) {
             *self = Self::new(number, Next::At(position));
@@ -330,7 +330,7 @@ impl Assigned {
         false
     }
 
-    /// Handles a log that does not have the last fetched epoch at `offset`. It matches the fetched records up to `end`.
+    /// Handles a diverging epoch reported for a fetch at `offset`. The log matches the fetched records up to `end`.
     fn diverged(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
         if self.replica.is_some() {
             // A follower that is only lagging responds in the same way.
@@ -358,7 +358,7 @@ impl Assigned {
         match error_action(response.error) {
             // A follower may lag, or have a later log start offset.
             ErrorAction::OutOfRange if from_replica => false,
-            // This is also the response to an epoch that the leader cannot look up, whether or not the offset exists.
+            // A leader that cannot look up the last fetched epoch also returns this error, even if the offset exists.
             ErrorAction::OutOfRange if self.last_epoch >= 0 => {
                 if is_repeated {
                     self.last_epoch = -1;

@@ -7,10 +7,10 @@ use crate::connection::{Properties, errors::fatal};
 /// The largest value that the protocol can encode.
 const MAX_VALUE: usize = i32::MAX as usize;
 
-/// Well below the request timeout.
+/// The upper limit of `fetch.wait.max.ms`, which keeps it well below the request timeout.
 const MAX_WAIT_MS: usize = 5_000;
 
-/// The defaults minimize the cost for 100-byte records, and bound the memory for many partitions.
+/// The fetch settings. The defaults minimize the cost for 100-byte records, and bound the memory for many partitions.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     /// How long a broker waits for `min_bytes`.

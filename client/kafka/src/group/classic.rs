@@ -25,7 +25,7 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long a cancelled first join waits for its member ID, which the broker returns immediately.
 const MEMBER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Responses with the numbers of their requests.
+/// The queued responses, each with the sequence number of its request.
 type Responses = Arc<Mutex<VecDeque<(u64, Result<ClassicResponse>)>>>;
 
 /// The caller's handle to the member task.
@@ -90,7 +90,7 @@ async fn serve(
 ) {
     let mut next = inbox.recv().await;
     while let Some((number, request)) = next {
-        // A leave is never cancelled, not even when the client is dropped.
+        // A LeaveGroup request is never cancelled, not even when the client is dropped.
         let leaves = matches!(request, ClassicRequest::Leave(_));
         let is_first_join = is_first_join(&request);
         let mut preempting = None;

@@ -185,8 +185,8 @@ async fn send_heartbeat(
     }
 }
 
-/// The coordinator creates internal topics with the member's principal. It reports a missing ACL only in the status of
-/// a successful response, and the group would then wait forever.
+/// Returns an error if the member may not create the internal topics. The coordinator creates them with the member's
+/// principal and reports a missing ACL only in the status of a successful response, so the group would wait forever.
 fn missing_create_acl(group_id: &str, response: &HeartbeatResponse) -> Option<ClusterError> {
     const UNAUTHORIZED: &str = "Unauthorized to CREATE on topics ";
     let detail = response

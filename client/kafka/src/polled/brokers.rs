@@ -28,8 +28,8 @@ use crate::connection::{
     metadata::{Leader, Topic},
 };
 
-/// The use of a connection. A broker serves one request per connection at a time, so requests that may wait get their
-/// own.
+/// The purpose of a connection. A broker serves one request per connection at a time, so requests that may wait get a
+/// separate connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// A fetch lane. Several fetches may wait concurrently.
@@ -116,7 +116,7 @@ impl<T> Brokers<T> {
         self.control.metadata.topic(name)
     }
 
-    /// Returns `None` if the partition does not exist or is not known yet.
+    /// Returns the leader of a partition, or `None` if the partition does not exist or is not known yet.
     pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<Leader> {
         let partition = usize::try_from(partition).ok()?;
         self.topic(topic)?.leaders.get(partition).copied()

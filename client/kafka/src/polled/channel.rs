@@ -62,7 +62,7 @@ pub(crate) struct Channel<T> {
     ends: Option<Instant>,
     /// The end of the broker's quota throttling.
     throttled_until: Option<Instant>,
-    /// Timeouts run from here at the earliest: neither throttling nor a frame in transit counts towards them.
+    /// The earliest start of any request timeout. Neither throttling nor a frame in transit counts towards a timeout.
     timeouts_from: Instant,
     polled: Instant,
     /// The error that closed the connection.

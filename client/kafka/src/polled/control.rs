@@ -58,7 +58,7 @@ enum RequestTag {
 /// Keeps metadata and coordinators current, trying one broker after another until one responds.
 pub(super) struct Control {
     directory: Arc<Directory>,
-    /// The generation of the directory that the connections and the metadata belong to.
+    /// The value of `Directory::generation` that the connections and the metadata belong to.
     generation: u64,
     link: Link<RequestTag>,
     /// The address that `link` connects to.
@@ -124,8 +124,8 @@ impl Control {
         }
     }
 
-    /// Returns `None` while the coordinator is being looked up. A broker that has left the cluster is no longer the
-    /// coordinator.
+    /// Returns the coordinator's node ID, or `None` while it is being looked up. A coordinator that has left the
+    /// cluster is looked up again.
     pub(super) fn coordinator(&mut self, of: CoordinatorType, key: &str) -> Option<i32> {
         let known = self
             .coordinators

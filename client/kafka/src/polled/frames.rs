@@ -21,7 +21,7 @@ pub(super) struct Frames {
     alive: AtomicUsize,
 }
 
-/// Returns its buffer to the pool when the last slice of it is dropped.
+/// A buffer that returns to the pool when the last slice of it is dropped.
 struct PooledBuffer {
     buffer: BytesMut,
     frames: Arc<Frames>,

@@ -15,7 +15,7 @@ use super::frames::Frames;
 /// A larger response indicates a corrupt stream or a server that is not Kafka. Batches can be larger only if a topic is
 /// configured to allow it.
 const MAX_FRAME_BYTES: usize = 128 << 20;
-/// The most that is allocated for a declared length. Beyond this, the buffer grows as bytes arrive.
+/// The largest allocation made for a declared length. Beyond this, the buffer grows as bytes arrive.
 const MAX_PREALLOCATION: usize = 1 << 20;
 
 /// While more than this is missing from a frame, reads are coalesced: the socket is polled on a timer instead of waking
@@ -30,7 +30,7 @@ const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 /// The frame that is being received.
 pub(super) struct Incoming {
     head: [u8; 4],
-    /// The number of bytes received of `head`.
+    /// The number of bytes of the length prefix, `head`, that have been received.
     have: usize,
     length: usize,
     frame: BytesMut,

@@ -39,7 +39,7 @@ pub(super) enum LinkEvent<T> {
 }
 
 impl<T> Link<T> {
-    /// `frames` supplies the buffers of the link's channels.
+    /// Creates a closed link. `frames` supplies the response buffers of its channels.
     pub(super) fn new(frames: Arc<Frames>) -> Self {
         Self {
             state: State::Closed { until: None },
@@ -124,7 +124,7 @@ impl<T> Link<T> {
         None
     }
 
-    /// Closes its connections. [`Self::poll`] returns the failures of the requests in flight.
+    /// Closes the link's connections. [`Self::poll`] returns the failures of the requests in flight.
     pub(super) fn close(&mut self) {
         if let Some(channel) = &mut self.ending {
             channel.close();

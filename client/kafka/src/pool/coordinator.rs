@@ -27,7 +27,7 @@ pub(crate) struct Coordinator {
     pub(crate) group_id: String,
     pool: Pool,
     address: Option<Address>,
-    /// The generation of the directory in which `address` was found.
+    /// The value of `Directory::generation` when `address` was found.
     generation: u64,
     budget: RetryBudget,
     backoff: Backoff,

@@ -74,7 +74,7 @@ impl Pool {
         self.open.remove(address);
     }
 
-    /// Closes all connections. One whose request was cancelled cannot be reused.
+    /// Closes all connections. A connection whose request was cancelled cannot be reused.
     pub(crate) fn disconnect(&mut self) {
         self.open.clear();
     }

@@ -19,7 +19,7 @@ pub(super) enum Tag {
     Produce(Vec<InFlightBatch>),
     /// InitProducerId without a transactional ID.
     Identify,
-    /// A coordinator request, with the round of its transaction.
+    /// A coordinator request, with the number of its transaction (`Transaction::round`).
     Coordinate(Call, u32),
 }
 

@@ -41,7 +41,7 @@ use crate::{
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a topic must be reported as unknown before it counts as missing. A new topic takes time to propagate.
 const UNKNOWN_FOR: Duration = Duration::from_millis(500);
-/// The same limit for a topic that has pending records.
+/// How long a topic with pending records must be reported as unknown before the producer fails.
 const GONE_FOR: Duration = Duration::from_secs(30);
 
 pub(crate) struct NativeProducer {
@@ -60,7 +60,7 @@ pub(crate) struct NativeProducer {
     seen_version: u64,
     /// Whether an InitProducerId request without a transactional ID is in flight.
     identifying: bool,
-    /// The earliest time for the next such request.
+    /// The earliest time for the next InitProducerId request without a transactional ID.
     identify_at: Instant,
     /// The maximum record size, for error messages.
     request_bytes: usize,

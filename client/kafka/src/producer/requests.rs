@@ -32,14 +32,15 @@ pub(super) const PRODUCE_IMPLICIT: (i16, i16) = (12, 12);
 pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
 /// The first Produce version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 9;
-/// From version 3, the request may include the current producer ID and epoch.
+/// Versions of InitProducerId. From version 3, the request may include the current producer ID and epoch.
 pub(super) const INITIALISE: (i16, i16) = (3, 5);
-/// A non-transactional producer always requests a new identity.
+/// Versions of InitProducerId for a non-transactional producer, which always requests a new identity.
 pub(super) const INITIALISE_IDEMPOTENT: (i16, i16) = (0, 5);
-/// Later versions are only for brokers.
+/// Versions of AddPartitionsToTxn. Later versions are only for brokers.
 pub(super) const ADD_PARTITIONS: (i16, i16) = (1, 3);
 pub(super) const ADD_OFFSETS: (i16, i16) = (1, 4);
-/// From version 5, committing offsets adds them to the transaction, and each EndTxn bumps the epoch.
+/// Versions of TxnOffsetCommit and EndTxn. From version 5, committing offsets adds them to the transaction, and each
+/// EndTxn bumps the epoch.
 pub(super) const COMMIT_OFFSETS_IMPLICIT: (i16, i16) = (5, 5);
 pub(super) const COMMIT_OFFSETS_EXPLICIT: (i16, i16) = (3, 4);
 pub(super) const END_IMPLICIT: (i16, i16) = (5, 5);

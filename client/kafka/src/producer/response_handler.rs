@@ -206,7 +206,7 @@ impl NativeProducer {
             (Call::AddPartitions, Outcome::Succeeded(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
             (Call::CommitOffsets, Outcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
-                // The previous transaction is complete.
+                // The offsets were accepted, so the previous transaction is complete and records need no more delay.
                 self.accumulator.hold_until(now);
             }
             (_, Outcome::Rejected(Verdict::Ambiguous)) => self.accumulator.discard(),

@@ -21,7 +21,7 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
     }
 }
 
-/// Returns `None` if the response lists no coordinator.
+/// Returns the coordinator in a response of any version, or `None` if it lists none.
 pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
     if version >= WITH_LISTS {
         return response.coordinators.into_iter().next();

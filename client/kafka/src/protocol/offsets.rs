@@ -40,7 +40,7 @@ pub(crate) fn commit_request(identity: &GroupIdentity, offsets: &[OffsetToCommit
         .with_topics(topics.collect())
 }
 
-/// Fails the whole commit at the first rejected partition, as the broker does for a stale epoch.
+/// Checks an OffsetCommit response. One rejected partition fails the whole commit, as a stale epoch does on the broker.
 pub(crate) fn commit_response(group_id: &str, response: &OffsetCommitResponse) -> Result<()> {
     let what = format!("committing an offset of group {group_id}");
     for topic in &response.topics {
@@ -52,7 +52,7 @@ pub(crate) fn commit_response(group_id: &str, response: &OffsetCommitResponse) -
     Ok(())
 }
 
-/// Requests all partitions if `partitions` is `None`.
+/// Builds an OffsetFetch request, for all partitions if `partitions` is `None`.
 pub(crate) fn fetch_request(
     version: i16,
     group_id: &str,
@@ -116,7 +116,7 @@ fn only_group(version: i16, response: OffsetFetchResponse) -> Option<OffsetFetch
     Some(group.with_topics(topics.collect()))
 }
 
-/// Omits partitions without a committed offset.
+/// Returns the offsets in an OffsetFetch response, omitting partitions without a committed offset.
 pub(crate) fn fetch_response(
     version: i16,
     group_id: &str,

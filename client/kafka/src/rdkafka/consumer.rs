@@ -24,7 +24,7 @@ struct Assigned {
     queue: PartitionQueue,
     /// Records and errors that have arrived but have not been delivered.
     later: VecDeque<Piece>,
-    /// The generation of [`LogChecks`] by which `later` and `end` had arrived.
+    /// The generation of [`LogChecks`] when the contents of `undelivered` and `end` arrived.
     arrived: u64,
     epochs: LeaderEpochs,
     /// The leader epoch of the last delivered record and the offset after it. They are validated when a later epoch
@@ -35,11 +35,11 @@ struct Assigned {
     end: Option<i64>,
     /// The offset after the last record that has arrived, or the start offset.
     next: i64,
-    /// The offset of a corrupt batch, and how often it has been fetched.
+    /// The offset of a corrupt batch, and how many times it has been fetched.
     corrupt: Option<(i64, u32)>,
 }
 
-/// How often a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
+/// How many times a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const MAX_ATTEMPTS: u32 = 3;
 
 enum Piece {
@@ -50,7 +50,7 @@ enum Piece {
 }
 
 impl Assigned {
-    /// Moves messages from librdkafka's queue into `later`, split at errors, and returns whether there were any.
+    /// Moves messages from librdkafka's queue into `undelivered`, split at errors. Returns whether there were any.
     ///
     /// `spare` is empty before and after. An end-of-partition event is dropped if records follow it: while the
     /// partition is paused, every fetch that catches up adds one.
@@ -87,7 +87,7 @@ impl Assigned {
         Ok(any)
     }
 
-    /// Puts records of later leader epochs back, and records the epoch of the others.
+    /// Keeps only the records of the first leader epoch in `records` and notes that epoch. The others are requeued.
     fn keep_one_epoch(&mut self, records: &mut Vec<Message>) {
         let Some(first) = records.first() else { return };
         let (start, epoch) = (first.offset(), first.leader_epoch());

@@ -24,7 +24,7 @@ pub(super) enum Call {
     Client,
 }
 
-/// Authorization, authentication, version and argument errors, which need an operator.
+/// Authorization, authentication, version and argument errors, which an operator must fix.
 const NEEDS_OPERATOR: [i32; 15] = [
     29,   // TOPIC_AUTHORIZATION_FAILED
     30,   // GROUP_AUTHORIZATION_FAILED
@@ -42,11 +42,11 @@ const NEEDS_OPERATOR: [i32; 15] = [
     -186, // _INVALID_ARG
     -181, // _SSL
 ];
-/// A newer producer has the transactional ID. This includes INVALID_PRODUCER_ID_MAPPING (the ID has expired), which
-/// also needs a new producer and a restart of the tasks.
+/// Errors that mean that a newer producer has the transactional ID. INVALID_PRODUCER_ID_MAPPING (the ID has expired) is
+/// included, because it also needs a new producer and a restart of the tasks.
 const FENCED: [i32; 4] = [47, 49, 90, -144];
-/// The group does not know the member under this epoch: ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID,
-/// FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH.
+/// Errors that mean that the group does not know the member under this epoch: ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID,
+/// FENCED_INSTANCE_ID, FENCED_MEMBER_EPOCH and STALE_MEMBER_EPOCH.
 const MEMBER_FENCED: [i32; 5] = [22, 25, 82, 110, 113];
 /// Errors about the record or its topic that a retry cannot fix: MSG_SIZE_TOO_LARGE, INVALID_TOPIC,
 /// RECORD_LIST_TOO_LARGE, INVALID_TIMESTAMP, INVALID_RECORD, and missing topics or partitions.

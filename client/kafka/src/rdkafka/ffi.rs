@@ -373,7 +373,7 @@ extern "C" fn on_request_sent(
     NO_ERROR
 }
 
-/// Also called, with `size` 0, for requests that were abandoned without a response.
+/// Called for each response, and with `size` 0 for a request that was abandoned without one.
 extern "C" fn on_response_received(
     _: *mut sys::rd_kafka_t,
     _: c_int,
@@ -407,7 +407,7 @@ pub(super) struct PartitionList(NonNull<sys::rd_kafka_topic_partition_list_t>);
 unsafe impl Send for PartitionList {}
 
 impl PartitionList {
-    /// Each item is a topic, a partition, an offset (possibly a logical one) and metadata.
+    /// Builds a list. Each item is a topic, a partition, an offset (possibly a logical one) and metadata.
     pub(super) fn new<'a>(items: impl IntoIterator<Item = (&'a str, i32, i64, &'a str)>) -> Result<Self> {
         // SAFETY: no preconditions.
         let list = unsafe { sys::rd_kafka_topic_partition_list_new(1) };
@@ -484,7 +484,7 @@ impl ConsumerHandle {
         check(unsafe { sys::rd_kafka_incremental_unassign(self.0.raw(), self_ptr(list)) })
     }
 
-    /// Counts Metadata responses, each before librdkafka acts on it.
+    /// Returns the number of Metadata responses. Each is counted before librdkafka acts on it.
     pub(super) fn metadata_responses(&self) -> u64 {
         self.0.shared().metadata_responses.load(SeqCst)
     }
@@ -599,7 +599,7 @@ impl Message {
         unsafe { (*self.0.as_ptr()).offset }
     }
 
-    /// Returns a negative value if the epoch is unknown.
+    /// Returns the record's leader epoch, which is negative if it is unknown.
     pub(super) fn leader_epoch(&self) -> i32 {
         // SAFETY: the message is live until dropped, and so is its client (rule "Owner").
         unsafe { sys::rd_kafka_message_leader_epoch(self.0.as_ptr()) }
@@ -736,7 +736,7 @@ pub(super) struct Outgoing<'a> {
     pub(super) partition: i32,
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
-    /// 0 means the time of sending.
+    /// The timestamp; 0 means the time of sending.
     pub(super) timestamp: i64,
     pub(super) headers: Option<&'a Headers>,
 }
@@ -764,7 +764,7 @@ impl ProducerHandle {
         Ok(number)
     }
 
-    /// Blocks for at most `timeout_ms`.
+    /// Fetches the partition count of a topic, blocking for at most `timeout_ms`.
     pub(super) fn partition_count(&mut self, topic: u32, timeout_ms: i32) -> Result<i32> {
         let topic = self.topics.get(topic as usize).ok_or_else(unknown_topic)?;
         let mut metadata: *const sys::rd_kafka_metadata = ptr::null();
@@ -911,7 +911,8 @@ impl ProducerHandle {
     }
 }
 
-/// A handle for the one call that may block forever. It can move to another thread, and keeps the client alive.
+/// A handle for sending offsets to a transaction, the only call that may block forever. It can move to another thread,
+/// and keeps the client alive.
 pub(super) struct OffsetsSender(Arc<Handle>);
 
 impl OffsetsSender {

@@ -1,5 +1,5 @@
-//! Forwards librdkafka's log to `tracing`. Messages are throttled, because it repeats some ten times a second while a
-//! coordinator is unavailable.
+//! Forwards librdkafka's log to `tracing`. Messages are throttled, because librdkafka repeats some of them ten times a
+//! second while a coordinator is unavailable.
 
 use millstream_cluster::log_throttle;
 

@@ -1,11 +1,11 @@
-//! Log checks that librdkafka omits, implemented with the wire client.
+//! Checks for recreated topics, truncated logs and stalled fetches, which librdkafka omits. They use the `wire` client.
 //!
 //! - librdkafka continues at the old offset in a recreated topic. It needs a Metadata response to learn the new ID, so
 //!   records that arrive after such a response are held until a later lookup has confirmed the ID.
 //! - It does not validate the leader epoch of an assigned position, and can miss a truncation when the leader changes.
 //!   Records of a new epoch are therefore held until the previous epoch is validated.
-//! - It retries most fetch errors without reporting them, so the end of a quiet partition is compared with the
-//!   position.
+//! - It retries most fetch errors without reporting them. A partition that delivers nothing is therefore probed: its
+//!   end offset is looked up and compared with the position.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -36,16 +36,17 @@ pub(super) struct Log {
     pub(super) last_error: Option<String>,
     /// The offset after the delivered records; negative until the start is resolved.
     pub(super) position: i64,
-    /// The generation of the assignment. `confirmed` is the generation up to which the topic ID is confirmed.
+    /// The generation (see `LogChecks`) in which the partition was assigned.
     assigned: u64,
+    /// The generation up to which the topic ID is confirmed.
     confirmed: u64,
     is_recreated: bool,
     /// A lookup error that a retry is unlikely to fix, and when it first occurred.
     rejected: Option<(ClusterError, Instant)>,
     epoch_to_validate: Option<i32>,
-    /// The offset up to which that epoch was read.
+    /// The offset up to which `epoch_to_validate` was read.
     epoch_end: i64,
-    /// This and `has_delivered` are reset by each probe.
+    /// Whether the caller has polled the partition since the last probe. Each probe also resets `has_delivered`.
     was_polled: bool,
     has_delivered: bool,
     stalled: Option<(String, Instant)>,

@@ -28,15 +28,16 @@ const SERVE_EVERY: u32 = 1_000;
 /// The longest wait inside one poll.
 const STEP_MS: i32 = 10;
 const INIT_STEP_MS: i32 = 100;
-/// A commit normally takes milliseconds. A slower one is resumed by the next poll.
+/// The longest wait for a commit inside one poll. Commits normally take milliseconds; the next poll resumes a slow one.
 const COMMIT_STEP_MS: i32 = 200;
 const METADATA_TIMEOUT_MS: i32 = 10_000;
-/// Waits until the transaction times out. A shorter timeout would leave librdkafka in an intermediate state.
+/// The timeout value that waits until the transaction times out. A shorter one would leave librdkafka in an
+/// intermediate state.
 const REST_OF_TRANSACTION: i32 = -1;
 
 pub(super) struct RdProducer {
     handle: ProducerHandle,
-    /// Empty for a non-transactional producer.
+    /// The transactional ID, or empty for a non-transactional producer.
     transactional_id: String,
     names: Vec<Arc<str>>,
     numbers: FxHashMap<Arc<str>, u32>,
@@ -47,7 +48,7 @@ pub(super) struct RdProducer {
     offsets_timeout_ms: i32,
     /// Whether the offsets of the current commit have been sent.
     offsets_sent: bool,
-    /// Created when offsets are first sent.
+    /// The worker thread that sends offsets. It is started on first use.
     offsets_calls: Option<Calls<(PartitionList, GroupMetadata)>>,
 }
 
@@ -106,7 +107,7 @@ impl RdProducer {
         }
     }
 
-    /// Returns `None` while the call is in progress.
+    /// Sends the offsets to the transaction. Returns `None` while the call is in progress.
     fn send_offsets(
         &mut self,
         offsets: &[OffsetToCommit],

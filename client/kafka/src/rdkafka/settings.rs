@@ -88,7 +88,8 @@ fn owned(settings: &[(&str, &str)]) -> Vec<(String, String)> {
         .collect()
 }
 
-/// librdkafka looks up the coordinator of `group`, which needs an ACL. An application has that for its own group.
+/// Returns the settings of a consumer. librdkafka looks up the coordinator of `group`, which requires an ACL, so
+/// `group` should be the application's own.
 pub(super) fn consumer(
     bootstrap: &str,
     group: &str,
@@ -138,7 +139,7 @@ pub(super) fn producer(bootstrap: &str, config: &ProducerConfig, properties: &Pr
         ("linger.ms", linger_ms),
         // The default of `max.request.size` in Java.
         ("message.max.bytes", "1048576"),
-        // Enough messages for one linger of a busy thread, and the `buffer.memory` of Kafka Streams.
+        // Enough messages for a busy thread during one linger period, and the `buffer.memory` of Kafka Streams.
         ("queue.buffering.max.messages", "40000"),
         ("queue.buffering.max.kbytes", "32768"),
     ]));

@@ -31,7 +31,7 @@ enum Action {
 
 /// Codes and their action. The first rule that matches applies.
 type Rule = (&'static [i16], Action);
-/// Codes, Java's action, ours, and the reason.
+/// A deliberate difference: the codes, Java's action, this client's action, and the reason.
 type Difference = (&'static [i16], Action, Action, &'static str);
 
 const OTHERS: &[i16] = &[];
@@ -91,7 +91,7 @@ fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
     }
 }
 
-/// Every attempt of an admin request looks up its broker, so `Retry` includes `Reroute`.
+/// Returns the action of an admin request. Every attempt looks up its broker, so `Retry` includes `Reroute`.
 fn of_admin(call: Call) -> impl Fn(i16) -> Action {
     move |code| of_class(wire::classify(call, code))
 }
@@ -103,8 +103,9 @@ fn of_member(call: Call) -> impl Fn(i16) -> Action {
     }
 }
 
-/// `Sender` and `TransactionManager`, for the oldest batch of a transactional producer. Java retries UNKNOWN_PRODUCER_ID
-/// if retention explains it, and without transactions OUT_OF_ORDER_SEQUENCE_NUMBER too; we reprocess with a new producer.
+/// Compares with `Sender` and `TransactionManager`, for the oldest batch of a transactional producer. Java retries
+/// UNKNOWN_PRODUCER_ID if retention explains it, and without transactions also OUT_OF_ORDER_SEQUENCE_NUMBER. Millstream
+/// reprocesses with a new producer instead.
 #[test]
 fn produce() {
     compare(
@@ -129,7 +130,7 @@ fn produce() {
     );
 }
 
-/// The handlers in `TransactionManager`.
+/// Compares with the handlers in `TransactionManager`.
 #[test]
 fn transactions() {
     use producer::Call::{AddOffsets, AddPartitions, CommitOffsets, End, Initialise};
@@ -211,7 +212,7 @@ fn find_coordinator() {
     compare(of_admin(Call::FindCoordinator), &[(RETRIABLE, Retry)], &[SERVER_ERROR]);
 }
 
-/// Topic-level errors.
+/// Compares the topic-level errors.
 #[test]
 fn metadata() {
     // `Metadata`

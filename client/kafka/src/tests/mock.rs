@@ -20,12 +20,12 @@ pub(super) const PARTITIONS: i32 = 8;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
     Code(i16),
-    /// Metadata: a top-level error code, no brokers, and an unknown topic.
+    /// A Metadata response with this top-level error code, no brokers, and an unknown topic.
     NoBrokers(i16),
     NoResponse,
     /// The response arrives byte by byte over this time.
     Trickle(Duration),
-    /// Produce: the response has this throttle time in milliseconds.
+    /// A Produce response with this throttle time in milliseconds.
     Throttle(i32),
 }
 

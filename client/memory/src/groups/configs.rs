@@ -6,7 +6,7 @@ use millstream_cluster::{Result, codes::INVALID_CONFIG};
 use super::Groups;
 use crate::{config::MemoryClusterConfig, errors::ToError};
 
-/// Keyed by group ID.
+/// The overrides of each group, by group ID.
 pub(super) type GroupConfigs = BTreeMap<String, Overrides>;
 
 #[derive(Clone, Copy, Debug, Default)]

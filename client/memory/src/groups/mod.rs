@@ -140,8 +140,8 @@ impl Groups {
             .retain(|_, group| !is_idle(group) || !group.offsets.is_empty());
     }
 
-    /// StreamsGroupDescribe, without member details. Returns `None` for a classic group or one that has only offsets.
-    /// Internal topics are reported with their actual partition counts.
+    /// Implements StreamsGroupDescribe, without member details. Returns `None` for a classic group or one that has only
+    /// offsets. Internal topics are reported with their actual partition counts.
     pub(crate) fn describe(&self, group: &str) -> Option<GroupDescription> {
         let streams = self.by_id.get(group)?.membership.streams()?;
         let mut topology = (*streams.topology).clone();
@@ -159,7 +159,7 @@ impl Groups {
         })
     }
 
-    /// StreamsGroupDescribe, falling back to DescribeGroups.
+    /// Lists the members of a group, as StreamsGroupDescribe or, for other groups, DescribeGroups does.
     pub(crate) fn members_of(&self, group: &str) -> Option<GroupMembers> {
         let named = |id: &String| GroupMember {
             id: id.clone(),
@@ -193,7 +193,7 @@ impl Groups {
         }
     }
 
-    /// ListGroups.
+    /// Implements ListGroups.
     pub(crate) fn ids(&self) -> Vec<String> {
         self.by_id.keys().cloned().collect()
     }
@@ -203,7 +203,7 @@ impl Groups {
         self.by_id.get(group).map_or(Ok(Vec::new()), |g| g.offsets.all_stable())
     }
 
-    /// StreamsGroupDescribe for a single member.
+    /// Implements StreamsGroupDescribe for a single member.
     pub(crate) fn describe_member(&self, group: &str, member_id: &str) -> Option<MemberDescription> {
         let streams = self.by_id.get(group)?.membership.streams()?;
         let member = streams.members.get(member_id)?;
@@ -298,8 +298,9 @@ const MAX_METADATA_BYTES: usize = 4096;
 
 /// The broker's `message.max.bytes`. The coordinator writes the offsets of a request as one record batch.
 const MAX_BATCH_BYTES: usize = 1_048_588;
-/// The size of a batch without records, and that of an offset's record apart from its group, topic and metadata.
+/// The size of a batch without records.
 const BATCH_OVERHEAD: usize = 61;
+/// The size of an offset's record, excluding its group, topic and metadata.
 const RECORD_OVERHEAD: usize = 65;
 
 /// Rejects offsets whose metadata is too large, or that together exceed a batch.
@@ -328,7 +329,7 @@ fn unknown_member(identity: &GroupIdentity) -> millstream_cluster::ClusterError 
 }
 
 impl crate::broker::Broker {
-    /// OffsetCommit. One invalid partition fails the whole request.
+    /// Implements OffsetCommit. One invalid partition fails the whole request.
     pub(crate) fn commit_offsets(&mut self, identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> Result<()> {
         self.groups.check_commit(identity, offsets)?;
         check_sizes(&identity.group_id, offsets)?;

@@ -8,7 +8,7 @@ use crate::errors::ToError;
 #[derive(Default)]
 pub(super) struct Offsets {
     committed: BTreeMap<TopicPartition, OffsetToCommit>,
-    /// Keyed by producer ID.
+    /// The pending offsets of open transactions, by producer ID.
     held: BTreeMap<i64, BTreeMap<TopicPartition, OffsetToCommit>>,
 }
 

@@ -1,5 +1,5 @@
-//! Tests the cluster through its clients, with a manual clock. They cover what the behaviour suite cannot, because it
-//! must also pass with the settings and clocks of real clusters.
+//! Tests the cluster through its clients, with a manual clock. These tests cover what the shared behaviour suite
+//! cannot, because that suite must also pass with the settings and clocks of real clusters.
 mod classic;
 mod cleanup;
 mod groups;

@@ -1,4 +1,4 @@
-//! The zstd codec on the C library, which builds with librdkafka link anyway.
+//! The zstd codec based on the C library, which a build with librdkafka links anyway.
 use zstd_safe::{CCtx, DCtx, InBuffer, OutBuffer, ResetDirective, compress_bound};
 
 use super::DecompressError;

@@ -10,7 +10,7 @@ use super::{DecompressError, read_bounded};
 /// The largest window for the reused decoder, which allocates the whole window before it reads a frame.
 const WINDOW_BYTES: u64 = 8 << 20;
 
-/// Supports only one compression level.
+/// The zstd encoder. It supports only one compression level.
 pub(crate) struct Encoder;
 
 impl Encoder {

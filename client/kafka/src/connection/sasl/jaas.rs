@@ -18,6 +18,8 @@ impl Login {
         found.map(|(_, value)| value.as_str())
     }
 
+    /// Parses the value of `sasl.jaas.config`.
+    ///
     /// # Errors
     /// A description of the syntax error that quotes none of the input.
     pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {

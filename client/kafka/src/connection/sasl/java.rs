@@ -12,7 +12,7 @@ const KERBEROS: [(&str, &str); 3] = [
     ("keyTab", "sasl.kerberos.keytab"),
     ("serviceName", "sasl.kerberos.service.name"),
 ];
-/// The options of Apache Kafka, Strimzi (`oauth.*`) and AWS, with their property.
+/// The JAAS options of Apache Kafka, Strimzi (`oauth.*`) and AWS, each with its equivalent client property.
 const TOKEN_OPTIONS: [(&str, &str); 17] = [
     ("clientId oauth.client.id", "sasl.oauthbearer.client.id"),
     ("clientSecret oauth.client.secret", "sasl.oauthbearer.client.secret"),
@@ -41,7 +41,7 @@ const TOKEN_OPTIONS: [(&str, &str); 17] = [
     ("awsRoleSecretAccessKey", "sasl.aws.secret.access.key"),
     ("awsRoleSessionToken", "sasl.aws.session.token"),
 ];
-/// Options that change neither the identity nor its protection.
+/// JAAS options that are ignored, because they affect neither the identity nor security.
 const TUNING: &str = "ssl.truststore.type oauth.ssl.truststore.type oauth.username.claim oauth.access.token.is.jwt \
     oauth.connect.timeout.seconds oauth.read.timeout.seconds oauth.http.retries oauth.http.retry.pause.millis \
     oauth.enable.metrics oauth.max.token.expiry.seconds awsDebugCreds awsMaxRetries awsMaxBackOffTimeMs";
@@ -58,7 +58,8 @@ pub(crate) fn mechanism(name: &str) -> Pairs {
     }
 }
 
-/// Other vendors use the same class names, and their brokers must not receive a token signed with AWS credentials.
+/// Returns whether the class is in AWS's package. Other vendors use the same class names, and their brokers must not
+/// receive a token signed with AWS credentials.
 fn is_aws_class(class: &str) -> bool {
     class.contains("software.amazon.msk.")
 }
@@ -126,10 +127,10 @@ fn token_options(login: &Login) -> Result<Pairs, String> {
         } else if option == "oauth.access.token.location" {
             pairs.push(pair(URL, &format!("file:{value}")));
         } else if is_in(TUNING) {
-            // Never read, and therefore reported as having no effect.
+            // No client reads this property, so the user is warned that it has no effect.
             pairs.push(pair(&format!("sasl.jaas.config option {option}"), value));
         } else {
-            // Its name could be part of a secret that lacks quotes.
+            // Omit the option's name, which could be part of an unquoted secret.
             return Err(format!(
                 "its option number {number} is not supported; remove it, or use {TOKENS}"
             ));

@@ -2,11 +2,12 @@
 
 /// A reason that repeats this many consecutive bytes of a secret is withheld.
 const FRAGMENT: usize = 12;
-/// Longer words are tokens or signed URLs.
+/// The longest word that is shown. Longer words are tokens or signed URLs.
 const MAX_WORD: usize = 120;
 const MAX_CHARS: usize = 400;
 
-/// Returns `: "reason"` on one line, or nothing. Masking a secret in place could reveal it by its context.
+/// Returns `: "reason"` on one line, or an empty string if the reason is blank or contains part of a secret. Masking
+/// only the secret could still reveal it through its context.
 pub(super) fn quoted(reason: &str, secrets: &[&str]) -> String {
     let reason: String = reason.chars().take(MAX_CHARS + MAX_WORD).collect();
     let repeats = |secret: &&str| {

@@ -16,7 +16,7 @@ use crate::connection::{Properties, security::spellings};
 /// The properties that name certificate and key files for broker connections.
 pub(super) const LOCATIONS: [&str; 3] = ["ssl.ca.location", "ssl.certificate.location", "ssl.key.location"];
 
-/// A property and its value.
+/// A file path or inline PEM text, with the name of the property that set it.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     File(&'static str, &'a str),

@@ -65,7 +65,7 @@ fn field<'a>(from: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     from.split_off(..length)
 }
 
-/// The key is XORed with a chain of digests that starts from a salt, and is followed by its own digest.
+/// Decrypts a private key. JKS XORs it with a chain of digests that starts from a salt, and appends the key's digest.
 fn decrypt(encrypted_key_info: &[u8], password: &str) -> Option<Vec<u8>> {
     let fields = Vec::<AnyRef<'_>>::from_der(encrypted_key_info).ok()?;
     let (salt, rest) = fields.get(1)?.value().split_first_chunk::<DIGEST_BYTES>()?;

@@ -78,7 +78,7 @@ impl Tls {
     }
 }
 
-/// Follows symbolic links, which is how Kubernetes replaces a mounted secret.
+/// Returns the versions of the certificate files. It follows symbolic links, which Kubernetes uses to replace a secret.
 fn file_versions(properties: &Properties) -> FileVersions {
     let locations = files::LOCATIONS
         .into_iter()

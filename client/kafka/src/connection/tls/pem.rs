@@ -16,6 +16,8 @@ pub(super) struct Block<'a> {
     pub(super) der: Vec<u8>,
 }
 
+/// Returns all PEM blocks in the text.
+///
 /// # Errors
 /// A description of the malformed block that quotes none of its content.
 pub(super) fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {

@@ -26,7 +26,7 @@ impl Revocation {
         })
     }
 
-    /// Reloads the file, because revocation lists expire while the application runs.
+    /// Returns the verifier. It reloads the file each time, because revocation lists expire while the application runs.
     pub(super) fn verifier(&self) -> Arc<WebPkiServerVerifier> {
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match load(&self.path, &self.roots, &self.provider) {

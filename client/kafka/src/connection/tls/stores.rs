@@ -7,7 +7,7 @@ use super::{
     store_types::{Password, Store},
 };
 
-/// `key_password` is `None` for a truststore. Errors continue the sentence "FILE holds ...".
+/// Parses a store. `key_password` is `None` for a truststore. An error completes the sentence "FILE holds ...".
 pub(super) fn read(bytes: &[u8], password: Password<'_>, key_password: Option<Password<'_>>) -> Result<Store, String> {
     if bytes.starts_with(&jks::MAGIC) {
         return jks::read(bytes, password, key_password);

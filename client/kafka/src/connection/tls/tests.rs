@@ -7,7 +7,7 @@ use rustls::{
 
 use super::*;
 
-/// Paths are relative to `testdata`.
+/// Builds properties in which the paths are relative to `testdata`.
 fn properties(pairs: &[(&str, &str)]) -> Properties {
     let pair = |&(name, value): &(&str, &str)| match name.ends_with("location") {
         true => (name.into(), PathBuf::from("testdata").join(value).display().to_string()),

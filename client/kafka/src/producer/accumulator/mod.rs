@@ -79,7 +79,7 @@ pub(super) struct Failure {
     pub(super) code: i32,
     /// The number of unacknowledged records, including those in later batches.
     pub(super) records: u64,
-    /// The size of the single record that is too large for the topic.
+    /// The size of the record, if a single record is too large for the topic.
     pub(super) record_bytes: Option<usize>,
     /// The result of the last attempt: Kafka's error code, or 0 for a lost connection.
     pub(super) refused: Option<i16>,
@@ -106,7 +106,7 @@ pub(super) struct RecordAccumulator {
     /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
-    /// The size of the open batches; `waiting_bytes` is that of the closed ones.
+    /// The total size of the open batches. `waiting_bytes` is the total size of the closed ones.
     open_bytes: usize,
     waiting_bytes: usize,
     identity: Option<ProducerIdentity>,
@@ -116,7 +116,7 @@ pub(super) struct RecordAccumulator {
     flushed_at: Option<Instant>,
     /// Whether a response was lost and some records have been unacknowledged ever since.
     lost: bool,
-    /// Some partition has an offset for `take_acknowledged`, which a commit calls for each task.
+    /// Whether any partition has an offset for `take_acknowledged`. It avoids a scan, as a commit calls that per task.
     has_acknowledged: bool,
     round: u32,
     now: Instant,
@@ -256,8 +256,8 @@ impl RecordAccumulator {
         true
     }
 
-    /// Ends the linger of all open batches. They still take records until a request is possible, or else a caller that flushes
-    /// faster than the broker responds would queue one request per record.
+    /// Ends the linger of all open batches. They still accept records until a request can be sent. Otherwise a caller
+    /// that flushes faster than the broker responds would queue one request per record.
     pub(super) fn flush(&mut self) {
         self.flushed_at = Some(self.now);
     }
@@ -397,7 +397,7 @@ impl RecordAccumulator {
         Some(request)
     }
 
-    /// Applies the response for one batch. Returns the verdict if it affects more than this partition.
+    /// Applies the response for one batch. Returns the verdict if the producer must act on it beyond this partition.
     pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<Verdict> {
         self.lost |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
@@ -423,7 +423,7 @@ impl RecordAccumulator {
                     self.lost &= !self.is_empty();
                 }
             }
-            // Only the first batch is handled. A later one fails again when it reaches the front.
+            // Only the oldest unacknowledged batch is handled. A later one fails again when it reaches the front.
             (Verdict::Split, _) if slot.is_front(flight) => self.too_large(flight),
             (Verdict::Failed(_), _) if slot.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
@@ -455,7 +455,7 @@ impl RecordAccumulator {
         });
     }
 
-    /// Handles a first batch that exceeds the size limit of its topic.
+    /// Splits the oldest unacknowledged batch, which exceeds its topic's size limit. Fails if it cannot.
     fn too_large(&mut self, flight: InFlightBatch) {
         let InFlightBatch { topic, partition, .. } = flight;
         let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
@@ -465,7 +465,7 @@ impl RecordAccumulator {
         if self.split(topic, partition, 0).is_none() {
             return self.fail(topic, partition, MESSAGE_TOO_LARGE, (count == 1).then_some(length));
         }
-        // The rejected length exceeds max.message.bytes, so the limit never falls below half of that.
+        // The rejected length exceeds `max.message.bytes`, so the new limit is at least half of that setting.
         for slot in self.topics.get_mut(topic as usize).into_iter().flatten() {
             slot.size_limit = slot.size_limit.min(length / 2);
         }

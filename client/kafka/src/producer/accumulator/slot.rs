@@ -33,7 +33,7 @@ pub(super) struct Batch {
     /// When its first record arrived.
     since: Instant,
     length: usize,
-    /// Whether a broker may have the batch. It would then recognize a retry only if the batch is unchanged.
+    /// Whether a broker may have received the batch. It would then recognize a retry only if the batch is unchanged.
     was_sent: bool,
 }
 
@@ -81,7 +81,7 @@ pub(in crate::producer) struct InFlightBatch {
     pub(super) sequence: i32,
     /// Whether all earlier batches were acknowledged when it was sent, so that a sequence gap is a real error.
     pub(super) first: bool,
-    /// Increases with each abort, so that responses for discarded batches are ignored.
+    /// The accumulator's count of aborts when the batch was sent. Responses for discarded batches have an older one.
     pub(super) round: u32,
 }
 

@@ -140,7 +140,7 @@ impl World {
         (0..records).for_each(|number| self.push(number));
     }
 
-    /// Pushes records with fewer than `steps` steps after each, and settles.
+    /// Pushes records, runs fewer than `steps` steps after each, and then runs until none is pending.
     fn deliver(&mut self, records: u64, steps: u64) {
         for number in 0..records {
             self.push(number);

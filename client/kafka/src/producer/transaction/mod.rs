@@ -95,12 +95,12 @@ pub(super) struct Transaction {
     /// Whether `transaction.version` is at least 2.
     implicit: bool,
     identity: Option<ProducerIdentity>,
-    /// Whether the coordinator may know of the transaction.
+    /// Whether a request of this transaction has been sent, so that the coordinator may know of it.
     known: bool,
     /// Whether the commit began before any request of the transaction was sent.
     is_short: bool,
     may_have_duplicate: bool,
-    /// Counts transactions, so that responses for an earlier one are ignored.
+    /// The number of the current transaction, so that responses for an earlier one are ignored.
     round: u32,
     offsets: Option<(Arc<[OffsetToCommit]>, GroupIdentity)>,
     adding_partitions: Progress,
@@ -173,9 +173,10 @@ impl Transaction {
 
     /// Returns whether batches may be sent.
     ///
-    /// A short transaction sends its offsets first. A broker asks the coordinator about each partition that is new to the
-    /// transaction, and fails the first of two such requests that it has queued. The offsets also reveal when the previous
-    /// transaction is complete: until then they are rejected at once, whereas records are parked for 20 ms.
+    /// A short transaction (see `is_short`) sends its offsets first. A broker checks each partition that is new to the
+    /// transaction with the coordinator, and fails the first of two such checks that it has queued. The offsets also
+    /// reveal when the previous transaction is complete: until then they are rejected immediately, whereas the broker
+    /// would delay records for 20 ms.
     ///
     /// The order cannot affect atomicity. Offsets and records are both invisible until EndTxn, which waits for both.
     pub(super) fn may_send(&self) -> bool {

@@ -223,7 +223,7 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
 }
 
-/// The late batch has the epoch of the transaction, and would be committed with the next one.
+/// A batch that arrives late would have the transaction's epoch, and would be committed with the next transaction.
 #[test]
 fn lost_produce_response_abandons_the_transaction_on_an_older_cluster() {
     let lost = Records {

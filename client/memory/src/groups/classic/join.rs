@@ -17,7 +17,7 @@ const SESSION_TIMEOUTS_MS: std::ops::RangeInclusive<i32> = 6_000..=1_800_000;
 /// The inputs for generating a member ID, and the settings that affect a join.
 pub(super) struct JoinContext<'a> {
     pub(super) client_id: &'a str,
-    /// Unique within the cluster.
+    /// A number for the member ID, which is unique within the cluster.
     pub(super) number: u64,
     pub(super) config: &'a MemoryClusterConfig,
 }

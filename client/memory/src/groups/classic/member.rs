@@ -26,7 +26,7 @@ pub(super) enum Waiting {
 #[derive(Default)]
 pub(super) struct Member {
     pub(super) instance_id: Option<String>,
-    /// Names and subscriptions, in order of preference.
+    /// The names and subscriptions of the member's protocols, in order of preference.
     pub(super) protocols: Vec<(String, Vec<u8>)>,
     pub(super) rebalance_timeout_ms: i64,
     session_timeout_ms: i64,

@@ -30,7 +30,7 @@ enum State {
     /// Members are joining. At `until_ms` the rebalance completes without the rest.
     PreparingRebalance {
         until_ms: i64,
-        /// Set if the group was empty before.
+        /// The initial rebalance delay, if the group was empty before.
         first: Option<FirstRebalance>,
     },
     /// All members have joined, and the leader is computing the assignment.

@@ -71,7 +71,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A client that holds an unused member ID is also expected to join.
+    /// Returns whether all members have joined. A client that holds an unused member ID is also expected to join.
     fn have_all_joined(&self) -> bool {
         self.unused_ids.is_empty() && self.members.values().all(super::member::Member::has_joined)
     }

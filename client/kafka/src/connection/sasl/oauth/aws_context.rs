@@ -32,7 +32,7 @@ pub fn aws_context() -> std::result::Result<Context, String> {
 
 impl HttpSend for Http {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
-        // The credential chain discards errors, and continues with its next source.
+        // Log failures here, because the credential chain discards errors and continues with its next source.
         let host = request.uri().host().unwrap_or_default().to_owned();
         let response = self.send(request.map(Vec::from));
         let failure = match &response {

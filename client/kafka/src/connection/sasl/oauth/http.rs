@@ -11,7 +11,7 @@ use ureq::{
 
 use crate::connection::{Properties, crypto_provider, tls::files};
 
-/// Below the timeout of a token provider, so that the cause is reported.
+/// The request timeout. It is shorter than that of a token provider, so that the specific cause is reported.
 const TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_RESPONSE_BYTES: u64 = 1 << 20;
 
@@ -29,7 +29,7 @@ impl Http {
         files::trusted(&self.0, ["https.ca.pem", "https.ca.location", "https.ca.password"])
     }
 
-    /// Requests are minutes apart, so each one has its own connection and reads the current CA certificates.
+    /// Sends a request. Requests are minutes apart, so each opens a connection and rereads the CA certificates.
     pub(super) fn send(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, String> {
         let is_https = request.uri().scheme_str() == Some("https");
         let host = request.uri().host().unwrap_or_default().to_owned();

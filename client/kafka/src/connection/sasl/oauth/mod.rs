@@ -29,7 +29,7 @@ pub(super) const REJECTED: &str = "the token request was rejected";
 /// How long a token is cached if it comes from a file or has no known expiry.
 const SHORT_LIFETIME: Duration = Duration::from_secs(60);
 
-/// `host` is that of a bootstrap server. `custom` takes precedence over the properties.
+/// Returns the token source. `host` is a bootstrap server's host. `custom` takes precedence over the properties.
 pub(crate) fn source(properties: &Properties, host: &str, custom: Option<SaslTokens>) -> Result<SaslTokens, String> {
     let extensions = extensions(properties.get(EXTENSIONS).unwrap_or_default())?;
     let source = custom.map_or_else(|| configured(properties, host), Ok)?;
@@ -82,18 +82,18 @@ fn configured(properties: &Properties, host: &str) -> Result<SaslTokens, String>
     }
 }
 
-/// Token providers are called on a thread that may block.
+/// Wraps a blocking function as a token source. This is safe because providers run on a thread that may block.
 fn blocking(provide: impl Fn() -> Result<SaslToken, String> + Send + Sync + 'static) -> SaslTokens {
     SaslTokens::new(move || std::future::ready(provide().map_err(Into::into)))
 }
 
-/// A missing file is retried, because a sidecar may write it after the application has started.
+/// Reads a token from a file. A missing file is retried, because a sidecar may write it after start-up.
 fn from_file(path: &str) -> Result<SaslToken, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{URL}: {path} cannot be read: {error}"))?;
     token(&text, Some(SHORT_LIFETIME)).ok_or_else(|| format!("{URL}: {path} must contain one token and nothing else"))
 }
 
-/// The token expires after `lifetime` or at its `exp` claim, whichever is earlier.
+/// Parses a token, which expires after `lifetime` or at its `exp` claim, whichever is earlier.
 fn token(text: &str, lifetime: Option<Duration>) -> Option<SaslToken> {
     let (text, now) = (text.trim(), SystemTime::now());
     let ends = lifetime
@@ -104,7 +104,7 @@ fn token(text: &str, lifetime: Option<Duration>) -> Option<SaslToken> {
     is_valid.then(|| SaslToken::new(text, ends.min().unwrap_or(now + SHORT_LIFETIME)))
 }
 
-/// The signature is not verified: that is the broker's job.
+/// Returns the `exp` claim of a JWT. Verifying the signature is left to the broker.
 fn jwt_expiry(token: &str) -> Option<SystemTime> {
     let claims = BASE64_URL_SAFE_NO_PAD
         .decode(token.split('.').nth(1)?.trim_end_matches('='))
@@ -112,7 +112,7 @@ fn jwt_expiry(token: &str) -> Option<SystemTime> {
     UNIX_EPOCH.checked_add(seconds(&serde_json::from_slice::<Value>(&claims).ok()?["exp"])?)
 }
 
-/// Some identity providers send numbers as strings.
+/// Parses a number of seconds, which some identity providers send as a string.
 fn seconds(value: &Value) -> Option<Duration> {
     Duration::try_from_secs_f64(value.as_f64().or_else(|| value.as_str()?.parse().ok())?).ok()
 }

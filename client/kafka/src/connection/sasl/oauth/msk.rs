@@ -40,7 +40,8 @@ pub(super) fn source(properties: &Properties, host: &str, context: Context) -> R
     }))
 }
 
-/// Broker names end in `.kafka.REGION.amazonaws.com` or `.kafka-serverless.REGION.amazonaws.com`.
+/// Extracts the region from a host that ends in `.kafka.REGION.amazonaws.com` or
+/// `.kafka-serverless.REGION.amazonaws.com`.
 fn region_of(host: &str) -> Option<&str> {
     let mut labels = host.trim_end_matches(".cn").strip_suffix(".amazonaws.com")?.rsplit('.');
     let region = labels.next()?;
@@ -93,7 +94,8 @@ async fn token(context: Context, credentials: Credentials, region: String) -> re
     ))
 }
 
-/// Signature Version 4. `RequestSigner` presigns with S3's `UNSIGNED-PAYLOAD`, but MSK expects the hash of an empty body.
+/// Presigns the URL with AWS Signature Version 4. `RequestSigner` cannot be used: it presigns with S3's
+/// `UNSIGNED-PAYLOAD`, but MSK expects the hash of an empty body.
 pub(super) fn presign(credential: &Credential, region: &str, now: Timestamp) -> reqsign_core::Result<String> {
     let (host, time) = (format!("kafka.{region}.amazonaws.com"), now.format_iso8601());
     let scope = format!("{}/{region}/kafka-cluster/aws4_request", now.format_date());
