@@ -1,4 +1,4 @@
-//! Async calls that outlast transactions and their instance.
+//! Tests async calls that take longer than a transaction, or are still pending when their instance stops.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The call for the value 0 takes three transaction timeouts. Calls from `hangs_from` on never return.
+/// Builds a topology whose call for the value 0 takes three transaction timeouts. Calls for values from `hangs_from` on
+/// never return.
 fn topology(input: &str, output: &str, hangs_from: u32) -> Topology {
     let call = move |call: Call<String, String>| async move {
         let number: u32 = call.value.parse()?;

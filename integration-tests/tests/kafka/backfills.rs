@@ -1,4 +1,4 @@
-//! Back-fills on real Kafka: changelog retention, rejected timestamps, and the verdicts of the `decisions` example.
+//! Back-fills on real Kafka: changelog retention, rejected timestamps, and the results of the `decisions` example.
 
 use std::{collections::BTreeMap, time::UNIX_EPOCH};
 
@@ -40,7 +40,7 @@ fn a_backfill_older_than_the_changelog_retention_survives_a_restore() {
     let server = KafkaServer::start_with(&config.property("log.initial.task.delay.ms", 0)).unwrap();
     let (cluster, runtime) = (server.access().connect().unwrap(), Runtime::new().unwrap());
     let (observer, old) = (server.observer().unwrap(), now_ms() - 30 * DAY_MS);
-    // Counts each key once more, without local state.
+    // Adds one record for each key, runs the application with an empty state directory, and returns the counts.
     let run = |id: &str, guarantee, event_time| -> Vec<i64> {
         let (input, output, dir) = (format!("{id}-in"), format!("{id}-out"), tempfile::tempdir().unwrap());
         cluster.create_topics(&[&input, &output], 4).unwrap();
@@ -104,7 +104,7 @@ fn a_timestamp_that_the_broker_rejects_is_traced_to_its_input() {
     }
 }
 
-/// Topic, key, JSON and timestamp, in timestamp order.
+/// The topic, key, JSON value and timestamp of each input record, in timestamp order.
 type History = Vec<(&'static str, String, String, i64)>;
 
 fn history() -> History {
@@ -123,7 +123,7 @@ fn history() -> History {
         Event::Payment(card, payment) => (PAYMENTS, card.clone(), value!(payment).to_string(), *time),
         Event::Chargeback(id, chargeback) => (CHARGEBACKS, id.to_string(), value!(chargeback).to_string(), *time),
     });
-    // The driver has no partitions by which to order equal timestamps.
+    // Make the timestamps distinct, because the test driver has no partitions by which to order equal ones.
     customers
         .chain(events)
         .zip(0..)

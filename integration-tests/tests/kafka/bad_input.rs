@@ -130,7 +130,7 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     runtime.block_on(repaired.close(CloseOptions::default())).unwrap();
 }
 
-/// Stores bytes in a table whose changelog takes 10,000 bytes, and writes the length of each row to `<id>-out`.
+/// Stores bytes in a table whose changelog limits batches to 10,000 bytes, and writes each row's length to `<id>-out`.
 fn limited_table(id: &str, topic_codec: &str) -> Topology {
     let builder = StreamsBuilder::new();
     let store = Materialized::<String, Vec<u8>>::named("rows")

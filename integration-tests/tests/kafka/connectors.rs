@@ -1,4 +1,4 @@
-//! A source and a sink for systems in memory.
+//! Tests a source and a sink on real Kafka, with in-memory fakes of the external systems.
 
 #[path = "../../../tests/connect/fakes.rs"]
 mod fakes;
@@ -9,7 +9,7 @@ use millstream_integration_tests::kafka::{KafkaServer, NewRecord};
 use self::fakes::{Broker, Target, message, now_ms};
 use crate::support::{TIMEOUT, exactly_once, unique, until};
 
-/// Writes the size of each one-minute window of both inputs as text.
+/// Counts the records of both inputs in one-minute windows, and writes each final count as text.
 fn topology(queued: &str, live: &str, output: &str) -> Topology {
     let builder = StreamsBuilder::new();
     builder.event_time(EventTime::ordered().max_delay(millis(100)));

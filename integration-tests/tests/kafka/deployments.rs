@@ -44,7 +44,7 @@ impl Feeder {
         Self { stop, thread }
     }
 
-    /// Returns the number of records written to each topic.
+    /// Stops writing, and returns the number of records written to each topic.
     fn stop(self) -> u64 {
         drop(self.stop);
         self.thread.join().unwrap()
@@ -80,7 +80,7 @@ fn counts_of(topics: [&str; 2]) -> Topology {
     builder.build().unwrap()
 }
 
-/// Counts `clicks` in windows of so many minutes, and optionally keeps the counts until their windows close.
+/// Counts clicks in windows of `size` minutes, and optionally suppresses the counts until their windows close.
 fn windows(size: u64, is_suppressed: bool) -> Topology {
     let builder = StreamsBuilder::new();
     let clicks = builder.stream::<String, String>("manifest-clicks").group_by_key();

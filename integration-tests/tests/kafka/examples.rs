@@ -5,7 +5,7 @@ use millstream_examples::fraud::Kind;
 use millstream_examples::{decisions, fraud, recommendations, word_count};
 use millstream_integration_tests::kafka::{KafkaServer, ServerConfig};
 
-/// Runs only the example in a runtime, because the harness's own runtime must not be dropped inside another.
+/// Runs the example in its own runtime. The harness stays outside: its runtime cannot be dropped inside another.
 fn wait<T>(example: impl Future<Output = T>) -> T {
     tokio::runtime::Runtime::new().unwrap().block_on(example)
 }

@@ -1,4 +1,5 @@
-//! Real Kafka: a source topic that returns filled, a state directory from before a reset, and an offset that is gone.
+//! Tests on real Kafka: a source topic that is recreated with new records, a state directory from before a reset, and a
+//! committed offset that is lost.
 
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ fn input_is_neither_counted_twice_nor_skipped() {
     shop.count(&app, "ann", 25, 35);
     shop.close(app);
 
-    // A reset that leaves the first directory behind.
+    // Reset the application, but keep the first state directory.
     shop.observer.delete_topic("shop-counts-changelog").unwrap();
     shop.change_offsets(|offsets| offsets.iter_mut().for_each(|offset| offset.metadata.clear()));
     for (dir, key, records) in [(&second, "ben", 100), (&first, "ann", 1)] {

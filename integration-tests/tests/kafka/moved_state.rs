@@ -11,7 +11,7 @@ use crate::support::{TIMEOUT, unique};
 
 const KEYS: i64 = 600;
 
-/// Writes a number after this many spaces, and reads it after any.
+/// A serde that writes a number after this many spaces, and reads a number with any padding.
 struct Padded(usize);
 
 impl Serde<i64> for Padded {
@@ -26,7 +26,7 @@ impl Serde<i64> for Padded {
     }
 }
 
-/// Counts the records of each key, and pairs each with all those of its key.
+/// Joins two streams by key, and counts the pairs of each key.
 fn topology(id: &str, padding: usize) -> Topology {
     let (builder, keys): (_, SharedSerde<i64>) = (StreamsBuilder::new(), Arc::new(Padded(padding)));
     let by_key = |name: &str| {

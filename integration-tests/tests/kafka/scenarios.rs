@@ -11,7 +11,7 @@ use std::{
 use millstream::cluster::Cluster;
 use millstream_integration_tests::behaviour::{Scenario, TestNames};
 
-/// `BEHAVIOUR=part-of-a-name` selects a subset.
+/// Runs the scenarios on `threads` threads. `BEHAVIOUR=part-of-a-name` selects a subset.
 pub(crate) fn run_all(
     scenarios: &[(&str, Scenario)],
     cluster: &dyn Cluster,

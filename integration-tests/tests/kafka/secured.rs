@@ -15,7 +15,7 @@ use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, S
 
 use crate::support::{TIMEOUT, waker};
 
-/// Far longer than a handshake, to allow for a loaded machine.
+/// The time limit for a rejection. It is far longer than a handshake, to allow for a loaded machine.
 const SOON: Duration = Duration::from_secs(8);
 
 fn client(bootstrap: &str, properties: &[(String, String)]) -> Result<WireClient> {

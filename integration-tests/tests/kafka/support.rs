@@ -1,4 +1,4 @@
-//! Waiting, unique names, applications, and their results.
+//! Shared test helpers: polling, unique names, and building applications and reading their results.
 use std::{
     path::{Path, PathBuf},
     process::Child,
@@ -20,10 +20,10 @@ use millstream_integration_tests::{
     kafka::{Access, Observer},
 };
 
-/// Ends a test that hangs. It must stay well below the five minutes after which clients refresh their metadata anyway.
+/// The timeout of every wait. It must stay well below the five minutes after which clients refresh metadata anyway.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Polls until there is a value. The pause grows, because some conditions read whole topics.
+/// Polls until there is a value. The interval grows, because some conditions read whole topics.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
@@ -48,7 +48,7 @@ pub(crate) fn unique(name: &str) -> String {
     format!("{name}-{now}-{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// `cargo xtask test --all` names an optimised build for the extended tests.
+/// Returns the path of `counting-app`. For the extended tests, `cargo xtask test --all` selects an optimised build.
 pub(crate) fn counting_app() -> PathBuf {
     std::env::var_os("MILLSTREAM_TEST_APP").map_or(env!("CARGO_BIN_EXE_counting-app").into(), PathBuf::from)
 }

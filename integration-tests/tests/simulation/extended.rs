@@ -16,7 +16,7 @@ fn every_application_matches_its_fold_without_faults() {
     assert_eq!(seen.len(), Application::ALL.len());
 }
 
-/// Runs seeds until the event has happened a few times.
+/// Runs 60 seeds, and asserts that their output is complete and that `event` happened at least `at_least` times.
 fn survives(simulator: &Simulator, event: &str, at_least: u64) {
     let mut happened = 0;
     for seed in 0..60 {
@@ -27,8 +27,8 @@ fn survives(simulator: &Simulator, event: &str, at_least: u64) {
     assert!(happened >= at_least, "{event}: only {happened} times");
 }
 
-/// A task kept restoring forever if its state could not be written, and a revocation was never acknowledged if its
-/// commit could not be applied.
+/// Regression test: a task kept restoring forever if its state could not be written, and a revocation was never
+/// acknowledged if its commit could not be applied.
 #[test]
 fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
     let faults = Faults {
@@ -39,8 +39,8 @@ fn task_recovers_from_a_failed_write_during_restoration_or_revocation() {
     survives(&counting().faults(faults), "abort", 20);
 }
 
-/// After a heartbeat response from before a rejoin, the member owned no tasks while the coordinator had assigned it all
-/// of them.
+/// Regression test: after a heartbeat response from before a rejoin, the member owned no tasks while the coordinator
+/// had assigned it all of them.
 #[test]
 fn lost_heartbeat_responses_leave_no_task_unassigned() {
     let faults = Faults {
@@ -80,13 +80,13 @@ fn promoted_standby_restores_only_its_lag() {
     };
     let simulator = counting().instances(3).standbys(1).faults(faults);
     survives(&simulator, "copy of a task's state taken over", 10);
-    // Records that a takeover restored beyond its target offset were counted as restored twice.
+    // Regression seeds: records that a takeover restored beyond its target offset were counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
         a_seed_survives(seed);
     }
 }
 
-/// A thread failed if a topic lookup did not succeed while it processed a record.
+/// Regression test: a thread failed if a topic lookup did not succeed while it processed a record.
 #[test]
 fn unreachable_cluster_fails_no_thread() {
     let faults = Faults {
@@ -96,8 +96,8 @@ fn unreachable_cluster_fails_no_thread() {
     survives(&counting().faults(faults), "cut off", 50);
 }
 
-/// Each thread numbered its restorations independently, so revoking a task could cancel the restoration of another
-/// thread's task, which then never finished. The mutant `SharedTickets` reproduces this.
+/// Regression test: each thread numbered its restorations independently, so revoking a task could cancel the
+/// restoration of another thread's task, which then never finished. The mutant `SharedTickets` reproduces this.
 #[test]
 fn a_restoration_is_cancelled_only_by_its_own_thread() {
     let config = StreamsConfig::new("app")

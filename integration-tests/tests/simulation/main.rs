@@ -21,7 +21,7 @@ use millstream_integration_tests::simulation::{
     Batch, CLASSIC_SEEDS, Tally, combinations::Mode, history, lifecycle, run_batch, run_seed, scenario,
 };
 
-/// The other tests rely on this to reproduce their seeds.
+/// Asserts, once per process, that a seed always gives the same run. The other tests rely on this.
 fn the_same_seed_does_the_same() {
     static DONE: OnceLock<()> = OnceLock::new();
     DONE.get_or_init(|| {
@@ -195,8 +195,8 @@ fn at_least_once_row_may_be_older_than_a_zombies_changelog_write() {
     a_seed_survives(10_081_840);
 }
 
-/// A heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members then owned it,
-/// which caused duplicates under exactly-once.
+/// Regression test: a heartbeat with an unknown outcome omitted a task that the thread was about to take. Two members
+/// then owned it, which caused duplicates under exactly-once.
 #[test]
 fn task_being_acquired_is_not_assigned_to_another_member() {
     [3_025_614, 3_028_578, 3_050_860, 3_072_812]
@@ -209,15 +209,15 @@ fn a_seed_survives(seed: u64) {
     run_seed(&scenario, seed, &mut Tally::default()).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
 }
 
-/// A zombie resumed, produced a few results, and found the rest of its input purged. It discarded its positions, so its
-/// transaction had no offsets and was not fenced: a count went from 24 to 2.
+/// Regression test: a zombie resumed, produced a few results, and found the rest of its input purged. It discarded its
+/// positions, so its transaction had no offsets and was not fenced: a count went from 24 to 2.
 #[test]
 fn results_are_committed_with_an_offset_although_the_next_one_is_gone() {
     a_seed_survives(529_364);
 }
 
-/// Under at-least-once, counts that had waited for a broker were written after those of the new owner, long after their
-/// member had lost the task.
+/// Regression test: under at-least-once, counts that had waited for a broker were written after those of the new owner,
+/// long after their member had lost the task.
 #[test]
 fn lost_task_discards_its_pending_output() {
     a_seed_survives(152_561);

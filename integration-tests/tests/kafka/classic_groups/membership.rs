@@ -7,7 +7,8 @@ use super::support::{Member, PROTOCOL, rejected, subscription};
 use crate::support::unique;
 
 const A_MOMENT: Duration = Duration::from_millis(400);
-/// Half the session and rebalance timeouts, which a blocked member would wait for.
+/// The time limit for a step that must not block: half the session and rebalance timeouts, which a blocked member would
+/// wait for.
 const SOON: Duration = Duration::from_secs(30);
 
 pub(crate) fn a_member_is_named_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
@@ -152,7 +153,7 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     assert_eq!((first.joined().generation, second.joined().generation), (2, 2));
 }
 
-/// `restart` restarts the only broker.
+/// The members find their coordinator again after `restart`, which restarts the only broker.
 pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: impl FnOnce()) {
     let group = unique("lost");
     let mut first = Member::new(kafka, &group).settled(b"all");

@@ -15,7 +15,7 @@ use kafka_protocol::{
 };
 
 const API_VERSIONS: i16 = 18;
-// Highest version of each API; others are not offered.
+// The API keys that each broker offers, with their highest versions. Other APIs are not offered.
 pub(crate) const KAFKA_2_8: [(i16, i16); 23] = [
     (0, 9),  // Produce
     (1, 12), // Fetch
@@ -79,7 +79,7 @@ pub(crate) fn relay(listen: u16, broker: u16, highest: &'static [(i16, i16)]) {
 
 fn serve(mut client: TcpStream, broker: u16, highest: &'static [(i16, i16)]) -> io::Result<()> {
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, broker))?;
-    // By correlation id.
+    // The version of each pending ApiVersions request, by correlation ID.
     let versions: Arc<Mutex<HashMap<i32, i16>>> = Arc::default();
     let (mut from, mut to, asked) = (server.try_clone()?, client.try_clone()?, versions.clone());
     thread::spawn(move || {

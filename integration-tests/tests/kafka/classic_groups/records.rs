@@ -18,7 +18,7 @@ fn producer(kafka: &KafkaCluster, transactional_id: Option<String>) -> Box<dyn P
     kafka.producer(&config, waker()).unwrap()
 }
 
-/// Values up to the end that the consumer may see.
+/// Returns the values of partition 0 that are visible under the isolation level.
 fn read(kafka: &KafkaCluster, topic: &str, isolation: Isolation) -> Vec<String> {
     let config = ConsumerConfig {
         client_id: "some-consumer".into(),
@@ -82,7 +82,7 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
     done(|| aborting.poll_flush().unwrap());
     done(|| aborting.poll_abort().unwrap());
     let mut late = begin("of an old generation");
-    // Otherwise the rejection may overtake the record, which is then never written.
+    // Flush first, or the offset commit may be rejected before the record is sent, and it is then never written.
     done(|| late.poll_flush().unwrap());
     let refused = wait_for("a rejection", || match late.poll_commit(offsets, &identity(0)) {
         Ok(Step::Pending) => None,

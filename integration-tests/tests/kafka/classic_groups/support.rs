@@ -1,4 +1,4 @@
-//! Shared helpers: a broker of a given version, and blocking group members.
+//! Shared helpers: a classic group member with blocking calls.
 use std::time::{Duration, Instant};
 
 use millstream::cluster::{

@@ -8,7 +8,7 @@ use rdkafka::{
 use super::support::Kafka;
 use crate::support::{TIMEOUT, unique};
 
-/// A tokio task may do 128 operations before it has to yield, and blocking calls never yield.
+/// A tokio task has a budget of 128 operations between yields. Blocking calls never yield, so they must ignore it.
 #[test]
 fn blocking_calls_work_in_a_tokio_task() {
     let kafka = Kafka::start();

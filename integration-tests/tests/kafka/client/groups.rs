@@ -156,7 +156,7 @@ impl Member {
         ours.remove(0).1
     }
 
-    /// Waits while a transaction that has been committed is still being completed.
+    /// Returns the committed offset of a partition. Retries while a committed transaction is still being completed.
     pub(crate) fn committed(&mut self, partition: &TopicPartition) -> Vec<OffsetToCommit> {
         let start = Instant::now();
         loop {

@@ -107,7 +107,7 @@ impl Authority {
     }
 }
 
-/// A function that makes a client of this kind connect.
+/// Creates a client of this kind, and returns a function that polls it so that it connects.
 fn client(cluster: &KafkaCluster, kind: &str) -> Box<dyn FnMut()> {
     match kind {
         "admin" => {

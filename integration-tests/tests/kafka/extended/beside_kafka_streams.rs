@@ -27,7 +27,7 @@ struct Java {
 }
 
 impl Java {
-    /// `does` is "counts", "joins" or "finals".
+    /// Starts `Application.java`. `topology` is "counts", "joins" or "finals".
     fn start(does: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
@@ -167,7 +167,7 @@ async fn start_rust(server: &KafkaServer, application_id: &str, dir: &Path, topo
     app.start(topology).await.unwrap()
 }
 
-/// Joins a record with one that was written before, and waits for the result.
+/// Writes a record that joins with an earlier one, and waits for the result.
 fn joined(observer: &Observer, topic: &str, key: &str, value: &str, expected: &str) {
     observer.produce(topic, &[NewRecord::new(key, value)]).unwrap();
     until(&format!("{expected} is joined"), || {
@@ -211,12 +211,13 @@ fn streams_group_with_several_joins_accepts_either_library_second() {
     java.stop();
 }
 
-/// Enough inputs in one task that the union of their metadata would exceed the broker's limit, if names held data.
+/// Returns the input topics of one task. Kafka Streams merges their offset metadata, and there are enough of them that
+/// the result would exceed the broker's limit if the names of the entries carried data.
 fn sales_topics() -> Vec<String> {
     (0..12).map(|n| format!("sales-{n}")).collect()
 }
 
-/// The same final results as in `Application.java`, from every kind of store whose changelog has clocks.
+/// Emits the same final results as `Application.java`, from every kind of store that saves clocks in its changelog.
 fn finals() -> Topology {
     let builder = StreamsBuilder::new();
     let sales = builder.stream::<String, String>(Consumed::topics(sales_topics()));

@@ -13,7 +13,7 @@ use crate::support::counting_app;
 const RECORDS: u64 = 1_500_000;
 const KEYS: u64 = 1_000_000;
 const BATCH: u64 = 50_000;
-/// More than one transaction, and far less than the changelog.
+/// The most changelog records that a restart may restore: more than one transaction, and far fewer than all.
 const TAIL: u64 = 50_000;
 const STATE_MEMORY_BYTES: u64 = 32 << 20;
 const CACHE_BYTES: u64 = 10 << 20;
@@ -84,7 +84,7 @@ fn a_million_keys_stay_in_the_budget_and_a_kill_restores_the_tail() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
 
-    // Every update goes to the changelog.
+    // Without a record cache, every update goes to the changelog.
     let app = start(root, server.access(), "eos", true, 0);
     wait_until_done(&observer, "eos");
     check_memory(&app, "eos", STATE_MEMORY_BYTES + UNCOMMITTED_BYTES);

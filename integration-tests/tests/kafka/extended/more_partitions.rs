@@ -12,7 +12,7 @@ use millstream_integration_tests::kafka::{Access, KafkaServer};
 
 use crate::support::{TIMEOUT, exactly_once, unique, until};
 
-/// Writes the final count of each key and minute, and a running count behind a repartition topic.
+/// Writes the final count of each key and minute, and a running count downstream of a repartition topic.
 fn topology(input: &str, output: &str) -> Topology {
     let builder = StreamsBuilder::new();
     let events = builder.stream::<String, i64>(input);
@@ -40,7 +40,7 @@ fn counts_and_open_windows_continue_with_more_partitions() {
         exactly_once(server.access(), id, &dir.path().join(instance)).record_cache_bytes(0)
     };
     let origin = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 3_600_000;
-    // A new client has the current partition count.
+    // Each write uses a new client, so that it sees the current partition count.
     let write = |minute: i64| {
         let client = server.access().connect().unwrap();
         let mut writer = client.writer(&input, StringSerde, I64Serde).unwrap();
@@ -81,7 +81,7 @@ fn counts_and_open_windows_continue_with_more_partitions() {
     }
 }
 
-/// Makes a copy of the test process run the move against these brokers, until it is killed.
+/// The environment variable that makes a child test process move the state on these brokers, until it is killed.
 const MOVER: &str = "MOVE_ON_BROKERS";
 
 fn application(id: &str, directory: &Path) -> KafkaStreamsBuilder {
@@ -108,7 +108,8 @@ async fn run(cluster: impl Cluster + 'static, id: &str, is_ordered: bool) {
     app.close(CloseOptions::default()).await.unwrap();
 }
 
-/// Kills the move each time it has written more of its progress, which each of its transactions does. Returns how often.
+/// Kills and restarts the moving process whenever it has recorded more progress, which each of its transactions does.
+/// Returns the number of kills.
 fn kill_until_verified(server: &KafkaServer) -> i64 {
     let (cluster, directory) = (server.access().connect().unwrap(), tempfile::tempdir().unwrap());
     let (mut admin, topic) = (
@@ -150,7 +151,7 @@ fn move_every_store(old: i32, is_ordered: bool) {
         return tokio::runtime::Runtime::new().unwrap().block_on(closed).unwrap();
     }
     let (server, unmoved) = (KafkaServer::start(1).unwrap(), MemoryCluster::new());
-    // A new client has the current partition count.
+    // Each step uses a new client, so that it sees the current partition count.
     let connect = || server.access().connect().unwrap();
     let origin = (UNIX_EPOCH.elapsed().unwrap().as_secs() as i64 / 3_600 - 1) * 3_600_000;
     for (topics, count) in [(&scenario::INPUTS[..], old), (&["out"], 1)] {

@@ -10,7 +10,7 @@ use crate::support::TIMEOUT;
 const PARTITIONS: i32 = 25;
 const HTML: &str = "<img src=x onerror=document.title='broken'>";
 
-/// Thirty operators and more, in three sub-topologies.
+/// Builds a topology of at least thirty operators in three sub-topologies.
 fn topology() -> Topology {
     let builder = StreamsBuilder::new();
     let orders = builder.stream::<String, String>("orders");

@@ -101,7 +101,7 @@ fn spawn(server: &KafkaServer, dir: &Path, role: &str, arguments: &[&str]) -> Pr
 fn positions<'a>(replies: impl Iterator<Item = &'a str>) -> BTreeMap<i64, i64> {
     let mut positions = BTreeMap::new();
     for (request, position) in replies.filter_map(|reply| reply.split_once(' ')) {
-        // The lines of a log are not numbers.
+        // Skip log lines, which are not pairs of numbers.
         if let (Ok(request), Ok(position)) = (request.parse(), position.parse()) {
             assert_eq!(
                 *positions.entry(request).or_insert(position),

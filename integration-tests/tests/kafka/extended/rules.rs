@@ -43,7 +43,7 @@ fn a_corrupt_rule_is_one_dead_letter_and_leaves_the_previous_version_in_force() 
     let mut written = cluster
         .reader(rules, BytesSerde, BytesSerde, StartOffset::Earliest)
         .unwrap();
-    // Returns when the rule takes effect, once that time has passed. The broker replaces the producer's timestamp.
+    // Publishes a rule, waits until it applies, and returns that time. The broker replaces the producer's timestamp.
     let mut publish = |rule: &[u8]| {
         let mut writer = cluster.writer(rules, StringSerde, BytesSerde).unwrap();
         writer.send_at("limit", rule, 1).unwrap();

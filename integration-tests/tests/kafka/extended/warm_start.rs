@@ -15,7 +15,7 @@ use millstream_integration_tests::kafka::{Access, KafkaServer, ServerConfig};
 use crate::support::{Process, command, until};
 
 const HISTORY: &str = "warm-millstream-history-payments";
-/// Four weeks, which is longer than the retention of the brokers.
+/// The number of history rows. At one per minute they span four weeks, which exceeds the retention of the brokers.
 const ROWS: i64 = 40_000;
 const LIVE: i64 = 50;
 const CARDS: i64 = 50;

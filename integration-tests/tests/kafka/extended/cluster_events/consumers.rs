@@ -1,4 +1,4 @@
-//! Both consumers without the runtime, which would hide some faults by assigning partitions again.
+//! Tests both consumer implementations without the runtime, which would hide some faults by reassigning partitions.
 
 use millstream::cluster::{
     Cluster, ClusterError, Consumer, ConsumerConfig, ErrorClass, Fetched, Isolation, StartOffset, TopicPartition,
@@ -17,7 +17,7 @@ fn partitions(topic: &str) -> impl Iterator<Item = TopicPartition> {
     (0..PARTITIONS).map(move |partition| TopicPartition::new(topic, partition))
 }
 
-/// Returns a consumer of each client, with every partition assigned at `start`. `epoch` is validated.
+/// Returns a consumer of each client, with every partition assigned at `start` and validated against `epoch`.
 pub(crate) fn open(kafka: &Kafka, topic: &str, start: i64, epoch: Option<i32>) -> [Box<dyn Consumer>; 2] {
     let config = ConsumerConfig {
         client_id: "reader".into(),
@@ -95,8 +95,8 @@ pub(crate) fn recreated_topic(kafka: &mut Kafka) {
     read_all(&mut consumers, ids()[1], 9);
 }
 
-/// Reads every partition from `start` to its end or first error, with a new consumer of each client. `epoch` is validated.
-/// Returns the leader epoch at the end, or the offset of the truncation, on which all must agree.
+/// Reads every partition from `start` to its end or first error, with a new consumer of each client that validates
+/// `epoch`. Returns the leader epoch at the end, or the truncation offset, which must be the same for all of them.
 pub(crate) fn resume(kafka: &Kafka, topic: &str, start: i64, epoch: Option<i32>) -> Result<i32, i64> {
     let mut outcomes = Vec::new();
     for mut consumer in open(kafka, topic, start, epoch) {

@@ -27,18 +27,18 @@ pub(crate) fn write(observer: &Observer, topic: &str, count: i64) {
 }
 
 pub(crate) struct Counting {
-    /// Each with its output topic.
+    /// The output topic and the application of each client.
     pub(crate) apps: Vec<(String, KafkaStreams)>,
     observer: Observer,
     input: &'static str,
-    /// Records of each key that are to be counted.
+    /// The number of records per key that the applications must count.
     pub(crate) written: i64,
     runtime: Runtime,
     _state: TempDir,
 }
 
 impl Counting {
-    /// `bootstrap` is used by the observer, and by the applications unless `configure` changes it.
+    /// Starts both applications. The observer uses `bootstrap`, and so do they unless `configure` changes it.
     pub(crate) fn start(
         bootstrap: &str,
         input: &'static str,

@@ -92,7 +92,7 @@ impl Kafka {
         (0..PARTITIONS).map(|partition| segment(partition).unwrap()).collect()
     }
 
-    /// Fails every Fetch with this error code until the value is dropped.
+    /// Fails every Fetch with this error code until the returned rule is dropped.
     pub(crate) fn fail_fetches(&self, code: i16) -> Armed {
         self.proxy.arm(
             Rule::new(api::FETCH, Side::Response, Action::Rewrite(code))
@@ -113,7 +113,7 @@ fn every_record_is_counted_once() {
         ("truncation", truncation),
         ("latest_across_a_restart", latest_across_a_restart),
         ("killed_follower", killed_follower),
-        // Last, because the disk is not repaired.
+        // This scenario must run last, because the disk is not repaired.
         ("failed_disk", failed_disk),
     ];
     let wanted = std::env::var("SCENARIOS").unwrap_or_default();
@@ -133,7 +133,7 @@ fn every_record_is_counted_once() {
     assert!(failed.is_empty(), "failed: {failed:?}");
 }
 
-/// OFFSET_OUT_OF_RANGE for an offset that exists, and a transient UNKNOWN_SERVER_ERROR.
+/// Injects OFFSET_OUT_OF_RANGE for an offset that exists, and a transient UNKNOWN_SERVER_ERROR.
 fn spurious_errors(kafka: &mut Kafka) {
     kafka.topic("spurious", &[1, 2]);
     let mut counting = kafka.counting("spurious", OffsetReset::Earliest);
@@ -161,7 +161,7 @@ fn unreadable_partitions(kafka: &mut Kafka) {
         text.matches("millstream_partition_unreadable_seconds{").count()
     };
     restoring::is_reported(kafka, "unreadable");
-    // librdkafka does not pass this error on.
+    // librdkafka does not report this error, so its stall names the end offset instead.
     for ((_, app), reason) in counting.apps.iter().zip(["KAFKA_STORAGE_ERROR", "ends at offset 22"]) {
         until("the stall is reported", || app.stall().is_some());
         let stall = app.stall().unwrap().to_string();
@@ -204,7 +204,7 @@ fn truncation(kafka: &mut Kafka) {
     }
     kafka.start_second();
     counting.write(7);
-    // Consumers that were not open meanwhile: offset 25 exists again.
+    // A new consumer must detect the truncation by the leader epoch, because offset 25 exists again.
     assert_eq!(resume(kafka, "truncated", 25, Some(epoch)), Err(20));
     assert!(resume(kafka, "truncated", 20, Some(epoch)).unwrap() > epoch);
     counting.count(4);
@@ -231,7 +231,7 @@ fn latest_across_a_restart(kafka: &mut Kafka) {
             partitions.filter(|partition| partition.position == Some(10)).count() == PARTITIONS as usize
         });
     }
-    // NOT_LEADER_OR_FOLLOWER, so that the producer reaches the restarted leader first.
+    // Fail fetches with NOT_LEADER_OR_FOLLOWER, so that the producer reaches the restarted leader before the consumers.
     let failing = kafka.fail_fetches(6);
     kafka.restart_second();
     counting.write(10);

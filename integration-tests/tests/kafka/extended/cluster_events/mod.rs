@@ -1,6 +1,6 @@
 //! Exactly-once counts on real clusters of two brokers, through upgrades, restarts and failures, with both clients.
 //!
-//! Scenarios share a cluster. `SCENARIOS=part-of-a-name,another` selects some of those of `kraft`.
+//! The scenarios in `kraft` share a cluster. `SCENARIOS=part-of-a-name,another` selects some of them.
 
 mod consumers;
 mod counting;

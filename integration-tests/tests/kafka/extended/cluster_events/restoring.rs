@@ -8,9 +8,11 @@ use tokio::runtime::Runtime;
 use super::kraft::Kafka;
 use crate::support::{TIMEOUT, until};
 
-/// Application IDs: the changelog cannot be fetched, its end cannot be looked up, the global topic cannot be fetched.
+/// The ID of the application whose changelog cannot be fetched.
 const FETCHING: &str = "fetching";
+/// The ID of the application for whose changelog ListOffsets fails.
 const LISTING: &str = "listing";
+/// The ID of the application whose global topic cannot be fetched.
 const GLOBAL: &str = "global";
 
 fn application(kafka: &Kafka, id: &str, input: &str, state: &Path) -> (KafkaStreamsBuilder, Topology) {
@@ -39,7 +41,8 @@ pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
     }
 }
 
-/// Starts the applications with empty state directories while every Fetch fails.
+/// Starts the applications with empty state directories while every Fetch fails, and waits until each reports its topic
+/// as unreadable.
 pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
     let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let rule = Rule::new(api::LIST_OFFSETS, Side::Response, Action::Rewrite(5));

@@ -7,7 +7,7 @@ use millstream_test_broker::JvmCluster;
 
 use super::counting::{Counting, PARTITIONS, until_in_sync};
 
-/// Starts two brokers, and applications with the controller at this index of `bootstrap.servers`.
+/// Starts two brokers, and the applications with the controller at index `controller_at` of `bootstrap.servers`.
 fn start(version: Version, controller_at: usize) -> (JvmCluster, Observer, Counting) {
     let brokers = JvmCluster::start(&ServerConfig::new(2).version(version)).unwrap();
     let bootstrap = brokers.bootstrap();
@@ -35,7 +35,7 @@ fn internal_topics_are_created_when_the_controller_is_the_second_bootstrap_serve
     counting.finish();
 }
 
-/// After the first round the brokers offer Fetch by topic ID but topics have none. They get one in the second round.
+/// After the first rolling restart, the brokers offer Fetch by topic ID but topics get IDs only in the second.
 #[test]
 fn a_rolling_upgrade_that_introduces_topic_ids_counts_every_record_once() {
     let (mut brokers, observer, mut counting) = start(Version::WITHOUT_TOPIC_IDS, 0);

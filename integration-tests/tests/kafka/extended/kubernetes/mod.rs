@@ -24,7 +24,7 @@ struct StatefulSet {
     pods: Vec<Pod>,
     revision: u32,
     producer: BaseProducer,
-    /// Records sent for each key.
+    /// The number of records sent for each key.
     rounds: i64,
     proxy: Proxy,
     server: KafkaServer,
@@ -36,7 +36,8 @@ impl StatefulSet {
         let (ports, root) = (free_ports(2).unwrap(), tempfile::tempdir().unwrap());
         let (listen, broker) = (ports[0], ports[1]);
         let proxy = Proxy::start(&[Route { listen, broker }], None).unwrap();
-        // A sole broker that aborts a transaction while it restarts can skip the markers, and the transaction then hangs.
+        // Delay the abort of timed-out transactions. A sole broker that aborts one while it restarts can skip the
+        // markers, and the transaction then hangs.
         let config =
             ServerConfig::new(1).property("transaction.abort.timed.out.transaction.cleanup.interval.ms", 60_000);
         let server = KafkaServer::start_with(&config.second_listener(broker, listen)).unwrap();

@@ -14,7 +14,7 @@ use super::manifest::{self, MANIFEST, block, duration, value};
 
 pub(super) const TOKEN: &str = "test-token";
 
-/// Returns the status, or `None` without a response.
+/// Sends an HTTP GET request. Returns the status code, or `None` if there is no response.
 pub(super) fn get(port: u16, path: &str, token: &str, timeout: Duration) -> Option<u16> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(timeout)).ok()?;
@@ -46,7 +46,7 @@ impl Probe {
         value(&self.settings, "failureThreshold").parse().unwrap()
     }
 
-    /// The longest time from a fault to the verdict.
+    /// Returns the longest time from a fault until the probe fails.
     pub(super) fn window(&self) -> Duration {
         duration(&self.settings, "periodSeconds") * self.threshold()
     }
@@ -166,7 +166,7 @@ impl Pod {
         self.kill_at = None;
     }
 
-    /// Runs the probes that are due. Panics if the process exits unasked or drops out of service.
+    /// Runs the probes that are due. Panics if the process exits unexpectedly or stops being ready.
     pub(super) fn step(&mut self, revision: u32) {
         let Some(child) = &mut self.child else { return };
         let (exit, name) = (child.try_wait().unwrap(), self.name.clone());

@@ -20,7 +20,7 @@ use crate::support::{TIMEOUT, unique, wait_for};
 
 pub(super) struct Settings {
     pub(super) cache_bytes: usize,
-    /// Of the window after the left join.
+    /// The grace period of the window that follows the left join.
     pub(super) grace_minutes: u64,
 }
 

@@ -5,14 +5,14 @@ use millstream::partition_of;
 use millstream_integration_tests::random::Lcg;
 
 pub(super) const PARTITIONS: i32 = 6;
-/// In the order in which the application declares them.
+/// The source topics, in the order in which the application declares them.
 pub(super) const SOURCES: [&str; 3] = ["logins", "payments", "confirmations"];
 const COUNTRIES: [&str; 5] = ["DE", "FR", "US", "BR", "JP"];
 const CARDS_PER_PARTITION: usize = 40;
 
 #[derive(Clone)]
 pub(super) enum Event {
-    /// From a country. `None` is a logout.
+    /// A login from this country, or a logout if it is `None`.
     Login(Option<&'static str>),
     Payment {
         id: usize,
@@ -25,14 +25,14 @@ pub(super) enum Event {
 
 #[derive(Clone)]
 pub(super) struct Record {
-    /// Since the start of the input.
+    /// The event time, in seconds since the start of the input.
     pub(super) second: i64,
     pub(super) key: String,
     pub(super) event: Event,
 }
 
 impl Record {
-    /// The index in `SOURCES`.
+    /// Returns the index of the record's topic in `SOURCES`.
     pub(super) fn source(&self) -> usize {
         match self.event {
             Event::Login(_) => 0,
@@ -58,9 +58,9 @@ impl Record {
 }
 
 pub(super) struct Input {
-    /// A full hour, recent enough that no retention deletes a record.
+    /// The start of the input: a full hour, recent enough that retention deletes no record.
     start_ms: i64,
-    /// In the order of their stamps.
+    /// The records in the order in which an ordered topology processes them: by time, source and partition.
     pub(super) records: Vec<Record>,
 }
 
@@ -98,14 +98,15 @@ impl Input {
 
 struct Generator {
     random: Lcg,
-    /// By partition.
+    /// The card keys of each partition.
     cards: Vec<Vec<String>>,
     records: Vec<Record>,
 }
 
 impl Generator {
-    /// Traffic on which release 3e764761 is correct too. Every partition has a record whenever a timer or a row is due, no
-    /// payments of a card are exactly a session gap apart, and no login or payment ties with a payment of another partition.
+    /// Generates traffic that release 3e764761 also processes correctly. Every partition has a record whenever a timer
+    /// or a row is due, no payments of a card are exactly a session gap apart, and no login or payment has the
+    /// timestamp of a payment in another partition.
     fn even(&mut self, second: i64) {
         for partition in 0..self.cards.len() {
             self.login(second, partition);
@@ -114,8 +115,8 @@ impl Generator {
         }
     }
 
-    /// Partition 0 is hot, 2 ends halfway, 3 and 4 are quiet, and 5 is empty. Timestamps are multiples of five seconds, so
-    /// many records tie with each other, with a due time or with the end of a session gap.
+    /// Generates skewed traffic: partition 0 is hot, 2 ends halfway, 3 and 4 are quiet, and 5 is empty. Timestamps are
+    /// multiples of five seconds, so many records tie with each other, a due time or the end of a session gap.
     fn skewed(&mut self, second: i64, is_first_half: bool) {
         let per_mille = [1000, 1000, 400, if is_first_half { 300 } else { 0 }, 20, 4];
         for (partition, chance) in [0, 0, 1, 2, 3, 4].into_iter().zip(per_mille) {

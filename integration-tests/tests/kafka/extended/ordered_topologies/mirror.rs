@@ -9,7 +9,7 @@ use super::{
 };
 use crate::support::until;
 
-/// Runs the application on one cluster, and returns it stopped and directed to the mirror.
+/// Runs the application on one cluster and stops it. Returns it configured for the mirror cluster, and that cluster.
 fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
     let [source, target] = [(); 2].map(|()| KafkaServer::start(1).unwrap());
     let settings = Settings {
@@ -49,7 +49,7 @@ fn mirrored(is_classic: bool) -> (Deployment, KafkaServer) {
                 .all(|(partition, last)| found.get(partition) == Some(last))
         });
     }
-    // Nothing shows that the translation of offsets is final. MirrorMaker repeats it every second.
+    // There is no signal that offset translation is complete. MirrorMaker repeats it every second.
     std::thread::sleep(std::time::Duration::from_secs(15));
     app.fail_over(&target);
     (app, target)

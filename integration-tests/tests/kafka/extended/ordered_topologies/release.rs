@@ -10,7 +10,7 @@ use millstream_integration_tests::kafka::cache_dir;
 
 const COMMIT: &str = "3e764761";
 
-/// `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt program, for a checkout without history.
+/// The path of the program. In a checkout without history, `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
 pub(super) static RELEASED_APP: LazyLock<PathBuf> =
     LazyLock::new(|| env::var_os("MILLSTREAM_TEST_RELEASED_APP").map_or_else(build, PathBuf::from));
 

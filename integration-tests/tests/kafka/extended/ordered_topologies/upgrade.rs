@@ -1,4 +1,4 @@
-//! An application that release 3e764761 stopped with unfinished work continues exactly.
+//! An application that release 3e764761 stopped with unfinished work continues with exact results after an upgrade.
 use std::collections::BTreeMap;
 
 use millstream_integration_tests::kafka::KafkaServer;
@@ -11,10 +11,11 @@ use super::{
 };
 use crate::support::until;
 
-/// Starts two instances of the release. The input turns skewed at `skewed_from`, a minute, so that some of the release's
+/// Starts two instances of the release. The input becomes skewed at minute `skewed_from`, so that some of the release's
 /// timers, rows and windows become due in partitions that get no further record.
 fn start_release(server: &KafkaServer, skewed_from: i64) -> Deployment {
-    // The release omits alerts with a record cache, and unmatched payments with a shorter grace period.
+    // These settings avoid two bugs of the release: it omits alerts if it has a record cache, and unmatched payments if
+    // the grace period is shorter.
     let settings = Settings {
         cache_bytes: 0,
         grace_minutes: 3,

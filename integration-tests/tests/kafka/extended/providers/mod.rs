@@ -1,4 +1,5 @@
-//! The settings that providers hand out, in an application and the command-line tool. Everything runs on loopback.
+//! Tests the client settings that Kafka providers document, in an application and the command-line tool. Everything
+//! runs on loopback.
 mod broker;
 mod renewal;
 mod servers;

@@ -23,8 +23,8 @@ use serde_json::json;
 use super::broker::file;
 use crate::classic_groups::narrowed::{cut_down, frame, write};
 
-/// The highest version of each API. Keys up to 13 are as users reported them in 2024, the others as in earlier years.
-/// SyncGroup (14), ApiVersions (18), SaslHandshake (17) and InitProducerId (22) are assumptions.
+/// The highest version of each API on Event Hubs. Keys up to 13 are as users reported them in 2024, the others as in
+/// earlier years. SyncGroup (14), ApiVersions (18), SaslHandshake (17) and InitProducerId (22) are assumptions.
 #[rustfmt::skip]
 const EVENT_HUBS: [(i16, i16); 20] = [
     (0, 7), (1, 6), (2, 8), (3, 5), (8, 8), (9, 8), (10, 4), (11, 9), (12, 4), (13, 5), (14, 5), (15, 1), (17, 1),
@@ -120,7 +120,7 @@ pub(super) struct Gateway {
     pub(super) is_event_hubs: bool,
     /// The SASL messages of all clients.
     pub(super) logins: Mutex<Vec<String>>,
-    /// Each rejects one login of a client whose ID starts with `rejected`.
+    /// Error messages, each of which rejects one login of a client whose ID starts with `rejected`.
     pub(super) rejections: Mutex<Vec<&'static str>>,
 }
 

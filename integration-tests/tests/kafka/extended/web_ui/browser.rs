@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Process, TIMEOUT};
 
-/// Chromium reads commands from descriptor 3 and responds on 4.
+/// The shell command that starts Chromium, which reads commands from descriptor 3 and responds on 4.
 const LAUNCH: &str = r#"exec "$(command -v chromium || command -v chromium-browser || command -v google-chrome)" \
     --headless --disable-gpu --disable-quic --disable-sync --disable-background-networking --disable-component-update \
     --no-first-run --hide-scrollbars --remote-debugging-pipe "$@" 3<&0 4>&1 >/dev/null 2>&1"#;
@@ -60,7 +60,7 @@ impl Browser {
         browser
     }
 
-    /// Also fails the test if the page has thrown an exception.
+    /// Calls a DevTools method and returns its result. Fails the test if the page has thrown an exception.
     pub(super) fn call(&mut self, method: &str, params: &Value) -> Value {
         self.last_id += 1;
         let mut request = json!({ "id": self.last_id, "method": method, "params": params });

@@ -132,7 +132,7 @@ fn check_names_and_queries(browser: &mut Browser) {
     browser.evaluate("location.hash = 'profiles/card-7'");
 }
 
-/// Waits until the page shows the lag that the brokers have, which the stalled instance cannot know.
+/// Waits until the page shows the true lag from the brokers' offsets, which the stalled instance cannot report.
 fn check_lag(browser: &mut Browser, runtime: &Runtime, app: &KafkaStreams) {
     crate::support::until("the exact lag", || {
         std::thread::sleep(seconds(1));

@@ -30,7 +30,7 @@ fn topology() -> Topology {
     builder.build().unwrap()
 }
 
-/// Restoration cannot get past the transaction that this leaves open.
+/// Leaves a transaction open in the changelog, so that restoration cannot finish. Returns its producer.
 fn block_changelog(cluster: &MemoryCluster) -> Box<dyn Producer> {
     let config = ProducerConfig {
         client_id: "blocker".into(),
