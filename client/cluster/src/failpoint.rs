@@ -7,21 +7,21 @@
 #[inline(always)]
 pub fn fail_point(name: &str) {
     if cfg!(feature = "failpoints") {
-        cross(name);
+        count_and_abort(name);
     }
 }
 
-fn cross(name: &str) {
+fn count_and_abort(name: &str) {
     use std::sync::{
         OnceLock,
         atomic::{AtomicU64, Ordering},
     };
     static ARMED: OnceLock<Option<(String, u64)>> = OnceLock::new();
-    static CROSSED: AtomicU64 = AtomicU64::new(0);
+    static HITS: AtomicU64 = AtomicU64::new(0);
     let armed = ARMED.get_or_init(|| parse(&std::env::var("MILLSTREAM_FAILPOINT").ok()?));
     if let Some((wanted, n)) = armed
         && wanted == name
-        && CROSSED.fetch_add(1, Ordering::Relaxed) + 1 == *n
+        && HITS.fetch_add(1, Ordering::Relaxed) + 1 == *n
     {
         std::process::abort();
     }

@@ -13,7 +13,7 @@ use crate::{ClusterError, TopicPartition};
 /// How often a consumer repeats its reports.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest failure that is shown. Shorter interruptions, such as a leader change, are routine.
-const ROUTINE: Duration = Duration::from_secs(10);
+const MIN_REPORTED_DURATION: Duration = Duration::from_secs(10);
 /// How long a report remains valid if it is not repeated.
 const EXPIRY: Duration = Duration::from_secs(15);
 
@@ -84,7 +84,8 @@ impl ReadFailures {
             lasting: failure.reported.saturating_duration_since(failure.since),
             last_error: failure.error.clone(),
         });
-        all.filter(|unreadable| unreadable.lasting >= ROUTINE).collect()
+        all.filter(|unreadable| unreadable.lasting >= MIN_REPORTED_DURATION)
+            .collect()
     }
 }
 

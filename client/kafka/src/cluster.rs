@@ -48,7 +48,7 @@ impl Client {
                     .get("sasl.mechanism")
                     .is_some_and(|name| name.eq_ignore_ascii_case("OAUTHBEARER"))
                 && (!uses_tls(&properties)
-                    || cfg!(feature = "tls") && tls_policy::beyond_librdkafka(&properties).is_none())
+                    || cfg!(feature = "tls") && tls_policy::unsupported_by_librdkafka(&properties).is_none())
         });
         match preferred || only_for_librdkafka(properties).is_some() {
             true if cfg!(feature = "rdkafka") => Self::Rdkafka,
@@ -75,7 +75,7 @@ fn uses_tls(properties: &Properties) -> bool {
 /// Returns the properties to pass to librdkafka, or fails if it cannot enforce them.
 #[cfg(feature = "rdkafka")]
 fn for_librdkafka(properties: &Properties) -> Result<Properties> {
-    if let Some(name) = tls_policy::beyond_librdkafka(properties).filter(|_| uses_tls(properties)) {
+    if let Some(name) = tls_policy::unsupported_by_librdkafka(properties).filter(|_| uses_tls(properties)) {
         let why = "librdkafka restricts neither TLS versions nor suites by their IANA names";
         return Err(fatal(
             0,
@@ -94,27 +94,27 @@ fn for_librdkafka(properties: &Properties) -> Result<Properties> {
         "sasl.oauthbearer.header.urlencode",
     ];
     Ok(properties.without(|name| {
-        let name = reserved::bare_name(name);
+        let name = reserved::unprefixed_name(name);
         tls_policy::VERSIONS.contains(&name) || native_only.contains(&name)
     }))
 }
 
 fn only_for_librdkafka(properties: &[(String, String)]) -> Option<&str> {
     let mut names = properties.iter().map(|(name, _)| name.as_str());
-    names.find(|name| effect(reserved::bare_name(name)) == Some(Effect::NeedsLibrdkafka))
+    names.find(|name| effect(reserved::unprefixed_name(name)) == Some(Effect::NeedsLibrdkafka))
 }
 
 /// Returns why a property has no effect, if that deserves a warning.
 fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> {
-    let bare = reserved::bare_name(name);
+    let unprefixed = reserved::unprefixed_name(name);
     // These formats are detected from the content of the store.
-    let is_detected = matches!(bare, "ssl.keystore.type" | "ssl.truststore.type")
+    let is_detected = matches!(unprefixed, "ssl.keystore.type" | "ssl.truststore.type")
         && matches!(value.trim().to_ascii_uppercase().as_str(), "PEM" | "JKS" | "PKCS12");
-    Some(match (effect(bare), client) {
+    Some(match (effect(unprefixed), client) {
         (Some(Effect::JavaOnly), _) if !is_detected => "only the Java client uses it",
         (Some(Effect::Librdkafka), Client::Native) => "only Client::Rdkafka uses it",
         (Some(Effect::Native(prefixes, ..)), Client::Native)
-            if bare != name && !prefixes.iter().any(|prefix| name.starts_with(prefix)) =>
+            if unprefixed != name && !prefixes.iter().any(|prefix| name.starts_with(prefix)) =>
         {
             "set it without the prefix"
         }
@@ -124,7 +124,7 @@ fn why_ignored(client: Client, name: &str, value: &str) -> Option<&'static str> 
 
 /// The selected client and its settings. The settings of the other client are not validated.
 #[derive(Clone)]
-enum Records {
+enum RecordClient {
     Native {
         consumers: Arc<Shared>,
         consumer_settings: consumer::Settings,
@@ -138,7 +138,7 @@ enum Records {
 /// A Kafka cluster. It is cheap to clone, and its clients can outlive it.
 #[derive(Clone)]
 pub struct KafkaCluster {
-    records: Records,
+    records: RecordClient,
     wire: WireClient,
 }
 
@@ -195,11 +195,11 @@ impl KafkaCluster {
         let shared = Shared::start(Settings::new(bootstrap, &native, tokens)?)?;
         let records = match client {
             #[cfg(feature = "rdkafka")]
-            Client::Rdkafka => Records::Rdkafka(Librdkafka::new(bootstrap, for_librdkafka(&properties)?.pairs())?),
+            Client::Rdkafka => RecordClient::Rdkafka(Librdkafka::new(bootstrap, for_librdkafka(&properties)?.pairs())?),
             _ => {
                 let consumer_settings = consumer::Settings::from_properties(&properties)?;
                 let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);
-                Records::Native {
+                RecordClient::Native {
                     consumers: shared.with_request_timeout(timeout("consumer.")? + consumer_settings.max_wait()),
                     consumer_settings,
                     producers: shared.with_request_timeout(timeout("producer.")?),
@@ -245,8 +245,8 @@ impl Cluster for KafkaCluster {
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
         match &self.records {
             #[cfg(feature = "rdkafka")]
-            Records::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, &self.wire, waker),
-            Records::Native {
+            RecordClient::Rdkafka(librdkafka) => librdkafka.consumer(group_id, config, &self.wire, waker),
+            RecordClient::Native {
                 consumers,
                 consumer_settings,
                 ..
@@ -262,8 +262,8 @@ impl Cluster for KafkaCluster {
     fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Producer>> {
         match &self.records {
             #[cfg(feature = "rdkafka")]
-            Records::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
-            Records::Native {
+            RecordClient::Rdkafka(librdkafka) => librdkafka.producer(config, waker),
+            RecordClient::Native {
                 producers,
                 producer_settings,
                 ..
@@ -295,14 +295,14 @@ impl Cluster for KafkaCluster {
 
 #[cfg(test)]
 mod tests {
-    use super::{Client, KafkaCluster, Records};
+    use super::{Client, KafkaCluster, RecordClient};
 
     fn connect(client: Option<Client>, name: &str, value: &str) -> Result<Client, String> {
         let opened = KafkaCluster::open(client, "127.0.0.1:1", &[(name.into(), value.into())], None);
         let client = |cluster: KafkaCluster| match cluster.records {
             #[cfg(feature = "rdkafka")]
-            Records::Rdkafka(_) => Client::Rdkafka,
-            Records::Native { .. } => Client::Native,
+            RecordClient::Rdkafka(_) => Client::Rdkafka,
+            RecordClient::Native { .. } => Client::Native,
         };
         opened.map(client).map_err(|error| error.message)
     }
@@ -324,9 +324,9 @@ mod tests {
         let producer = |bootstrap, size: Option<&str>| {
             let properties = Vec::from_iter(size.map(|size| ("max.request.size".into(), size.into())));
             match KafkaCluster::connect(bootstrap, &properties).unwrap().records {
-                Records::Native { producer_settings, .. } => format!("{producer_settings:?}"),
+                RecordClient::Native { producer_settings, .. } => format!("{producer_settings:?}"),
                 #[cfg(feature = "rdkafka")]
-                Records::Rdkafka(_) => unreachable!(),
+                RecordClient::Rdkafka(_) => unreachable!(),
             }
         };
         let (hubs, other) = ("shop.servicebus.invalid:9093", "127.0.0.1:1");

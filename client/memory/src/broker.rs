@@ -117,7 +117,7 @@ impl Broker {
     }
 
     /// Wakes the consumers that wait for the partition. `read_committed` consumers are woken only if `stable` is set.
-    pub(crate) fn grown(&mut self, partition: &TopicPartition, stable: bool) {
+    pub(crate) fn wake_consumers(&mut self, partition: &TopicPartition, stable: bool) {
         let Some(watchers) = self.watchers.get_mut(partition) else {
             return;
         };

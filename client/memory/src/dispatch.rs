@@ -195,7 +195,7 @@ impl MemoryCluster {
         let partition = self::partition(&topic.into(), partition);
         self.with_broker(|broker| {
             broker.topics.log_mut(&partition)?.0.truncate(end)?;
-            broker.grown(&partition, true);
+            broker.wake_consumers(&partition, true);
             Ok(())
         })
     }

@@ -32,7 +32,7 @@ pub(crate) struct MemoryProducer {
     topics: Vec<Topic>,
     in_transaction: bool,
     /// Whether anything was added to the transaction, so that the coordinator may know of it.
-    known: bool,
+    is_known_to_coordinator: bool,
     /// The current step of a commit or abort.
     ending: Option<Ending>,
     /// Whether a transaction request was retried after a lost response, so that the original may still arrive.
@@ -84,7 +84,7 @@ impl MemoryProducer {
             initialising: None,
             topics: Vec::new(),
             in_transaction: false,
-            known: false,
+            is_known_to_coordinator: false,
             ending: None,
             may_have_duplicate: false,
             failed: None,
@@ -192,7 +192,7 @@ impl MemoryProducer {
                     CallState::Lost(_) => {}
                 }
             } else if let (Some(id), Added::No) = (&self.transactional_id, &slot.added) {
-                self.known = true;
+                self.is_known_to_coordinator = true;
                 slot.added = Added::InFlight(link.call(AddPartition {
                     transactional_id: id.clone(),
                     producer: identity,
@@ -240,7 +240,7 @@ impl MemoryProducer {
                     if offsets.is_empty() {
                         self.end(transactional_id.clone(), producer, commit)
                     } else {
-                        self.known = true;
+                        self.is_known_to_coordinator = true;
                         let call = self.link.call(AddOffsets {
                             transactional_id: transactional_id.clone(),
                             producer,
@@ -311,7 +311,8 @@ impl MemoryProducer {
             producer,
             commit,
         };
-        self.known.then(|| Ending::End(self.link.call(request)))
+        self.is_known_to_coordinator
+            .then(|| Ending::End(self.link.call(request)))
     }
 
     fn retries(&self, kind: RequestKind) -> bool {
@@ -319,7 +320,7 @@ impl MemoryProducer {
     }
 
     fn ended(&mut self) {
-        self.known = false;
+        self.is_known_to_coordinator = false;
         self.in_transaction = false;
         for slot in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
             slot.added = Added::No;

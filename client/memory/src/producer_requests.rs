@@ -101,7 +101,7 @@ impl Request for Produce {
         let base_offset = log
             .append(Some(self.stamp), self.transactional, self.batch)
             .map_err(|error| error.at(self.partition.clone()))?;
-        broker.grown(&self.partition, !self.transactional);
+        broker.wake_consumers(&self.partition, !self.transactional);
         Ok(base_offset)
     }
 

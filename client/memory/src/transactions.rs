@@ -219,7 +219,7 @@ impl Broker {
             // The topic may have been deleted meanwhile.
             if let Ok((log, _)) = self.topics.log_mut(partition) {
                 log.write_marker(producer_id, epoch, commit);
-                self.grown(partition, true);
+                self.wake_consumers(partition, true);
             }
         }
         for group in &open.groups {

@@ -323,7 +323,7 @@ impl Admin for WireAdmin {
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {
         let wanted = (topics.to_vec(), name.to_owned());
         self.run(timeout, wanted, move |pool, wanted| {
-            topic_configs::one(pool, &wanted.0, &wanted.1).boxed()
+            topic_configs::describe_setting(pool, &wanted.0, &wanted.1).boxed()
         })
     }
 

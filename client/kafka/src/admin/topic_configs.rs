@@ -21,7 +21,7 @@ const ALTER_CONFIGS: (i16, i16) = (0, 1);
 const TOPIC: i8 = 2;
 const GROUP: i8 = 32;
 /// Error codes that leave a setting unknown: the topic was deleted, or the principal is not authorized.
-const UNKNOWN: [i16; 3] = [3, 29, 31];
+const IGNORED_ERRORS: [i16; 3] = [3, 29, 31];
 const SET: i8 = 0;
 
 /// Changes the given settings of a topic and keeps the others.
@@ -64,7 +64,7 @@ async fn alter(pool: &mut Pool, of: (i8, &str, &str), configs: &[(String, String
 }
 
 /// Returns one setting of each topic, or `None` where it is unknown.
-pub(crate) async fn one(pool: &mut Pool, topics: &[String], name: &str) -> Result<Vec<Option<String>>> {
+pub(crate) async fn describe_setting(pool: &mut Pool, topics: &[String], name: &str) -> Result<Vec<Option<String>>> {
     let resources = topics.iter().map(|topic| {
         DescribeConfigsResource::default()
             .with_resource_type(TOPIC)
@@ -73,7 +73,7 @@ pub(crate) async fn one(pool: &mut Pool, topics: &[String], name: &str) -> Resul
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     let response = send_to_any(pool, &request, DESCRIBE_CONFIGS).await?;
-    let failed = |code: &i16| *code != 0 && !UNKNOWN.contains(code);
+    let failed = |code: &i16| *code != 0 && !IGNORED_ERRORS.contains(code);
     if let Some(result) = response.results.iter().find(|result| failed(&result.error_code)) {
         let what = format!("the settings of topic {}", result.resource_name);
         let message = result.error_message.as_deref();

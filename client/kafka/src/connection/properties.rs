@@ -64,8 +64,8 @@ impl Properties {
                 .into_iter()
                 .find(|prefix| name.starts_with(prefix));
             let prefix = prefix.unwrap_or_default();
-            let bare = name.strip_prefix(prefix).unwrap_or(name);
-            match translated(bare, value) {
+            let unprefixed = name.strip_prefix(prefix).unwrap_or(name);
+            match translated(unprefixed, value) {
                 Ok(pairs) => read.extend(
                     pairs
                         .into_iter()

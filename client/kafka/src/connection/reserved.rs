@@ -7,8 +7,8 @@ use super::table::{Effect, effect};
 pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
     let mut rejected = Vec::new();
     for (name, _) in properties {
-        let bare = bare_name(name);
-        if let Some(Effect::Reserved(reason)) = effect(bare) {
+        let unprefixed = unprefixed_name(name);
+        if let Some(Effect::Reserved(reason)) = effect(unprefixed) {
             rejected.push(format!("{name} ({reason})"));
         }
     }
@@ -23,7 +23,7 @@ pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
 }
 
 /// Strips the `consumer.` or `producer.` prefix.
-pub(crate) fn bare_name(name: &str) -> &str {
+pub(crate) fn unprefixed_name(name: &str) -> &str {
     name.strip_prefix("consumer.")
         .or_else(|| name.strip_prefix("producer."))
         .unwrap_or(name)

@@ -3,7 +3,7 @@
 //! Group and admin connections are native with either client, so a restriction that only librdkafka enforces is not enough.
 use millstream_cluster::Result;
 
-use super::{Properties, errors::fatal, names_of, reserved::bare_name, tls::policy};
+use super::{Properties, errors::fatal, names_of, reserved::unprefixed_name, tls::policy};
 
 /// Name prefixes that show the intent to use TLS.
 const TLS_PREFIXES: [&str; 9] = [
@@ -45,8 +45,9 @@ pub fn is_security(name: &str) -> bool {
 
 /// Whether a property gives consumers or producers an identity of their own, which librdkafka supports.
 pub(crate) fn is_prefixed_credential(name: &str) -> bool {
-    let bare = bare_name(name);
-    bare != name && (SASL_CREDENTIALS.contains(&bare) || starts_with_any(bare, &["ssl.certificate.", "ssl.key."]))
+    let unprefixed = unprefixed_name(name);
+    unprefixed != name
+        && (SASL_CREDENTIALS.contains(&unprefixed) || starts_with_any(unprefixed, &["ssl.certificate.", "ssl.key."]))
 }
 
 fn starts_with_any(name: &str, starts: &[&str]) -> bool {
@@ -67,10 +68,10 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
     let mut names: Vec<&str> = properties.pairs().iter().map(|(name, _)| name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
-    for name in names.into_iter().filter(|name| is_security(bare_name(name))) {
+    for name in names.into_iter().filter(|name| is_security(unprefixed_name(name))) {
         let (value, shown) = (properties.get(name).unwrap_or_default(), spellings(name));
-        if name != bare_name(name) {
-            if !repeats_common_value(properties, bare_name(name), value) {
+        if name != unprefixed_name(name) {
+            if !repeats_common_value(properties, unprefixed_name(name), value) {
                 wrong.push(format!(
                     "{shown} would apply to some connections only: set it without the prefix"
                 ));
@@ -130,11 +131,11 @@ fn repeats_common_value(properties: &Properties, name: &str, value: &str) -> boo
 
 /// Formats a translated name together with the Java property that it may have come from.
 pub(super) fn spellings(name: &str) -> String {
-    let bare = bare_name(name);
-    let prefix = name.strip_suffix(bare).unwrap_or_default();
-    match bare {
+    let unprefixed = unprefixed_name(name);
+    let prefix = name.strip_suffix(unprefixed).unwrap_or_default();
+    match unprefixed {
         "ssl.certificate.location" | "ssl.key.location" => format!("{name} ({prefix}ssl.keystore.location)"),
-        _ if SASL_CREDENTIALS.contains(&bare) => format!("{name} ({prefix}sasl.jaas.config)"),
-        _ => format!("{prefix}{}", names_of(bare).replace('(', &format!("({prefix}"))),
+        _ if SASL_CREDENTIALS.contains(&unprefixed) => format!("{name} ({prefix}sasl.jaas.config)"),
+        _ => format!("{prefix}{}", names_of(unprefixed).replace('(', &format!("({prefix}"))),
     }
 }

@@ -108,7 +108,7 @@ impl NativeConsumer {
                 }
                 LeaderLookup::Failed(error) => {
                     assigned.fail(error);
-                    self.others_ready |= self.fetching != Some(assigned.number);
+                    self.others_ready |= self.fetching != Some(assigned.assignment_id);
                 }
             }
         }
@@ -257,7 +257,7 @@ fn find_leader(
     let requested = FetchPosition {
         partition: key.clone(),
         topic_id: topic.id,
-        number: assigned.number,
+        assignment_id: assigned.assignment_id,
         offset,
         last_epoch: assigned.last_epoch,
         leader_epoch,

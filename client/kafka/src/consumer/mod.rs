@@ -47,7 +47,7 @@ pub(crate) struct NativeConsumer {
     settings: Settings,
     partitions: FxHashMap<TopicPartition, Assigned>,
     decompressor: Decompressor,
-    last_number: u64,
+    last_assignment_id: u64,
     /// Whether some partition may need a request.
     needs_requests: bool,
     /// No requests are planned before this time.
@@ -79,7 +79,7 @@ impl NativeConsumer {
             settings,
             partitions: FxHashMap::default(),
             decompressor: Decompressor::default(),
-            last_number: 0,
+            last_assignment_id: 0,
             needs_requests: false,
             plan_at: Instant::now(),
             lanes: FxHashMap::default(),
@@ -107,10 +107,10 @@ impl NativeConsumer {
     }
 
     fn start(&mut self, partition: &TopicPartition, next: Next) {
-        self.last_number += 1;
+        self.last_assignment_id += 1;
         self.brokers.follow(&partition.topic, Instant::now());
         self.partitions
-            .insert(partition.clone(), Assigned::new(self.last_number, next));
+            .insert(partition.clone(), Assigned::new(self.last_assignment_id, next));
         self.needs_requests = true;
         self.poll_brokers(None);
     }
@@ -144,10 +144,10 @@ impl Consumer for NativeConsumer {
     }
 
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
-        let Some(number) = self.partitions.get(partition).map(|assigned| assigned.number) else {
+        let Some(assignment_id) = self.partitions.get(partition).map(|assigned| assigned.assignment_id) else {
             return Ok(Fetched::Nothing);
         };
-        self.poll_brokers(Some(number));
+        self.poll_brokers(Some(assignment_id));
         let room = self.partition_bytes();
         let Some(assigned) = self.partitions.get_mut(partition) else {
             return Ok(Fetched::Nothing);
@@ -157,7 +157,7 @@ impl Consumer for NativeConsumer {
         if !was_wanted && assigned.is_wanted(room) {
             // Send the next request before the caller processes these records.
             self.needs_requests = true;
-            self.poll_brokers(Some(number));
+            self.poll_brokers(Some(assignment_id));
         }
         taken.inspect_err(|error| {
             let now = Instant::now();
@@ -212,8 +212,8 @@ impl Consumer for NativeConsumer {
 
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
         if let Some(assigned) = self.partitions.get_mut(partition) {
-            self.last_number += 1;
-            assigned.validate(self.last_number, leader_epoch);
+            self.last_assignment_id += 1;
+            assigned.validate(self.last_assignment_id, leader_epoch);
             self.needs_requests = true;
             self.poll_brokers(None);
         }

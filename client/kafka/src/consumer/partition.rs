@@ -61,7 +61,7 @@ impl From<StartOffset> for Next {
 /// An assigned partition.
 pub(super) struct Assigned {
     /// An ID that changes with each assignment or seek, so that responses to earlier requests are ignored.
-    pub(super) number: u64,
+    pub(super) assignment_id: u64,
     /// The ID of the topic in which the partition was first found.
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
@@ -99,9 +99,9 @@ pub(super) struct Assigned {
 }
 
 impl Assigned {
-    pub(super) fn new(number: u64, next: Next) -> Self {
+    pub(super) fn new(assignment_id: u64, next: Next) -> Self {
         Self {
-            number,
+            assignment_id,
             topic_id: None,
             truncated_at: None,
             epochs: LeaderEpochs::default(),
@@ -260,9 +260,9 @@ impl Assigned {
     }
 
     /// Restarts under a new assignment ID, so that every accepted response has been validated against this epoch.
-    pub(super) fn validate(&mut self, number: u64, leader_epoch: i32) {
+    pub(super) fn validate(&mut self, assignment_id: u64, leader_epoch: i32) {
         if let (Next::At(_), position @ 1..) = (self.next, self.position) {
-            *self = Self::new(number, Next::At(position));
+            *self = Self::new(assignment_id, Next::At(position));
             self.last_epoch = leader_epoch;
             self.epochs.record(position - 1..position, leader_epoch);
         }

@@ -26,7 +26,7 @@ pub(super) const LIST_OFFSETS: (i16, i16) = (2, 9);
 pub(super) struct FetchPosition {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: Uuid,
-    pub(super) number: u64,
+    pub(super) assignment_id: u64,
     /// The fetch offset, or the timestamp for ListOffsets.
     pub(super) offset: i64,
     pub(super) last_epoch: i32,

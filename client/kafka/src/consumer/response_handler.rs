@@ -84,7 +84,7 @@ impl NativeConsumer {
                 };
                 if assigned.next == Next::At(requested.offset) {
                     needs_refresh |= assigned.handle_response(&requested.partition, self.isolation, partition, now);
-                    self.others_ready |= assigned.is_ready() && self.fetching != Some(assigned.number);
+                    self.others_ready |= assigned.is_ready() && self.fetching != Some(assigned.assignment_id);
                 } else {
                     assigned.is_in_flight = false;
                 }
@@ -125,5 +125,5 @@ fn current<'a>(
 ) -> Option<&'a mut Assigned> {
     partitions
         .get_mut(&requested.partition)
-        .filter(|assigned| assigned.number == requested.number)
+        .filter(|assigned| assigned.assignment_id == requested.assignment_id)
 }

@@ -31,7 +31,7 @@ const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 pub(super) struct Incoming {
     head: [u8; 4],
     /// The number of bytes of the length prefix, `head`, that have been received.
-    have: usize,
+    head_bytes: usize,
     length: usize,
     frame: BytesMut,
     frames: Arc<Frames>,
@@ -40,20 +40,20 @@ pub(super) struct Incoming {
     /// Whether no waker is registered, so that the caller must poll again shortly.
     is_coalescing: bool,
     /// The size of the last read.
-    piece: usize,
+    last_read_bytes: usize,
 }
 
 impl Incoming {
     pub(super) fn new(frames: Arc<Frames>) -> Self {
         Self {
             head: [0; 4],
-            have: 0,
+            head_bytes: 0,
             length: 0,
             frame: BytesMut::new(),
             frames,
             last_read_at: None,
             is_coalescing: false,
-            piece: 0,
+            last_read_bytes: 0,
         }
     }
 
@@ -74,13 +74,13 @@ impl Incoming {
         context: &mut Context<'_>,
         now: Instant,
     ) -> std::io::Result<Option<Bytes>> {
-        while self.have < self.head.len() {
-            let mut rest = self.head.get_mut(self.have..).unwrap_or_default();
+        while self.head_bytes < self.head.len() {
+            let mut rest = self.head.get_mut(self.head_bytes..).unwrap_or_default();
             let Some(count) = ready(transport.read_buf(&mut rest), context)? else {
                 return Ok(None);
             };
-            self.have += count;
-            if self.have == self.head.len() {
+            self.head_bytes += count;
+            if self.head_bytes == self.head.len() {
                 self.begin()?;
             }
         }
@@ -89,7 +89,7 @@ impl Incoming {
         while self.frame.len() < self.length {
             let missing = self.length - self.frame.len();
             self.is_coalescing = missing > COALESCE_ABOVE
-                && self.piece < LARGE_READ
+                && self.last_read_bytes < LARGE_READ
                 && self
                     .last_read_at
                     .is_some_and(|last_read_at| now < last_read_at + COALESCE_TIMEOUT);
@@ -99,14 +99,14 @@ impl Incoming {
             // A reused buffer may be larger than the frame.
             let mut buffer = bytes::BufMut::limit(&mut self.frame, missing);
             let context = if self.is_coalescing { &mut quiet } else { &mut *context };
-            let Some(piece) = ready(transport.read_buf(&mut buffer), context)? else {
+            let Some(last_read_bytes) = ready(transport.read_buf(&mut buffer), context)? else {
                 return Ok(None);
             };
-            self.piece = piece;
+            self.last_read_bytes = last_read_bytes;
             self.last_read_at = Some(now);
         }
         self.is_coalescing = false;
-        self.have = 0;
+        self.head_bytes = 0;
         Ok(Some(self.frames.lend(std::mem::take(&mut self.frame))))
     }
 
@@ -209,7 +209,7 @@ mod tests {
         ] {
             let mut incoming = Incoming::new(Default::default());
             incoming.length = 1 << 20;
-            incoming.have = incoming.head.len();
+            incoming.head_bytes = incoming.head.len();
             let mut stream = Pieces(vec![0, piece, piece]);
             let mut context = Context::from_waker(Waker::noop());
             let read = incoming.read(&mut stream, &mut context, Instant::now());

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 use millstream_cluster::{ErrorClass, Result};
 
 use super::{
-    GONE_FOR, NativeProducer,
+    DELETED_TOPIC_TIMEOUT, NativeProducer,
     accumulator::{InFlightBatch, Reply},
     errors::{Call, error},
     requests,
-    transaction::{Ended, Records, Transaction},
+    transaction::{AccumulatorState, Ended, Transaction},
 };
 use crate::polled::brokers::{CoordinatorType, Purpose};
 
@@ -70,7 +70,9 @@ impl NativeProducer {
             };
             self.accumulator
                 .set_leader(number, topic.leaders.iter().map(|leader| leader.node));
-            let gone = topic.unknown_since.is_some_and(|since| now >= since + GONE_FOR);
+            let gone = topic
+                .unknown_since
+                .is_some_and(|since| now >= since + DELETED_TOPIC_TIMEOUT);
             if gone && self.accumulator.waits_for(number) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
                 self.failed.get_or_insert(error(ErrorClass::Fatal, 3, message, None));
@@ -113,12 +115,12 @@ impl NativeProducer {
         Ok(queued)
     }
 
-    fn records(&self) -> Records {
+    fn records(&self) -> AccumulatorState {
         let explicit = self
             .transaction
             .as_ref()
             .is_some_and(|transaction| !transaction.is_implicit());
-        Records {
+        AccumulatorState {
             to_add: explicit && !self.accumulator.to_add().is_empty(),
             all_acknowledged: self.accumulator.is_empty(),
             quiet: self.accumulator.is_quiet(),
@@ -181,7 +183,7 @@ impl NativeProducer {
                 Ok(())
             })?;
             if let Some(transaction) = &mut self.transaction {
-                transaction.sends();
+                transaction.batch_sent();
                 self.hold.sent(now);
             }
             queued = true;

@@ -40,9 +40,9 @@ use crate::{
 /// How long to wait for the partitions of a topic.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a topic must be reported as unknown before it counts as missing. A new topic takes time to propagate.
-const UNKNOWN_FOR: Duration = Duration::from_millis(500);
+const UNKNOWN_TOPIC_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a topic with pending records must be reported as unknown before the producer fails.
-const GONE_FOR: Duration = Duration::from_secs(30);
+const DELETED_TOPIC_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) struct NativeProducer {
     brokers: Brokers<Tag>,
@@ -161,7 +161,7 @@ impl NativeProducer {
             let transient = refused.map(|(code, _)| i32::from(code)).filter(|code| *code != 0);
             let refused = refused.filter(|(code, unknown_since)| match code {
                 0 => false,
-                3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_FOR),
+                3 => unknown_since.is_some_and(|since| now >= since + UNKNOWN_TOPIC_TIMEOUT),
                 _ => errors::is_fatal_for_topic(*code),
             });
             let (class, code, why) = match (refused, self.brokers.take_error()) {
@@ -237,7 +237,7 @@ impl Producer for NativeProducer {
             return Err(error.clone());
         }
         match &self.transaction {
-            Some(transaction) if transaction.is_deciding() => return Ok(Sent::Full),
+            Some(transaction) if transaction.is_checking_fencing() => return Ok(Sent::Full),
             Some(transaction) if !transaction.is_open() => return Err(wrong_state("no transaction has been begun")),
             _ => {}
         }

@@ -114,7 +114,7 @@ pub(super) struct ErrorDetail {
 
 /// Decodes a Produce response, and calls `each` with the result and error details of every batch. Returns the throttle
 /// time in milliseconds.
-pub(super) fn produced<'a>(
+pub(super) fn decode_produce<'a>(
     mut body: Bytes,
     version: i16,
     flights: &[InFlightBatch],
@@ -228,7 +228,11 @@ pub(super) fn end(id: &str, producer: ProducerIdentity, commit: bool) -> EndTxnR
 }
 
 /// Decodes a coordinator's response into its most significant error code and, if it has one, the new producer identity.
-pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(i16, Option<ProducerIdentity>)> {
+pub(super) fn decode_coordinator_response(
+    call: Call,
+    mut body: Bytes,
+    version: i16,
+) -> Result<(i16, Option<ProducerIdentity>)> {
     let identity = |code: i16, id: ProducerId, epoch: i16| {
         let identity = ProducerIdentity { id: id.0, epoch };
         (code, (code == 0 && id.0 >= 0).then_some(identity))
@@ -341,7 +345,7 @@ mod tests {
         let mut body = BytesMut::new();
         response.encode(&mut body, PRODUCE.1).unwrap();
         let mut replies = Vec::new();
-        let throttled = produced(
+        let throttled = decode_produce(
             body.freeze(),
             PRODUCE.1,
             &flights,

@@ -32,11 +32,11 @@ impl NativeProducer {
         let Event { node, response, .. } = event;
         let Response { tag, version, body } = response;
         match tag {
-            Tag::Produce(flights) => self.produced(node, &flights, version, body, now),
+            Tag::Produce(flights) => self.handle_produce_response(node, &flights, version, body, now),
             Tag::Identify => {
                 self.identifying = false;
                 self.identify_at = now + INIT_BACKOFF;
-                let read = body.and_then(|body| requests::coordinated(Call::Initialise, body, version));
+                let read = body.and_then(|body| requests::decode_coordinator_response(Call::Initialise, body, version));
                 match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
                     Ok((_, Some(identity))) => self.accumulator.identify(identity),
                     Ok((code, None)) => {
@@ -48,7 +48,7 @@ impl NativeProducer {
                     Err(error) => tracing::debug!(%error, "retrying the request for a producer ID"),
                 }
             }
-            Tag::Coordinate(call, round) => self.coordinated(call, round, version, body, now),
+            Tag::Coordinate(call, round) => self.handle_coordinator_response(call, round, version, body, now),
         }
     }
 
@@ -68,7 +68,7 @@ impl NativeProducer {
         }
     }
 
-    fn produced(
+    fn handle_produce_response(
         &mut self,
         node: i32,
         flights: &[InFlightBatch],
@@ -99,7 +99,7 @@ impl NativeProducer {
                 explanation = detail;
             }
         };
-        let read = body.and_then(|body| requests::produced(body, version, flights, name, &mut each));
+        let read = body.and_then(|body| requests::decode_produce(body, version, flights, name, &mut each));
         match read {
             Ok(0) => {}
             Ok(throttled_ms) => {
@@ -119,15 +119,15 @@ impl NativeProducer {
         }
         self.report_failure(explanation);
         if ambiguous {
-            self.decide();
+            self.check_fencing();
         }
     }
 
     /// Handles a request that was rejected for its producer epoch.
-    fn decide(&mut self) {
+    fn check_fencing(&mut self) {
         match &mut self.transaction {
             Some(transaction) => {
-                transaction.decide();
+                transaction.check_fencing();
                 self.accumulator.discard();
             }
             None => {
@@ -148,7 +148,7 @@ impl NativeProducer {
         let message = match failure.record_bytes {
             Some(bytes) => format!("a record of {bytes} bytes for {to} is larger than the topic's max.message.bytes"),
             None => {
-                let last = match failure.refused.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
+                let last = match failure.last_error_code.filter(|_| failure.code == DELIVERY_TIMED_OUT) {
                     Some(0) => "; the connection was lost".to_owned(),
                     Some(code) => format!("; the last response was {}", describe(code.into())),
                     None => String::new(),
@@ -171,8 +171,15 @@ impl NativeProducer {
         self.failed = Some(error(class, failure.code, message, Some(partition)));
     }
 
-    fn coordinated(&mut self, call: Call, round: u32, version: i16, body: Result<bytes::Bytes>, now: Instant) {
-        let read = body.and_then(|body| requests::coordinated(call, body, version));
+    fn handle_coordinator_response(
+        &mut self,
+        call: Call,
+        round: u32,
+        version: i16,
+        body: Result<bytes::Bytes>,
+        now: Instant,
+    ) {
+        let read = body.and_then(|body| requests::decode_coordinator_response(call, body, version));
         let read = read.inspect(|(code, _)| self.limit_retries(call, *code, now));
         let Some(transaction) = &mut self.transaction else {
             return;

@@ -23,7 +23,7 @@ const BOUNDS_MS: i32 = 1_000;
 struct Assigned {
     queue: PartitionQueue,
     /// Records and errors that have arrived but have not been delivered.
-    later: VecDeque<Piece>,
+    undelivered: VecDeque<QueueItem>,
     /// The generation of [`LogChecks`] when the contents of `undelivered` and `end` arrived.
     arrived: u64,
     epochs: LeaderEpochs,
@@ -42,7 +42,7 @@ struct Assigned {
 /// How many times a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
 const MAX_ATTEMPTS: u32 = 3;
 
-enum Piece {
+enum QueueItem {
     Records(Vec<Message>),
     Failed(RawError),
     /// The batch at this offset has a wrong checksum. librdkafka would skip it.
@@ -60,7 +60,7 @@ impl Assigned {
         if any && spare.iter().all(|message| message.code() == 0) {
             self.end = None;
             self.next = spare.last().map_or(self.next, |last| last.offset() + 1);
-            self.later.push_back(Piece::Records(std::mem::take(spare)));
+            self.undelivered.push_back(QueueItem::Records(std::mem::take(spare)));
         }
         let mut after_corruption = false;
         for message in spare.drain(..) {
@@ -69,19 +69,19 @@ impl Assigned {
                 0 => {
                     self.end = None;
                     self.next = message.offset() + 1;
-                    match self.later.back_mut() {
-                        Some(Piece::Records(records)) => records.push(message),
-                        _ => self.later.push_back(Piece::Records(vec![message])),
+                    match self.undelivered.back_mut() {
+                        Some(QueueItem::Records(records)) => records.push(message),
+                        _ => self.undelivered.push_back(QueueItem::Records(vec![message])),
                     }
                 }
                 PARTITION_EOF => self.end = Some(message.offset()),
                 BAD_MESSAGE => {
                     let from = self.next.max(message.offset());
-                    self.later.push_back(Piece::Corrupt(from, message.error()));
+                    self.undelivered.push_back(QueueItem::Corrupt(from, message.error()));
                     self.end = None;
                     after_corruption = true;
                 }
-                _ => self.later.push_back(Piece::Failed(message.error())),
+                _ => self.undelivered.push_back(QueueItem::Failed(message.error())),
             }
         }
         Ok(any)
@@ -93,7 +93,8 @@ impl Assigned {
         let (start, epoch) = (first.offset(), first.leader_epoch());
         let count = records.partition_point(|record| record.leader_epoch() == epoch);
         if count < records.len() {
-            self.later.push_front(Piece::Records(records.split_off(count)));
+            self.undelivered
+                .push_front(QueueItem::Records(records.split_off(count)));
         }
         let end = records.last().map_or(start, |last| last.offset() + 1);
         self.epochs.record(start..end, epoch);
@@ -135,7 +136,7 @@ impl RdConsumer {
         self.handle.assign(&list)?;
         Ok(Assigned {
             queue,
-            later: VecDeque::new(),
+            undelivered: VecDeque::new(),
             arrived: 0,
             epochs: LeaderEpochs::default(),
             unvalidated: None,
@@ -179,7 +180,7 @@ impl RdConsumer {
         };
         let failed = |error| cluster_error(Call::Fetch, error, "reading a partition", Some(partition.clone()));
         loop {
-            if assigned.later.is_empty() && assigned.refill(max_records, &mut self.spare).map_err(failed)? {
+            if assigned.undelivered.is_empty() && assigned.refill(max_records, &mut self.spare).map_err(failed)? {
                 assigned.arrived = self.checks.generation(self.handle.metadata_responses());
             }
             self.checks.poll(self.handle.metadata_responses());
@@ -189,16 +190,16 @@ impl RdConsumer {
             if !log.admits(partition, assigned.arrived)? {
                 return Ok(Fetched::Nothing);
             }
-            match assigned.later.pop_front() {
+            match assigned.undelivered.pop_front() {
                 None => {
                     let end = assigned.end.take().inspect(|end| log.delivered(*end));
                     return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
                 }
-                Some(Piece::Records(mut records)) => {
+                Some(QueueItem::Records(mut records)) => {
                     let first = records.first().map_or(-1, Message::leader_epoch);
                     if let Some((epoch, end)) = assigned.unvalidated.take_if(|(epoch, _)| (0..first).contains(&*epoch))
                     {
-                        assigned.later.push_front(Piece::Records(records));
+                        assigned.undelivered.push_front(QueueItem::Records(records));
                         self.checks.validate(partition, epoch, end);
                         continue;
                     }
@@ -206,8 +207,8 @@ impl RdConsumer {
                     log.delivered(records.last().map_or(log.position, |last| last.offset() + 1));
                     return Ok(Fetched::Records(Box::new(assigned.queue.batch(records))));
                 }
-                Some(Piece::Corrupt(offset, error)) => return self.read_again(partition, offset, error),
-                Some(Piece::Failed(error)) => {
+                Some(QueueItem::Corrupt(offset, error)) => return self.read_again(partition, offset, error),
+                Some(QueueItem::Failed(error)) => {
                     log.truncated_at = truncation_offset(&error);
                     if let Some(end) = log.truncated_at {
                         return Err(truncated(partition, log.position, end));

@@ -213,7 +213,7 @@ impl Producer for RdProducer {
             partition: record.partition,
             key: record.key,
             value: record.value,
-            timestamp: record.timestamp.map_or(0, expressible),
+            timestamp: record.timestamp.map_or(0, nonzero_timestamp),
             headers: record.headers,
         };
         match self.handle.produce(&outgoing) {
@@ -338,7 +338,7 @@ impl Producer for RdProducer {
 }
 
 /// Replaces timestamp 0, which librdkafka interprets as the current time, with 1. Warns the first time.
-fn expressible(timestamp: i64) -> i64 {
+fn nonzero_timestamp(timestamp: i64) -> i64 {
     static WARNED: Once = Once::new();
     if timestamp != 0 {
         return timestamp;
@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn only_time_zero_is_replaced() {
         assert_eq!(
-            [-1, 0, 1, 1_700_000_000_000].map(super::expressible),
+            [-1, 0, 1, 1_700_000_000_000].map(super::nonzero_timestamp),
             [-1, 1, 1, 1_700_000_000_000]
         );
     }

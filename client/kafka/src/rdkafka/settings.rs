@@ -2,7 +2,7 @@
 use millstream_cluster::{ClusterError, ConsumerConfig, ErrorClass, Isolation, ProducerConfig};
 
 use super::ffi::config_errors;
-use crate::connection::reserved::bare_name;
+use crate::connection::reserved::unprefixed_name;
 
 /// The validated user properties. A name with the prefix `consumer.` or `producer.` applies only to those clients.
 #[derive(Clone, Default)]
@@ -14,7 +14,9 @@ impl Properties {
         if let Some(why) = unsupported_security(properties) {
             return Err(wrong(why.into()));
         }
-        let set = properties.iter().map(|(name, value)| (bare_name(name), value.as_str()));
+        let set = properties
+            .iter()
+            .map(|(name, value)| (unprefixed_name(name), value.as_str()));
         let refused = config_errors(set);
         if !refused.is_empty() {
             return Err(wrong(format!("the Kafka client rejects {}", refused.join(", "))));
@@ -40,7 +42,9 @@ impl Properties {
 /// Returns the error for a security feature that the native client supports and this librdkafka does not.
 fn unsupported_security(properties: &[(String, String)]) -> Option<&'static str> {
     let is_set = |names: &[&str], part: &str| {
-        let values = properties.iter().filter(|(name, _)| names.contains(&bare_name(name)));
+        let values = properties
+            .iter()
+            .filter(|(name, _)| names.contains(&unprefixed_name(name)));
         values
             .map(|(_, value)| value.to_ascii_uppercase())
             .any(|value| value.contains(part))

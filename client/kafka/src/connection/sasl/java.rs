@@ -42,7 +42,7 @@ const TOKEN_OPTIONS: [(&str, &str); 17] = [
     ("awsRoleSessionToken", "sasl.aws.session.token"),
 ];
 /// JAAS options that are ignored, because they affect neither the identity nor security.
-const TUNING: &str = "ssl.truststore.type oauth.ssl.truststore.type oauth.username.claim oauth.access.token.is.jwt \
+const IGNORED_OPTIONS: &str = "ssl.truststore.type oauth.ssl.truststore.type oauth.username.claim oauth.access.token.is.jwt \
     oauth.connect.timeout.seconds oauth.read.timeout.seconds oauth.http.retries oauth.http.retry.pause.millis \
     oauth.enable.metrics oauth.max.token.expiry.seconds awsDebugCreds awsMaxRetries awsMaxBackOffTimeMs";
 
@@ -126,7 +126,7 @@ fn token_options(login: &Login) -> Result<Pairs, String> {
             extensions.push(format!("{name}={}", value.replace(',', "\\,")));
         } else if option == "oauth.access.token.location" {
             pairs.push(pair(URL, &format!("file:{value}")));
-        } else if is_in(TUNING) {
+        } else if is_in(IGNORED_OPTIONS) {
             // No client reads this property, so the user is warned that it has no effect.
             pairs.push(pair(&format!("sasl.jaas.config option {option}"), value));
         } else {

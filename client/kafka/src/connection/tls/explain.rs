@@ -47,7 +47,11 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
             format!("it has no subjectAltName, and its common name (CN) is not used as a host name; {REISSUE}")
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
-            let names = presented.iter().map(|name| bare(name)).collect::<Vec<_>>().join(", ");
+            let names = presented
+                .iter()
+                .map(|name| inner_name(name))
+                .collect::<Vec<_>>()
+                .join(", ");
             format!(
                 "it is for {names}, not for {}; use an address that it names, or set ssl.endpoint.identification.algorithm=none",
                 expected.to_str()
@@ -68,7 +72,7 @@ fn certificate(error: &Error, why: &CertificateError) -> String {
 }
 
 /// Extracts the name from `DnsName("a.example")` or `IpAddress(127.0.0.1)`.
-fn bare(name: &str) -> &str {
+fn inner_name(name: &str) -> &str {
     let inner = name.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));
     inner.unwrap_or(name).trim_matches('"')
 }

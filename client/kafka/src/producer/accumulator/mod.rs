@@ -82,7 +82,7 @@ pub(super) struct Failure {
     /// The size of the record, if a single record is too large for the topic.
     pub(super) record_bytes: Option<usize>,
     /// The result of the last attempt: Kafka's error code, or 0 for a lost connection.
-    pub(super) refused: Option<i16>,
+    pub(super) last_error_code: Option<i16>,
 }
 
 /// The batches for one broker: at most one per partition, sorted by topic and partition.
@@ -102,7 +102,7 @@ pub(super) struct RecordAccumulator {
     /// The partitions that have unacknowledged records.
     busy: Vec<(u32, i32)>,
     /// The index in `busy` at which the next request starts. It rotates so that no partition starves.
-    turn: usize,
+    next_start: usize,
     /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
@@ -132,7 +132,7 @@ impl RecordAccumulator {
             spare: Vec::new(),
             topics: Vec::new(),
             busy: Vec::new(),
-            turn: 0,
+            next_start: 0,
             in_flight: Vec::new(),
             buffers: Vec::new(),
             open_bytes: 0,
@@ -227,7 +227,7 @@ impl RecordAccumulator {
             }
             return Pushed::Full;
         }
-        let ripe = self.close(record.topic.0, record.partition);
+        let closed_batch = self.close(record.topic.0, record.partition);
         let mut builder = Builder::new(self.buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
         self.open_bytes += builder.len();
@@ -238,7 +238,11 @@ impl RecordAccumulator {
                 self.busy.push((record.topic.0, record.partition));
             }
         }
-        if ripe { Pushed::BatchReady } else { Pushed::Taken }
+        if closed_batch {
+            Pushed::BatchReady
+        } else {
+            Pushed::Taken
+        }
     }
 
     /// Closes the open batch of a partition. Returns `false` if there is none.
@@ -338,11 +342,11 @@ impl RecordAccumulator {
             return None;
         }
         self.held_until = None;
-        self.turn = self.turn.wrapping_add(1);
+        self.next_start = self.next_start.wrapping_add(1);
         let mut request: Option<Request> = None;
         let mut total = 0;
         for step in 0..self.busy.len() {
-            let (topic, partition) = self.busy[(self.turn + step) % self.busy.len()];
+            let (topic, partition) = self.busy[(self.next_start + step) % self.busy.len()];
             let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
                 continue;
             };
@@ -429,12 +433,12 @@ impl RecordAccumulator {
                 self.fail(flight.topic, flight.partition, code.into(), None)
             }
             _ => {
-                slot.refused = Some(code);
+                slot.last_error_code = Some(code);
                 slot.rewind();
             }
         }
         if let Some(slot) = slot_of(&mut self.topics, flight.topic, flight.partition) {
-            slot.turn(now);
+            slot.finish_rewind(now);
         }
         matches!(verdict, Verdict::Rediscover | Verdict::Ambiguous).then_some(verdict)
     }
@@ -495,14 +499,17 @@ impl RecordAccumulator {
 
     fn fail(&mut self, topic: u32, partition: i32, code: i32, record_bytes: Option<usize>) {
         let slot = self.slot(topic, partition);
-        let (records, refused) = (slot.map_or(0, Slot::records), slot.and_then(|slot| slot.refused));
+        let (records, last_error_code) = (
+            slot.map_or(0, Slot::records),
+            slot.and_then(|slot| slot.last_error_code),
+        );
         self.failure.get_or_insert(Failure {
             topic,
             partition,
             code,
             records,
             record_bytes,
-            refused,
+            last_error_code,
         });
     }
 
@@ -548,9 +555,9 @@ impl RecordAccumulator {
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
         let times = self.busy.iter().flat_map(|&(topic, partition)| {
             self.slot(topic, partition).map_or([None; 3], |slot| {
-                let ripe = slot.open.as_ref().map(|(_, since)| *since + self.limits.linger);
+                let linger_end = slot.open.as_ref().map(|(_, since)| *since + self.limits.linger);
                 let late = slot.oldest().map(|since| since + self.limits.delivery);
-                [ripe, late, slot.resumes_at()]
+                [linger_end, late, slot.resumes_at()]
             })
         });
         let held = self.held_until.filter(|_| !self.is_empty());

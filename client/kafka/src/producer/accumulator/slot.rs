@@ -100,11 +100,11 @@ pub(super) struct Slot {
     identity: Option<ProducerIdentity>,
     /// Whether the broker has acknowledged a batch under this identity. Until then it accepts any sequence number as
     /// the first, so a batch that overtook another would prevent the earlier one from ever being written.
-    known: bool,
+    is_known_to_broker: bool,
     rewinding: bool,
     failures: u32,
     /// The cause of the last retry: Kafka's error code, or 0 for a lost connection.
-    pub(super) refused: Option<i16>,
+    pub(super) last_error_code: Option<i16>,
     not_before: Option<Instant>,
     pub(super) leader: Option<i32>,
     /// The highest offset acknowledged since it was last taken.
@@ -125,10 +125,10 @@ impl Slot {
             in_flight: 0,
             sequence: 0,
             identity: None,
-            known: false,
+            is_known_to_broker: false,
             rewinding: false,
             failures: 0,
-            refused: None,
+            last_error_code: None,
             not_before: None,
             leader,
             acknowledged: None,
@@ -160,7 +160,7 @@ impl Slot {
 
     /// Returns whether another batch may be sent.
     pub(super) fn may_send(&self, now: Instant) -> bool {
-        let most = if self.known { IN_FLIGHT } else { 1 };
+        let most = if self.is_known_to_broker { IN_FLIGHT } else { 1 };
         !self.rewinding && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
     }
 
@@ -170,7 +170,7 @@ impl Slot {
         if self.identity != Some(identity) {
             self.identity = Some(identity);
             self.sequence = 0;
-            self.known = false;
+            self.is_known_to_broker = false;
         }
         let batch = self.queue.get_mut(self.sent)?;
         batch.was_sent = true;
@@ -200,9 +200,9 @@ impl Slot {
     ///
     /// Returns the batch if it was the first unacknowledged one. Any other batch is resent.
     pub(super) fn written(&mut self, flight: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
-        self.known = true;
+        self.is_known_to_broker = true;
         self.failures = 0;
-        self.refused = None;
+        self.last_error_code = None;
         if self.rewinding {
             return None;
         }
@@ -259,7 +259,7 @@ impl Slot {
     }
 
     /// Completes a pending rewind once no request is in flight, and starts the backoff.
-    pub(super) fn turn(&mut self, now: Instant) {
+    pub(super) fn finish_rewind(&mut self, now: Instant) {
         if self.rewinding && self.in_flight == 0 {
             self.rewinding = false;
             self.sent = 0;

@@ -34,7 +34,7 @@ enum Phase {
     Aborting,
     /// A request was rejected for its epoch. An abort will show whether the transaction timed out or the producer was
     /// fenced.
-    Deciding,
+    CheckingFencing,
 }
 
 /// The state of one kind of request.
@@ -59,7 +59,7 @@ impl Progress {
 
 /// The state of the accumulator, as far as the transaction depends on it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Records {
+pub(super) struct AccumulatorState {
     /// Whether some records belong to partitions that have not been added to the transaction.
     pub(super) to_add: bool,
     pub(super) all_acknowledged: bool,
@@ -96,7 +96,7 @@ pub(super) struct Transaction {
     implicit: bool,
     identity: Option<ProducerIdentity>,
     /// Whether a request of this transaction has been sent, so that the coordinator may know of it.
-    known: bool,
+    has_sent_request: bool,
     /// Whether the commit began before any request of the transaction was sent.
     is_short: bool,
     may_have_duplicate: bool,
@@ -107,7 +107,7 @@ pub(super) struct Transaction {
     adding_offsets: Progress,
     committing_offsets: Progress,
     /// The state of InitProducerId or EndTxn, whichever ends the current phase.
-    last: Progress,
+    final_request: Progress,
     failures: u32,
 }
 
@@ -117,7 +117,7 @@ impl Transaction {
             phase: Phase::New,
             implicit: false,
             identity: None,
-            known: false,
+            has_sent_request: false,
             is_short: false,
             may_have_duplicate: false,
             round: 0,
@@ -125,7 +125,7 @@ impl Transaction {
             adding_partitions: Progress::Due,
             adding_offsets: Progress::Due,
             committing_offsets: Progress::Due,
-            last: Progress::Due,
+            final_request: Progress::Due,
             failures: 0,
         }
     }
@@ -190,8 +190,8 @@ impl Transaction {
         self.offsets.is_some() && self.committing_offsets != Progress::Done
     }
 
-    pub(super) fn is_deciding(&self) -> bool {
-        self.phase == Phase::Deciding
+    pub(super) fn is_checking_fencing(&self) -> bool {
+        self.phase == Phase::CheckingFencing
     }
 
     /// Returns whether no request of a finished transaction can still take effect.
@@ -206,7 +206,7 @@ impl Transaction {
     pub(super) fn begin(&mut self) {
         self.enter(Phase::Open);
         self.round = self.round.wrapping_add(1);
-        self.known = false;
+        self.has_sent_request = false;
         self.adding_partitions = Progress::Due;
         self.adding_offsets = Progress::Due;
         self.committing_offsets = Progress::Due;
@@ -216,7 +216,7 @@ impl Transaction {
     pub(super) fn commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) {
         if self.phase == Phase::Open {
             self.enter(Phase::Committing);
-            self.is_short = !self.known;
+            self.is_short = !self.has_sent_request;
             self.offsets = (!offsets.is_empty()).then(|| (offsets.into(), group.clone()));
         }
     }
@@ -232,28 +232,28 @@ impl Transaction {
     }
 
     /// Handles a record or an offset that was rejected for its producer epoch.
-    pub(super) fn decide(&mut self) {
+    pub(super) fn check_fencing(&mut self) {
         if self.is_active() {
-            self.enter(Phase::Deciding);
+            self.enter(Phase::CheckingFencing);
         }
     }
 
     /// Records that a batch was sent, after which the coordinator may know of the transaction.
-    pub(super) fn sends(&mut self) {
-        self.known = true;
+    pub(super) fn batch_sent(&mut self) {
+        self.has_sent_request = true;
     }
 
     fn enter(&mut self, phase: Phase) {
         self.phase = phase;
-        self.last = Progress::Due;
+        self.final_request = Progress::Due;
         self.failures = 0;
     }
 
     /// Returns the next request that does not have to wait for another. Call [`Self::request_sent`] after sending it.
-    pub(super) fn due(&self, records: Records, now: Instant) -> Option<Call> {
+    pub(super) fn due(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
         match self.phase {
             Phase::New | Phase::Ready => None,
-            Phase::Initialising => self.last.is_due(now).then_some(Call::Initialise),
+            Phase::Initialising => self.final_request.is_due(now).then_some(Call::Initialise),
             Phase::Open | Phase::Committing => {
                 if !self.implicit && records.to_add && self.adding_partitions.is_due(now) {
                     return Some(Call::AddPartitions);
@@ -264,13 +264,14 @@ impl Transaction {
                 self.due_for_commit(records, now)
             }
             // A Produce request still in flight could write after the transaction marker.
-            Phase::Aborting | Phase::Deciding => {
-                (self.known && records.quiet && !self.cannot_end(records) && self.last.is_due(now)).then_some(Call::End)
+            Phase::Aborting | Phase::CheckingFencing => {
+                (self.has_sent_request && records.quiet && !self.cannot_end(records) && self.final_request.is_due(now))
+                    .then_some(Call::End)
             }
         }
     }
 
-    fn due_for_commit(&self, records: Records, now: Instant) -> Option<Call> {
+    fn due_for_commit(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
         if self.owes_offsets() {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
@@ -278,7 +279,7 @@ impl Transaction {
             // In a long transaction, the offsets are sent concurrently with the last batches.
             return self.committing_offsets.is_due(now).then_some(Call::CommitOffsets);
         }
-        (self.known && records.all_acknowledged && self.last.is_due(now)).then_some(Call::End)
+        (self.has_sent_request && records.all_acknowledged && self.final_request.is_due(now)).then_some(Call::End)
     }
 
     /// Returns whether ending the transaction is unsafe.
@@ -286,13 +287,14 @@ impl Transaction {
     /// A late Produce request would write after the marker under the same epoch, and become part of the next
     /// transaction. The next producer's InitProducerId instead ends this one under a new epoch in every partition. With
     /// `transaction.version` 2, EndTxn does so itself.
-    fn cannot_end(&self, records: Records) -> bool {
+    fn cannot_end(&self, records: AccumulatorState) -> bool {
         records.lost && !self.implicit
     }
 
     /// Abandons the transaction if only the next producer can end it safely. Returns whether it did.
-    pub(super) fn abandon_if_unsafe(&mut self, records: Records) -> bool {
-        let ends = matches!(self.phase, Phase::Aborting | Phase::Deciding) && self.known && records.quiet;
+    pub(super) fn abandon_if_unsafe(&mut self, records: AccumulatorState) -> bool {
+        let ends =
+            matches!(self.phase, Phase::Aborting | Phase::CheckingFencing) && self.has_sent_request && records.quiet;
         let abandoned = ends && self.cannot_end(records);
         if abandoned {
             self.enter(Phase::New);
@@ -301,13 +303,13 @@ impl Transaction {
     }
 
     /// Ends the transaction without a request if the coordinator does not know of it. Returns whether it did.
-    pub(super) fn end_locally(&mut self, records: Records) -> bool {
+    pub(super) fn end_locally(&mut self, records: AccumulatorState) -> bool {
         let done = match self.phase {
             Phase::Committing => records.all_acknowledged && self.offsets.is_none(),
             Phase::Aborting => records.quiet,
             _ => false,
         };
-        let ends = done && !self.known;
+        let ends = done && !self.has_sent_request;
         if ends {
             self.enter(Phase::Ready);
         }
@@ -320,7 +322,7 @@ impl Transaction {
     }
 
     pub(super) fn request_sent(&mut self, call: Call) {
-        self.known |= call != Call::Initialise;
+        self.has_sent_request |= call != Call::Initialise;
         *self.progress(call) = Progress::InFlight;
     }
 
@@ -329,7 +331,7 @@ impl Transaction {
             Call::AddPartitions => &mut self.adding_partitions,
             Call::AddOffsets => &mut self.adding_offsets,
             Call::CommitOffsets => &mut self.committing_offsets,
-            Call::Produce | Call::Initialise | Call::End => &mut self.last,
+            Call::Produce | Call::Initialise | Call::End => &mut self.final_request,
         }
     }
 
@@ -351,7 +353,7 @@ impl Transaction {
                 return Some(Ended::Failed(class));
             }
             Outcome::Rejected(Verdict::Ambiguous) => {
-                self.decide();
+                self.check_fencing();
                 return None;
             }
             Outcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,
@@ -374,7 +376,7 @@ impl Transaction {
                     // The new epoch fences all late requests.
                     self.may_have_duplicate = false;
                 }
-                let timed_out = self.phase == Phase::Deciding;
+                let timed_out = self.phase == Phase::CheckingFencing;
                 if self.phase == Phase::Aborting && !self.implicit {
                     // It is unknown how many discarded records were written, so the sequence numbers need a new epoch.
                     self.enter(Phase::Initialising);
@@ -401,7 +403,7 @@ impl Transaction {
             self.adding_partitions,
             self.adding_offsets,
             self.committing_offsets,
-            self.last,
+            self.final_request,
         ];
         let backoffs = all.into_iter().filter_map(|progress| match progress {
             Progress::NotBefore(at) => Some(at),

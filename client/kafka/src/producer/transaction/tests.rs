@@ -3,19 +3,19 @@ use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
 
-use super::{Ended, Outcome, Records, Transaction};
+use super::{AccumulatorState, Ended, Outcome, Transaction};
 use crate::{
     batch::encode::ProducerIdentity,
     producer::errors::{Call, verdict},
 };
 
-const ACKNOWLEDGED: Records = Records {
+const ACKNOWLEDGED: AccumulatorState = AccumulatorState {
     to_add: false,
     all_acknowledged: true,
     quiet: true,
     lost: false,
 };
-const IN_FLIGHT: Records = Records {
+const IN_FLIGHT: AccumulatorState = AccumulatorState {
     to_add: false,
     all_acknowledged: false,
     quiet: false,
@@ -46,7 +46,7 @@ impl Harness {
     }
 
     /// Sends the request that is due.
-    fn send_due(&mut self, records: Records) -> Option<Call> {
+    fn send_due(&mut self, records: AccumulatorState) -> Option<Call> {
         let call = self.transaction.due(records, self.now);
         if let Some(call) = call {
             self.transaction.request_sent(call);
@@ -85,7 +85,7 @@ fn epoch(epoch: i16) -> ProducerIdentity {
 #[test]
 fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     let mut harness = Harness::new(true);
-    harness.transaction.sends();
+    harness.transaction.batch_sent();
     harness.commit(1);
     assert!(harness.transaction.may_send());
     assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
@@ -105,7 +105,7 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
 
 #[test]
 fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn() {
-    let unsent = Records {
+    let unsent = AccumulatorState {
         all_acknowledged: false,
         ..ACKNOWLEDGED
     };
@@ -130,7 +130,7 @@ fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn(
 fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
     for implicit in [true, false] {
         let mut harness = Harness::new(implicit);
-        harness.transaction.sends();
+        harness.transaction.batch_sent();
         harness.commit(0);
         for lost in [Outcome::NotSent, Outcome::Lost] {
             assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
@@ -150,8 +150,8 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
 fn abort_distinguishes_a_timeout_from_fencing() {
     for (code, ended) in [(0, Ended::TimedOut), (90, Ended::Failed(ErrorClass::Migrated))] {
         let mut harness = Harness::new(true);
-        harness.transaction.sends();
-        harness.transaction.decide();
+        harness.transaction.batch_sent();
+        harness.transaction.check_fencing();
         assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still in flight");
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
         assert!(!harness.transaction.commits());
@@ -184,7 +184,7 @@ fn empty_transaction_sends_no_request() {
 #[test]
 fn older_clusters_need_partitions_and_offsets_added_first() {
     let mut harness = Harness::new(false);
-    let to_add = Records {
+    let to_add = AccumulatorState {
         to_add: true,
         ..IN_FLIGHT
     };
@@ -210,7 +210,7 @@ fn older_clusters_need_partitions_and_offsets_added_first() {
 #[test]
 fn abort_on_an_older_cluster_requests_a_new_epoch() {
     let mut harness = Harness::new(false);
-    harness.transaction.sends();
+    harness.transaction.batch_sent();
     harness.transaction.abort();
     assert_eq!(harness.send_due(IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
@@ -226,13 +226,13 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
 /// A batch that arrives late would have the transaction's epoch, and would be committed with the next transaction.
 #[test]
 fn lost_produce_response_abandons_the_transaction_on_an_older_cluster() {
-    let lost = Records {
+    let lost = AccumulatorState {
         lost: true,
         ..ACKNOWLEDGED
     };
     for (implicit, end) in [(true, Some(Call::End)), (false, None)] {
         let mut harness = Harness::new(implicit);
-        harness.transaction.sends();
+        harness.transaction.batch_sent();
         harness.transaction.abort();
         assert_eq!(harness.send_due(lost), end);
         assert_eq!(harness.transaction.abandon_if_unsafe(lost), !implicit);

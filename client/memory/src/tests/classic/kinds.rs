@@ -23,7 +23,7 @@ fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
     peer.identity.member_id.clear();
     assert_eq!(peer.join(), Some(Err(23)));
     member.leave();
-    peer.name();
+    peer.obtain_member_id();
     assert_eq!(joined(peer.join()).generation, 1, "generations restart");
     assert_eq!(world.cluster.committed_offsets("g").len(), 1);
     assert_eq!(commit(&world, "", -1).0, 25);
@@ -33,7 +33,7 @@ fn a_classic_group_becomes_a_streams_group_and_back_when_it_is_empty() {
 fn an_empty_classic_group_without_offsets_is_forgotten() {
     let world = world(MemoryClusterConfig::default(), 1);
     let mut peer = Peer::new(&world);
-    peer.name();
+    peer.obtain_member_id();
     world.cluster.clean_logs();
     assert_eq!(
         joined(peer.join()).generation,

@@ -58,7 +58,7 @@ fn preparing_rebalance_notifies_members_and_allows_commits() {
     let world = world();
     let (mut a, mut b, mut late) = (Peer::new(&world), Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a, &mut b]);
-    late.name();
+    late.obtain_member_id();
     assert_eq!(late.join(), None);
     assert_eq!(a.heartbeat(), Some(Err(27)));
     assert_eq!(a.sync(), Some(Err(27)));
@@ -135,9 +135,9 @@ fn preferred_common_protocol_is_selected() {
     a.protocols = offers(&["own", "stream"], b"1");
     b.protocols = offers(&["stream"], b"1");
     other.protocols = offers(&["range"], b"1");
-    a.name();
+    a.obtain_member_id();
     assert_eq!(joined(a.join()).protocol, "own");
-    b.name();
+    b.obtain_member_id();
     assert_eq!(b.join(), None);
     assert_eq!(joined(a.join()).protocol, "stream");
     b.joined();

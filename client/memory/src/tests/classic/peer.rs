@@ -74,7 +74,7 @@ impl Peer {
     }
 
     /// Obtains a member ID, unless the member is static or has one.
-    pub(super) fn name(&mut self) {
+    pub(super) fn obtain_member_id(&mut self) {
         if self.identity.instance_id.is_none() && self.identity.member_id.is_empty() {
             assert!(matches!(self.join(), Some(Ok(ClassicResponse::Named(_)))));
         }
@@ -159,10 +159,10 @@ pub(super) fn world() -> World {
 /// Joins all peers to one generation without syncing. The first is the leader.
 pub(super) fn join_all(peers: &mut [&mut Peer]) {
     let (first, rest) = peers.split_first_mut().unwrap();
-    first.name();
+    first.obtain_member_id();
     assert_eq!(joined(first.join()).members.len(), 1);
     for peer in &mut *rest {
-        peer.name();
+        peer.obtain_member_id();
     }
     for peer in &mut *rest {
         assert_eq!(peer.join(), None);

@@ -40,7 +40,7 @@ fn unused_member_id_blocks_the_rebalance_until_it_expires() {
     let world = world();
     let (mut a, mut forgetful) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
-    forgetful.name();
+    forgetful.obtain_member_id();
     assert_eq!(a.join(), None);
     world.clock.advance(9_999);
     assert_eq!(a.poll(), None);
@@ -58,7 +58,7 @@ fn leave_releases_an_unused_member_id() {
     let world = world();
     let (mut a, mut brief) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
-    brief.name();
+    brief.obtain_member_id();
     assert_eq!(a.join(), None);
     assert_eq!(brief.leave(), LEFT);
     assert_eq!(a.joined().members.len(), 1);
@@ -69,7 +69,7 @@ fn member_that_disconnects_while_joining_stays_in_the_generation() {
     let world = world();
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     settle(&mut [&mut a]);
-    b.name();
+    b.obtain_member_id();
     assert_eq!(b.join(), None);
     b.client = Peer::new(&world).client;
     assert_eq!(joined(a.join()).members.len(), 2);

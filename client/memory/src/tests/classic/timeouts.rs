@@ -18,7 +18,7 @@ fn initial_delay_is_extended_when_another_member_joins() {
     let world = with_initial_delay(3_000);
     let (mut a, mut b) = (Peer::new(&world), Peer::new(&world));
     for peer in [&mut a, &mut b] {
-        peer.name();
+        peer.obtain_member_id();
     }
     assert_eq!(a.join(), None);
     world.clock.advance(2_999);
@@ -36,17 +36,17 @@ fn first_rebalance_ends_within_the_rebalance_timeout() {
     let world = with_initial_delay(3_000);
     let mut first = Peer::new(&world);
     first.rebalance_timeout_ms = 7_000;
-    first.name();
+    first.obtain_member_id();
     assert_eq!(first.join(), None);
     for _ in 0..6 {
         let mut other = Peer::new(&world);
         other.rebalance_timeout_ms = 7_000;
-        other.name();
+        other.obtain_member_id();
         assert_eq!((first.poll(), other.join()), (None, None));
         world.clock.advance(1_000);
     }
     let mut last = Peer::new(&world);
-    last.name();
+    last.obtain_member_id();
     assert_eq!(last.join(), None);
     world.clock.advance(1_000);
     assert_eq!(first.joined().members.len(), 8);
@@ -103,7 +103,7 @@ fn new_member_expires_while_waiting_to_join() {
     a.rebalance_timeout_ms = 1_000_000;
     a.session_timeout_ms = 1_000_000;
     settle(&mut [&mut a]);
-    b.name();
+    b.obtain_member_id();
     assert_eq!(b.join(), None);
     world.clock.advance(299_999);
     assert_eq!(b.poll(), None);
@@ -120,7 +120,7 @@ fn real_clock_fires_timeouts_without_requests() {
     let still = world();
     let cluster = MemoryCluster::with(config, std::sync::Arc::new(crate::SystemClock::new()));
     let mut peer = Peer::on(&cluster as &dyn Cluster, &still);
-    peer.name();
+    peer.obtain_member_id();
     assert_eq!(peer.join(), None);
     let (wakes, began) = (still.wakes(), Instant::now());
     while still.wakes() == wakes {
