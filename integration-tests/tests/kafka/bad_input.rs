@@ -57,7 +57,7 @@ fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
     );
 }
 
-fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
+fn deleted_topic(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     observer.create_topics(&["leaving", "left"], 2).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -213,6 +213,6 @@ fn bad_input_errors_name_the_location_and_the_remedy() {
     rows_and_dead_letters_that_are_too_large(&server, &runtime);
     a_missing_topic(&server, &runtime);
     undeserializable_record(&server, &runtime);
-    a_topic_that_goes_away(&server, &runtime);
+    deleted_topic(&server, &runtime);
     recreated_topic(&server, &runtime);
 }

@@ -16,7 +16,7 @@ use millstream_integration_tests::kafka::{KafkaServer, Security, ServerConfig, S
 use crate::support::{TIMEOUT, waker};
 
 /// The time limit for a rejection. It is far longer than a handshake, to allow for a loaded machine.
-const SOON: Duration = Duration::from_secs(8);
+const TIME_LIMIT: Duration = Duration::from_secs(8);
 
 fn client(bootstrap: &str, properties: &[(String, String)]) -> Result<WireClient> {
     WireClient::new(WireConfig::from_properties(bootstrap, properties)?)
@@ -110,7 +110,11 @@ fn rejected(name: &str, bootstrap: &str, properties: &[(String, String)]) -> Clu
     let start = Instant::now();
     let error = client(bootstrap, properties).and_then(|client| topics(&client));
     let error = error.expect_err(name);
-    assert!(start.elapsed() < SOON, "{name} took {:?}: {error}", start.elapsed());
+    assert!(
+        start.elapsed() < TIME_LIMIT,
+        "{name} took {:?}: {error}",
+        start.elapsed()
+    );
     assert_eq!(error.class, ErrorClass::Fatal, "{name}: {error}");
     assert!(!error.message.contains("canary"), "{name}: {error}");
     error

@@ -22,7 +22,7 @@ use millstream_integration_tests::simulation::{
 };
 
 /// Asserts, once per process, that a seed always gives the same run. The other tests rely on this.
-fn the_same_seed_does_the_same() {
+fn assert_seeds_are_deterministic() {
     static DONE: OnceLock<()> = OnceLock::new();
     DONE.get_or_init(|| {
         for seed in 0..20 {
@@ -37,13 +37,13 @@ fn the_same_seed_does_the_same() {
 
 #[test]
 fn the_same_seed_leaves_the_same_trace() {
-    the_same_seed_does_the_same();
+    assert_seeds_are_deterministic();
     let [first, other] = [0, 1].map(|seed| scenario(0).unwrap().simulator.run(seed).unwrap().fingerprint());
     assert_ne!(first, other, "seeds differ");
 }
 
 fn run_without_failure(seeds: Range<u64>) -> Tally {
-    the_same_seed_does_the_same();
+    assert_seeds_are_deterministic();
     let batch = Batch {
         seeds: seeds.clone(),
         threads: std::thread::available_parallelism().map_or(1, usize::from),

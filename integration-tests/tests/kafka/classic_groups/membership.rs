@@ -6,14 +6,14 @@ use millstream::cluster::{ErrorClass, classic::ClassicResponse, kafka::KafkaClus
 use super::support::{Member, PROTOCOL, rejected, subscription};
 use crate::support::unique;
 
-const A_MOMENT: Duration = Duration::from_millis(400);
+const NO_RESPONSE_WAIT: Duration = Duration::from_millis(400);
 /// The time limit for a step that must not block: half the session and rebalance timeouts, which a blocked member would
 /// wait for.
-const SOON: Duration = Duration::from_secs(30);
+const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-pub(crate) fn a_member_is_named_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
+pub(crate) fn first_member_gets_an_id_leads_and_gets_its_assignment(kafka: &KafkaCluster) {
     let mut member = Member::new(kafka, &unique("first"));
-    member.named();
+    member.obtain_member_id();
     let name = member.identity.member_id.clone();
     assert!(name.starts_with("some-client-"), "{name}");
     member.begin_join(b"mine");
@@ -36,10 +36,10 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
     let group = unique("two");
     let mut first = Member::new(kafka, &group).settled(b"all");
     let mut second = Member::new(kafka, &group);
-    second.named();
+    second.obtain_member_id();
     second.begin_join(b"second");
-    first.is_called();
-    second.expect_no_response(A_MOMENT);
+    first.await_rebalance();
+    second.expect_no_response(NO_RESPONSE_WAIT);
     // Heartbeats get a response while the other member's join is pending.
     assert_eq!(rejected(first.beat(), 27).class, ErrorClass::Retry);
 
@@ -50,7 +50,7 @@ pub(crate) fn a_pending_join_does_not_block_other_members(kafka: &KafkaCluster) 
     assert_eq!((led.members.len(), followed.members.len()), (2, 0));
 
     second.begin_sync(&[]);
-    second.expect_no_response(A_MOMENT);
+    second.expect_no_response(NO_RESPONSE_WAIT);
     assert_eq!(first.beat().unwrap(), ClassicResponse::Beaten);
     let (one, other) = (first.identity.member_id.clone(), second.identity.member_id.clone());
     first.begin_sync(&[(&one, b"half"), (&other, b"other half")]);
@@ -73,19 +73,19 @@ pub(crate) fn a_pending_join_does_not_block_leaving(kafka: &KafkaCluster) {
     };
     let mut first = member().settled(b"all");
     let mut second = member();
-    second.named();
+    second.obtain_member_id();
     second.begin_join(b"");
-    first.is_called();
+    first.await_rebalance();
     let start = Instant::now();
     second.leave();
-    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
-    second.expect_no_response(A_MOMENT);
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
+    second.expect_no_response(NO_RESPONSE_WAIT);
 
     // This member never received its assigned member ID, so the group does not wait for it.
-    member().begins_and_leaves();
+    member().leave_during_first_join();
     let members = first.join(b"").members;
     assert_eq!(members.len(), 1);
-    assert!(start.elapsed() < SOON, "{:?}", start.elapsed());
+    assert!(start.elapsed() < TIME_LIMIT, "{:?}", start.elapsed());
 }
 
 pub(crate) fn a_static_member_comes_back_without_a_rebalance(kafka: &KafkaCluster) {
@@ -142,9 +142,9 @@ pub(crate) fn a_join_waits_as_long_as_the_others_need(kafka: &KafkaCluster) {
     let group = unique("slow");
     let mut first = Member::new(kafka, &group).settled(b"all");
     let mut second = Member::new(kafka, &group);
-    second.named();
+    second.obtain_member_id();
     second.begin_join(b"");
-    first.is_called();
+    first.await_rebalance();
     for _ in 0..24 {
         second.expect_no_response(Duration::from_millis(500));
         rejected(first.beat(), 27);
@@ -158,9 +158,9 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     let group = unique("lost");
     let mut first = Member::new(kafka, &group).settled(b"all");
     let mut second = Member::new(kafka, &group);
-    second.named();
+    second.obtain_member_id();
     second.begin_join(b"");
-    first.is_called();
+    first.await_rebalance();
     restart();
     let error = second.await_response().unwrap_err();
     assert_eq!(error.class, ErrorClass::Retry, "{error}");
@@ -171,9 +171,9 @@ pub(crate) fn a_lost_coordinator_is_found_again(kafka: &KafkaCluster, restart: i
     let response = second.until_ready(|member| member.begin_join(b""));
     assert_eq!(rejected(response, 25).class, ErrorClass::Migrated);
     second.identity.member_id.clear();
-    second.named();
+    second.obtain_member_id();
     second.begin_join(b"");
-    first.is_called();
+    first.await_rebalance();
     first.begin_join(b"");
     assert_eq!(first.joined().members.len(), 2);
     second.joined();

@@ -12,8 +12,11 @@ use millstream_integration_tests::kafka::{Access, KafkaServer, ServerConfig, fre
 
 type Scenario = fn(&KafkaCluster);
 
-const EVERYWHERE: [(&str, Scenario); 9] = [
-    ("named", membership::a_member_is_named_leads_and_gets_its_assignment),
+const COMMON_SCENARIOS: [(&str, Scenario); 9] = [
+    (
+        "named",
+        membership::first_member_gets_an_id_leads_and_gets_its_assignment,
+    ),
     ("two", membership::a_pending_join_does_not_block_other_members),
     ("leaving", membership::a_pending_join_does_not_block_leaving),
     ("static", membership::a_static_member_comes_back_without_a_rebalance),
@@ -36,7 +39,7 @@ fn run(access: &Access, scenarios: impl IntoIterator<Item = (&'static str, Scena
 #[test]
 fn scenarios_pass_on_kafka_4_3() {
     let server = KafkaServer::shared().unwrap();
-    run(server.access(), EVERYWHERE);
+    run(server.access(), COMMON_SCENARIOS);
 }
 
 mod extended {
@@ -49,13 +52,13 @@ mod extended {
     #[test]
     fn scenarios_pass_on_kafka_2_8() {
         let server = KafkaServer::start_with(&config("2.8.2")).unwrap();
-        run(server.access(), EVERYWHERE);
+        run(server.access(), COMMON_SCENARIOS);
     }
 
     #[test]
     fn scenarios_pass_on_kafka_3_9() {
         let mut server = KafkaServer::start_with(&config("3.9.1")).unwrap();
-        let kafka = run(server.access(), EVERYWHERE);
+        let kafka = run(server.access(), COMMON_SCENARIOS);
         membership::a_join_waits_as_long_as_the_others_need(&kafka);
         membership::a_lost_coordinator_is_found_again(&kafka, || {
             server.stop_broker(0).unwrap();
@@ -68,7 +71,7 @@ mod extended {
         let (broker, relay) = (ports[0], ports[1]);
         let _server = KafkaServer::start_with(&config("3.9.1").second_listener(broker, relay)).unwrap();
         narrowed::relay(relay, broker, highest);
-        run(&Access::plain(format!("127.0.0.1:{relay}")), EVERYWHERE);
+        run(&Access::plain(format!("127.0.0.1:{relay}")), COMMON_SCENARIOS);
     }
 
     #[test]

@@ -85,7 +85,9 @@ fn serve(mut client: TcpStream, broker: u16, highest: &'static [(i16, i16)]) -> 
     thread::spawn(move || {
         while let Ok(response) = frame(&mut from) {
             let version = asked.lock().unwrap().remove(&(&response[..]).get_i32());
-            let response = version.map_or(response.clone(), |version| cut_down(response, version, highest));
+            let response = version.map_or(response.clone(), |version| {
+                restrict_versions(response, version, highest)
+            });
             if write(&mut to, &response).is_err() {
                 break;
             }
@@ -121,7 +123,7 @@ pub(crate) fn write(to: &mut impl Write, frame: &[u8]) -> io::Result<()> {
     to.write_all(&[&length.to_be_bytes(), frame].concat())
 }
 
-pub(crate) fn cut_down(mut response: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
+pub(crate) fn restrict_versions(mut response: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
     let correlation = response.get_i32();
     let mut offered = ApiVersionsResponse::decode(&mut response, version).unwrap();
     offered.api_keys.retain_mut(|api| {

@@ -95,7 +95,7 @@ impl Member {
     }
 
     /// Obtains a member ID from the coordinator.
-    pub(crate) fn named(&mut self) {
+    pub(crate) fn obtain_member_id(&mut self) {
         match self.until_ready(|member| member.begin_join(b"")) {
             Ok(ClassicResponse::Named(id)) => self.identity.member_id = id,
             other => panic!("{other:?} gives no name"),
@@ -115,7 +115,7 @@ impl Member {
 
     pub(crate) fn join(&mut self, user_data: &[u8]) -> JoinedGroup {
         if self.identity.member_id.is_empty() && self.identity.instance_id.is_none() {
-            self.named();
+            self.obtain_member_id();
         }
         self.begin_join(user_data);
         self.joined()
@@ -138,7 +138,7 @@ impl Member {
     }
 
     /// Heartbeats until the group starts a rebalance.
-    pub(crate) fn is_called(&mut self) {
+    pub(crate) fn await_rebalance(&mut self) {
         wait_for("a rebalance", || {
             let response = self.beat().map_err(|error| error.code);
             (response == Err(27)).then_some(())
@@ -154,7 +154,7 @@ impl Member {
     }
 
     /// Sends a join without a member ID, and leaves before receiving one.
-    pub(crate) fn begins_and_leaves(mut self) {
+    pub(crate) fn leave_during_first_join(mut self) {
         self.begin_join(b"");
         self.leave();
     }

@@ -28,14 +28,14 @@ struct Java {
 
 impl Java {
     /// Starts `Application.java`. `topology` is "counts", "joins" or "finals".
-    fn start(does: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
+    fn start(topology: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
         let mut process = Command::new("java")
             .args(["-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"])
             .arg(libs)
             .arg(source)
-            .args([does, bootstrap, application_id])
+            .args([topology, bootstrap, application_id])
             .arg(dir)
             .stdout(Stdio::piped())
             .spawn()

@@ -32,7 +32,7 @@ fn topology() -> Topology {
 }
 
 /// Returns the rendered page. Also saves a screenshot if `MILLSTREAM_TEST_PICTURES` is set.
-fn seen(address: &str, width: u32) -> String {
+fn render(address: &str, width: u32) -> String {
     let names = ["chromium", "chromium-browser", "google-chrome"];
     let found = |name: &&&str| {
         Command::new(name)
@@ -98,7 +98,7 @@ async fn page_shows_operators_tasks_and_lookup_results() {
     for width in [1280, 420] {
         let key = "%3Cimg%20src%3Dx%20onerror%3Ddocument.title%3D%27broken%27%3E";
         let address = format!("http://127.0.0.1:{port}/#orders-of-a-customer/{key}");
-        let page = tokio::task::spawn_blocking(move || seen(&address, width))
+        let page = tokio::task::spawn_blocking(move || render(&address, width))
             .await
             .unwrap();
         let count = |part: &str| page.matches(part).count();

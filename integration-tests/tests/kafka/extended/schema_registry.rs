@@ -74,7 +74,7 @@ fn schemas_change_as_the_registry_allows() {
     );
     assert!(!error.is_unavailable());
 
-    backwards(&server);
+    set_backward_compatibility(&server);
     let strict = registry.avro_of::<Strict>(STRICT).unwrap();
     let shop = "x".to_owned();
     let error = write(&strict, &Strict { cents: 7, shop }).unwrap_err();
@@ -86,7 +86,7 @@ fn schemas_change_as_the_registry_allows() {
 }
 
 /// Sets the compatibility level to BACKWARD.
-fn backwards(server: &RegistryServer) {
+fn set_backward_compatibility(server: &RegistryServer) {
     use std::io::{Read as _, Write as _};
     let url = server.url();
     let (host, path) = url.trim_start_matches("http://").split_once('/').unwrap();

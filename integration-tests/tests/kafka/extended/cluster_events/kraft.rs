@@ -160,7 +160,7 @@ fn unreadable_partitions(kafka: &mut Kafka) {
         let text = app.handle().metrics().unwrap().report().openmetrics();
         text.matches("millstream_partition_unreadable_seconds{").count()
     };
-    restoring::is_reported(kafka, "unreadable");
+    restoring::assert_unreadable_topics_are_reported(kafka, "unreadable");
     // librdkafka does not report this error, so its stall names the end offset instead.
     for ((_, app), reason) in counting.apps.iter().zip(["KAFKA_STORAGE_ERROR", "ends at offset 22"]) {
         until("the stall is reported", || app.stall().is_some());

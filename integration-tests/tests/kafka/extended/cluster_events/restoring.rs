@@ -43,7 +43,7 @@ pub(crate) fn fill_changelogs(kafka: &Kafka, input: &str) {
 
 /// Starts the applications with empty state directories while every Fetch fails, and waits until each reports its topic
 /// as unreadable.
-pub(crate) fn is_reported(kafka: &Kafka, input: &str) {
+pub(crate) fn assert_unreadable_topics_are_reported(kafka: &Kafka, input: &str) {
     let (state, runtime) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap());
     let rule = Rule::new(api::LIST_OFFSETS, Side::Response, Action::Rewrite(5));
     let _leaderless = kafka.proxy.arm(rule.client(LISTING).after_start_up().times(u64::MAX));

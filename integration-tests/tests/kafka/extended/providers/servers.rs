@@ -21,7 +21,7 @@ use rustls::{
 use serde_json::json;
 
 use super::broker::file;
-use crate::classic_groups::narrowed::{cut_down, frame, write};
+use crate::classic_groups::narrowed::{frame, restrict_versions, write};
 
 /// The highest version of each API on Event Hubs. Keys up to 13 are as users reported them in 2024, the others as in
 /// earlier years. SyncGroup (14), ApiVersions (18), SaslHandshake (17) and InitProducerId (22) are assumptions.
@@ -142,7 +142,7 @@ impl Gateway {
             write(&mut broker, &request)?;
             let mut response = frame(&mut broker)?;
             if self.is_event_hubs && api == Ok(ApiKey::ApiVersions) {
-                response = cut_down(response, version, &EVENT_HUBS);
+                response = restrict_versions(response, version, &EVENT_HUBS);
             }
             write(&mut client, &response)?;
             client.flush()?;
