@@ -4,7 +4,7 @@ use kafka_protocol::{
     messages::RequestHeader,
     protocol::{Encodable, HeaderVersion, StrBytes},
 };
-use millstream_cluster::Result;
+use millstream_cluster::{Result, codes::MESSAGE_TOO_LARGE};
 
 use super::{Request, errors::fatal};
 
@@ -44,7 +44,7 @@ pub(crate) fn framed(
         .with_client_id(Some(client_id.clone()));
     encode(&header, &mut out, frame.request_header)?;
     body(&mut out)?;
-    let length = i32::try_from(out.len() - 4).map_err(|_| fatal(10, "a request is too large".into()))?;
+    let length = i32::try_from(out.len() - 4).map_err(|_| fatal(MESSAGE_TOO_LARGE, "a request is too large".into()))?;
     out[..4].copy_from_slice(&length.to_be_bytes());
     Ok(out)
 }

@@ -20,14 +20,19 @@ pub(super) fn error_action(code: impl Into<ErrorCode>) -> ErrorAction {
     let code = code.into();
     match code {
         OFFSET_OUT_OF_RANGE => ErrorAction::OutOfRange,
-        // LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH,
-        // UNKNOWN_LEADER_EPOCH, UNKNOWN_TOPIC_ID, INCONSISTENT_TOPIC_ID. A broker also reports an unknown topic if it
-        // has just lost the partition or does not host it yet.
-        UNKNOWN_TOPIC_OR_PARTITION | 5 | 6 | 9 | 74 | 75 | 100 | 103 => ErrorAction::RefreshMetadata,
+        // A broker also reports an unknown topic if it has just lost the partition or does not host it yet.
+        UNKNOWN_TOPIC_OR_PARTITION | LEADER_NOT_AVAILABLE | UNKNOWN_LEADER_EPOCH | INCONSISTENT_TOPIC_ID => {
+            ErrorAction::RefreshMetadata
+        }
+        // NOT_LEADER_OR_FOLLOWER, REPLICA_NOT_AVAILABLE, FENCED_LEADER_EPOCH and UNKNOWN_TOPIC_ID
+        6 | 9 | 74 | 100 => ErrorAction::RefreshMetadata,
         // A broker with a failed disk keeps its connections, but not its partitions.
         KAFKA_STORAGE_ERROR | OFFSET_NOT_AVAILABLE => ErrorAction::RefreshMetadata,
-        // TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED, INVALID_TOPIC, UNSUPPORTED_VERSION, INVALID_REQUEST
-        29 | 31 | 17 | 35 | 42 => ErrorAction::Fail,
+        TOPIC_AUTHORIZATION_FAILED
+        | CLUSTER_AUTHORIZATION_FAILED
+        | INVALID_TOPIC_EXCEPTION
+        | UNSUPPORTED_VERSION
+        | INVALID_REQUEST => ErrorAction::Fail,
         _ => ErrorAction::Wait,
     }
 }

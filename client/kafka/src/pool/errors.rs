@@ -3,10 +3,12 @@ use millstream_cluster::{ClusterError, ErrorClass, TopicPartition, codes::*};
 
 use crate::connection::{codes, errors::fatal};
 
-/// Returns whether the coordinator must be looked up again: UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT,
-/// COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
+/// Returns whether the coordinator must be looked up again after this error.
 pub(crate) fn coordinator_may_have_moved(code: i32) -> bool {
-    matches!(code, -1 | 7 | 15 | 16)
+    matches!(
+        code,
+        UNKNOWN_SERVER_ERROR | REQUEST_TIMED_OUT | COORDINATOR_NOT_AVAILABLE | NOT_COORDINATOR
+    )
 }
 
 /// The kind of request that failed.
@@ -33,8 +35,11 @@ pub(crate) enum Call {
 pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
     let code = code.into();
     match (call, code) {
-        // UNKNOWN_TOPIC_OR_PARTITION. From a leader or a coordinator it means only that its metadata is stale.
-        (Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics, 3) => ErrorClass::Fatal,
+        // In other requests, this error means only that the leader or coordinator has stale metadata.
+        (
+            Call::DescribeTopics | Call::CreateTopics | Call::AlterTopics | Call::DeleteTopics,
+            UNKNOWN_TOPIC_OR_PARTITION,
+        ) => ErrorClass::Fatal,
         // Each of these requests is safe to repeat, as after a lost connection.
         _ if codes::is_transient(code) => ErrorClass::Retry,
         (Call::Heartbeat, UNKNOWN_MEMBER_ID | FENCED_MEMBER_EPOCH) => ErrorClass::Migrated,
@@ -43,8 +48,11 @@ pub(crate) fn classify(call: Call, code: impl Into<ErrorCode>) -> ErrorClass {
         (Call::Membership, ILLEGAL_GENERATION | INCONSISTENT_GROUP_PROTOCOL | REBALANCE_IN_PROGRESS) => {
             ErrorClass::Retry
         }
-        // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, GROUP_ID_NOT_FOUND, FENCED_INSTANCE_ID, FENCED and STALE_MEMBER_EPOCH
-        (Call::CommitOffsets | Call::FetchOffsets, 22 | 25 | 69 | 82 | 110 | 113) => ErrorClass::Migrated,
+        (
+            Call::CommitOffsets | Call::FetchOffsets,
+            ILLEGAL_GENERATION | UNKNOWN_MEMBER_ID | GROUP_ID_NOT_FOUND | FENCED_INSTANCE_ID | FENCED_MEMBER_EPOCH
+            | STALE_MEMBER_EPOCH,
+        ) => ErrorClass::Migrated,
         (Call::CommitOffsets, REBALANCE_IN_PROGRESS) => ErrorClass::Retry,
         _ => ErrorClass::Fatal,
     }
@@ -117,7 +125,7 @@ pub(crate) fn no_streams_groups(found: &str) -> ClusterError {
          use Kafka 4.2 or newer with streams groups enabled (feature streams.version at 1 and protocol `streams` in \
          group.coordinator.rebalance.protocols)"
     );
-    fatal(35, message)
+    fatal(UNSUPPORTED_VERSION, message)
 }
 
 #[cfg(test)]

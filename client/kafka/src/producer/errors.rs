@@ -66,14 +66,29 @@ pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
         (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, INVALID_PRODUCER_EPOCH) => Ambiguous,
         // INVALID_PRODUCER_ID_MAPPING means that the transactional ID has expired.
         (_, INVALID_PRODUCER_EPOCH | INVALID_PRODUCER_ID_MAPPING | PRODUCER_FENCED) => Failed(Migrated),
-        // ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID, FENCED_MEMBER_EPOCH, STALE_MEMBER_EPOCH
-        (C::CommitOffsets, 22 | 25 | 82 | 110 | 113) => Failed(Migrated),
+        (
+            C::CommitOffsets,
+            ILLEGAL_GENERATION | UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID | FENCED_MEMBER_EPOCH | STALE_MEMBER_EPOCH,
+        ) => Failed(Migrated),
         (C::CommitOffsets, INVALID_COMMIT_OFFSET_SIZE) => Failed(Fatal),
-        // OFFSET_METADATA_TOO_LARGE, INVALID_TOPIC, INVALID_REQUIRED_ACKS, INVALID_GROUP_ID, TOPIC_, GROUP_ and
-        // CLUSTER_AUTHORIZATION_FAILED, INVALID_TIMESTAMP, UNSUPPORTED_VERSION, INVALID_REQUEST, UNSUPPORTED_FOR_MESSAGE_FORMAT,
-        // POLICY_VIOLATION, INVALID_TRANSACTION_TIMEOUT, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, SECURITY_DISABLED,
-        // UNSUPPORTED_COMPRESSION_TYPE, INVALID_RECORD
-        (_, 12 | 17 | 21 | 24 | 29 | 30 | 31 | 32 | 35 | 42 | 43 | 44 | 50 | 53 | 54 | 76 | 87) => Failed(Fatal),
+        (
+            _,
+            OFFSET_METADATA_TOO_LARGE
+            | INVALID_TOPIC_EXCEPTION
+            | INVALID_GROUP_ID
+            | TOPIC_AUTHORIZATION_FAILED
+            | GROUP_AUTHORIZATION_FAILED
+            | CLUSTER_AUTHORIZATION_FAILED
+            | INVALID_TIMESTAMP
+            | UNSUPPORTED_VERSION
+            | INVALID_REQUEST
+            | INVALID_TRANSACTION_TIMEOUT
+            | TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+            | INVALID_RECORD,
+        ) => Failed(Fatal),
+        // INVALID_REQUIRED_ACKS, UNSUPPORTED_FOR_MESSAGE_FORMAT, POLICY_VIOLATION, SECURITY_DISABLED and
+        // UNSUPPORTED_COMPRESSION_TYPE
+        (_, 21 | 43 | 44 | 54 | 76) => Failed(Fatal),
         (C::Initialise, _) => Retry,
         // This request or an earlier copy may have committed, or the transaction has timed out (INVALID_TXN_STATE). The
         // committed offsets show which.
