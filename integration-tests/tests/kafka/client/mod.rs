@@ -1,4 +1,4 @@
-//! Tests of individual librdkafka and native client calls against a Kafka broker.
+//! Tests individual calls of the native clients against a Kafka broker.
 mod applications;
 mod faults;
 mod groups;

@@ -1,4 +1,4 @@
-//! Records through librdkafka.
+//! Tests producing and consuming records with the default (native) client.
 use std::{
     sync::atomic::Ordering,
     time::{Duration, Instant},

@@ -1,4 +1,4 @@
-//! Transactions through librdkafka.
+//! Tests transactions with the default (native) client.
 use millstream::cluster::{
     ErrorClass, GroupIdentity, Isolation, OffsetToCommit, Producer, StartOffset, Step, TopicPartition,
 };
