@@ -57,7 +57,7 @@ fn a_missing_topic(server: &KafkaServer, runtime: &Runtime) {
     );
 }
 
-fn a_topic_that_goes_away(server: &KafkaServer, runtime: &Runtime) {
+fn deleted_topic(server: &KafkaServer, runtime: &Runtime) {
     let observer = server.observer().unwrap();
     observer.create_topics(&["leaving", "left"], 2).unwrap();
     let dir = tempfile::tempdir().unwrap();
@@ -130,7 +130,7 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
     runtime.block_on(repaired.close(CloseOptions::default())).unwrap();
 }
 
-/// Stores bytes in a table whose changelog takes 10,000 bytes, and writes the length of each row to `<id>-out`.
+/// Stores bytes in a table whose changelog limits batches to 10,000 bytes, and writes each row's length to `<id>-out`.
 fn limited_table(id: &str, topic_codec: &str) -> Topology {
     let builder = StreamsBuilder::new();
     let store = Materialized::<String, Vec<u8>>::named("rows")
@@ -213,6 +213,6 @@ fn bad_input_errors_name_the_location_and_the_remedy() {
     rows_and_dead_letters_that_are_too_large(&server, &runtime);
     a_missing_topic(&server, &runtime);
     undeserializable_record(&server, &runtime);
-    a_topic_that_goes_away(&server, &runtime);
+    deleted_topic(&server, &runtime);
     recreated_topic(&server, &runtime);
 }

@@ -32,14 +32,15 @@ pub(super) const PRODUCE_IMPLICIT: (i16, i16) = (12, 12);
 pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
 /// The first Produce version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 9;
-/// From version 3, the request may include the current producer ID and epoch.
+/// Versions of InitProducerId. From version 3, the request may include the current producer ID and epoch.
 pub(super) const INITIALISE: (i16, i16) = (3, 5);
-/// A non-transactional producer always requests a new identity.
+/// Versions of InitProducerId for a non-transactional producer, which always requests a new identity.
 pub(super) const INITIALISE_IDEMPOTENT: (i16, i16) = (0, 5);
-/// Later versions are only for brokers.
+/// Versions of AddPartitionsToTxn. Later versions are only for brokers.
 pub(super) const ADD_PARTITIONS: (i16, i16) = (1, 3);
 pub(super) const ADD_OFFSETS: (i16, i16) = (1, 4);
-/// From version 5, committing offsets adds them to the transaction, and each EndTxn bumps the epoch.
+/// Versions of TxnOffsetCommit and EndTxn. From version 5, committing offsets adds them to the transaction, and each
+/// EndTxn bumps the epoch.
 pub(super) const COMMIT_OFFSETS_IMPLICIT: (i16, i16) = (5, 5);
 pub(super) const COMMIT_OFFSETS_EXPLICIT: (i16, i16) = (3, 4);
 pub(super) const END_IMPLICIT: (i16, i16) = (5, 5);
@@ -113,7 +114,7 @@ pub(super) struct ErrorDetail {
 
 /// Decodes a Produce response, and calls `each` with the result and error details of every batch. Returns the throttle
 /// time in milliseconds.
-pub(super) fn produced<'a>(
+pub(super) fn decode_produce<'a>(
     mut body: Bytes,
     version: i16,
     flights: &[InFlightBatch],
@@ -227,7 +228,11 @@ pub(super) fn end(id: &str, producer: ProducerIdentity, commit: bool) -> EndTxnR
 }
 
 /// Decodes a coordinator's response into its most significant error code and, if it has one, the new producer identity.
-pub(super) fn coordinated(call: Call, mut body: Bytes, version: i16) -> Result<(i16, Option<ProducerIdentity>)> {
+pub(super) fn decode_coordinator_response(
+    call: Call,
+    mut body: Bytes,
+    version: i16,
+) -> Result<(i16, Option<ProducerIdentity>)> {
     let identity = |code: i16, id: ProducerId, epoch: i16| {
         let identity = ProducerIdentity { id: id.0, epoch };
         (code, (code == 0 && id.0 >= 0).then_some(identity))
@@ -340,7 +345,7 @@ mod tests {
         let mut body = BytesMut::new();
         response.encode(&mut body, PRODUCE.1).unwrap();
         let mut replies = Vec::new();
-        let throttled = produced(
+        let throttled = decode_produce(
             body.freeze(),
             PRODUCE.1,
             &flights,

@@ -15,7 +15,7 @@ use kafka_protocol::{
 };
 
 const API_VERSIONS: i16 = 18;
-// Highest version of each API; others are not offered.
+// The API keys that each broker offers, with their highest versions. Other APIs are not offered.
 pub(crate) const KAFKA_2_8: [(i16, i16); 23] = [
     (0, 9),  // Produce
     (1, 12), // Fetch
@@ -79,13 +79,15 @@ pub(crate) fn relay(listen: u16, broker: u16, highest: &'static [(i16, i16)]) {
 
 fn serve(mut client: TcpStream, broker: u16, highest: &'static [(i16, i16)]) -> io::Result<()> {
     let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, broker))?;
-    // By correlation id.
+    // The version of each pending ApiVersions request, by correlation ID.
     let versions: Arc<Mutex<HashMap<i32, i16>>> = Arc::default();
     let (mut from, mut to, asked) = (server.try_clone()?, client.try_clone()?, versions.clone());
     thread::spawn(move || {
         while let Ok(response) = frame(&mut from) {
             let version = asked.lock().unwrap().remove(&(&response[..]).get_i32());
-            let response = version.map_or(response.clone(), |version| cut_down(response, version, highest));
+            let response = version.map_or(response.clone(), |version| {
+                restrict_versions(response, version, highest)
+            });
             if write(&mut to, &response).is_err() {
                 break;
             }
@@ -121,7 +123,7 @@ pub(crate) fn write(to: &mut impl Write, frame: &[u8]) -> io::Result<()> {
     to.write_all(&[&length.to_be_bytes(), frame].concat())
 }
 
-pub(crate) fn cut_down(mut response: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
+pub(crate) fn restrict_versions(mut response: Bytes, version: i16, highest: &[(i16, i16)]) -> Bytes {
     let correlation = response.get_i32();
     let mut offered = ApiVersionsResponse::decode(&mut response, version).unwrap();
     offered.api_keys.retain_mut(|api| {

@@ -79,10 +79,10 @@ pub(super) struct Failure {
     pub(super) code: i32,
     /// The number of unacknowledged records, including those in later batches.
     pub(super) records: u64,
-    /// The size of the single record that is too large for the topic.
+    /// The size of the record, if a single record is too large for the topic.
     pub(super) record_bytes: Option<usize>,
     /// The result of the last attempt: Kafka's error code, or 0 for a lost connection.
-    pub(super) refused: Option<i16>,
+    pub(super) last_error_code: Option<i16>,
 }
 
 /// The batches for one broker: at most one per partition, sorted by topic and partition.
@@ -102,11 +102,11 @@ pub(super) struct RecordAccumulator {
     /// The partitions that have unacknowledged records.
     busy: Vec<(u32, i32)>,
     /// The index in `busy` at which the next request starts. It rotates so that no partition starves.
-    turn: usize,
+    next_start: usize,
     /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
-    /// The size of the open batches; `waiting_bytes` is that of the closed ones.
+    /// The total size of the open batches. `waiting_bytes` is the total size of the closed ones.
     open_bytes: usize,
     waiting_bytes: usize,
     identity: Option<ProducerIdentity>,
@@ -116,7 +116,7 @@ pub(super) struct RecordAccumulator {
     flushed_at: Option<Instant>,
     /// Whether a response was lost and some records have been unacknowledged ever since.
     lost: bool,
-    /// Some partition has an offset for `take_acknowledged`, which a commit calls for each task.
+    /// Whether any partition has an offset for `take_acknowledged`. It avoids a scan, as a commit calls that per task.
     has_acknowledged: bool,
     round: u32,
     now: Instant,
@@ -132,7 +132,7 @@ impl RecordAccumulator {
             spare: Vec::new(),
             topics: Vec::new(),
             busy: Vec::new(),
-            turn: 0,
+            next_start: 0,
             in_flight: Vec::new(),
             buffers: Vec::new(),
             open_bytes: 0,
@@ -227,7 +227,7 @@ impl RecordAccumulator {
             }
             return Pushed::Full;
         }
-        let ripe = self.close(record.topic.0, record.partition);
+        let closed_batch = self.close(record.topic.0, record.partition);
         let mut builder = Builder::new(self.buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
         self.open_bytes += builder.len();
@@ -238,7 +238,11 @@ impl RecordAccumulator {
                 self.busy.push((record.topic.0, record.partition));
             }
         }
-        if ripe { Pushed::BatchReady } else { Pushed::Taken }
+        if closed_batch {
+            Pushed::BatchReady
+        } else {
+            Pushed::Taken
+        }
     }
 
     /// Closes the open batch of a partition. Returns `false` if there is none.
@@ -256,8 +260,8 @@ impl RecordAccumulator {
         true
     }
 
-    /// Ends the linger of all open batches. They still take records until a request is possible, or else a caller that flushes
-    /// faster than the broker responds would queue one request per record.
+    /// Ends the linger of all open batches. They still accept records until a request can be sent. Otherwise a caller
+    /// that flushes faster than the broker responds would queue one request per record.
     pub(super) fn flush(&mut self) {
         self.flushed_at = Some(self.now);
     }
@@ -338,11 +342,11 @@ impl RecordAccumulator {
             return None;
         }
         self.held_until = None;
-        self.turn = self.turn.wrapping_add(1);
+        self.next_start = self.next_start.wrapping_add(1);
         let mut request: Option<Request> = None;
         let mut total = 0;
         for step in 0..self.busy.len() {
-            let (topic, partition) = self.busy[(self.turn + step) % self.busy.len()];
+            let (topic, partition) = self.busy[(self.next_start + step) % self.busy.len()];
             let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
                 continue;
             };
@@ -397,7 +401,7 @@ impl RecordAccumulator {
         Some(request)
     }
 
-    /// Applies the response for one batch. Returns the verdict if it affects more than this partition.
+    /// Applies the response for one batch. Returns the verdict if the producer must act on it beyond this partition.
     pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<Verdict> {
         self.lost |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
@@ -423,18 +427,18 @@ impl RecordAccumulator {
                     self.lost &= !self.is_empty();
                 }
             }
-            // Only the first batch is handled. A later one fails again when it reaches the front.
+            // Only the oldest unacknowledged batch is handled. A later one fails again when it reaches the front.
             (Verdict::Split, _) if slot.is_front(flight) => self.too_large(flight),
             (Verdict::Failed(_), _) if slot.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
             }
             _ => {
-                slot.refused = Some(code);
+                slot.last_error_code = Some(code);
                 slot.rewind();
             }
         }
         if let Some(slot) = slot_of(&mut self.topics, flight.topic, flight.partition) {
-            slot.turn(now);
+            slot.finish_rewind(now);
         }
         matches!(verdict, Verdict::Rediscover | Verdict::Ambiguous).then_some(verdict)
     }
@@ -455,7 +459,7 @@ impl RecordAccumulator {
         });
     }
 
-    /// Handles a first batch that exceeds the size limit of its topic.
+    /// Splits the oldest unacknowledged batch, which exceeds its topic's size limit. Fails if it cannot.
     fn too_large(&mut self, flight: InFlightBatch) {
         let InFlightBatch { topic, partition, .. } = flight;
         let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
@@ -465,7 +469,7 @@ impl RecordAccumulator {
         if self.split(topic, partition, 0).is_none() {
             return self.fail(topic, partition, MESSAGE_TOO_LARGE, (count == 1).then_some(length));
         }
-        // The rejected length exceeds max.message.bytes, so the limit never falls below half of that.
+        // The rejected length exceeds `max.message.bytes`, so the new limit is at least half of that setting.
         for slot in self.topics.get_mut(topic as usize).into_iter().flatten() {
             slot.size_limit = slot.size_limit.min(length / 2);
         }
@@ -495,14 +499,17 @@ impl RecordAccumulator {
 
     fn fail(&mut self, topic: u32, partition: i32, code: i32, record_bytes: Option<usize>) {
         let slot = self.slot(topic, partition);
-        let (records, refused) = (slot.map_or(0, Slot::records), slot.and_then(|slot| slot.refused));
+        let (records, last_error_code) = (
+            slot.map_or(0, Slot::records),
+            slot.and_then(|slot| slot.last_error_code),
+        );
         self.failure.get_or_insert(Failure {
             topic,
             partition,
             code,
             records,
             record_bytes,
-            refused,
+            last_error_code,
         });
     }
 
@@ -548,9 +555,9 @@ impl RecordAccumulator {
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
         let times = self.busy.iter().flat_map(|&(topic, partition)| {
             self.slot(topic, partition).map_or([None; 3], |slot| {
-                let ripe = slot.open.as_ref().map(|(_, since)| *since + self.limits.linger);
+                let linger_end = slot.open.as_ref().map(|(_, since)| *since + self.limits.linger);
                 let late = slot.oldest().map(|since| since + self.limits.delivery);
-                [ripe, late, slot.resumes_at()]
+                [linger_end, late, slot.resumes_at()]
             })
         });
         let held = self.held_until.filter(|_| !self.is_empty());
