@@ -31,12 +31,12 @@ pub(crate) struct ClosedRow {
 
 /// The store and the output of an aggregation.
 pub(crate) trait ClosedRows {
-    /// Returns the rows of these times (inclusive), by time and always in the same order.
+    /// Returns the rows with times in `from..=to`, in a deterministic order by time.
     fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>>;
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult;
 }
 
-/// A windowed aggregation. Its [`ClosedWindows`] do all its work that depends on time.
+/// A windowed aggregation. It delegates all time-dependent work to its [`ClosedWindows`].
 pub(crate) trait WindowOperator {
     fn closed(&self) -> &ClosedWindows;
     fn rows(&self) -> &dyn ClosedRows;
@@ -90,14 +90,14 @@ pub(crate) struct ClosedWindows {
     pub(crate) clock: Rc<Clock>,
     pub(crate) emitted: Rc<Emitted>,
     pub(crate) grace: Rc<Grace>,
-    /// False: the aggregation emits updates instead.
+    /// Whether the aggregation emits final results rather than updates.
     on_close: bool,
     /// How long after its time a row closes.
     span_ms: i64,
     store: Rc<str>,
-    /// How far a committed position is after its row time.
+    /// The amount that is added to a row time to get the committed position.
     offset_ms: i64,
-    /// The wall-clock time before which a record emits only what would expire.
+    /// Until this wall-clock time, processing a record emits only the rows that would otherwise expire.
     throttled_until: Cell<i64>,
     /// The remaining rows of the last fetch, and the time up to which it read.
     fetched: RefCell<VecDeque<ClosedRow>>,
@@ -127,7 +127,8 @@ impl ClosedWindows {
                     let next = time.saturating_sub(offset_ms).max(0);
                     set.next.set(next);
                     set.is_restored.set(true);
-                    // Kafka Streams and earlier versions commit nothing else that tells what has closed.
+                    // In commits of Kafka Streams and earlier versions, only this position shows which windows have
+                    // closed.
                     if next > 0 {
                         grace.close_until(next.saturating_add(span_ms.saturating_sub(grace_ms) - 1));
                     }
@@ -180,7 +181,7 @@ impl ClosedWindows {
         self.on_close && self.emitted.next.get() <= self.last_closed()
     }
 
-    /// Must precede a write after which the store keeps only the rows from `kept_from` on.
+    /// Emits the closed rows before `kept_from`. Call it before a write that makes the store expire them.
     pub(crate) fn before_expiry(
         &self,
         cx: &TaskContext,
@@ -190,7 +191,8 @@ impl ClosedWindows {
     ) -> ProcessResult {
         let to = self.last_closed().min(kept_from.saturating_sub(1));
         self.emit_until(cx, rows, to, headers, &mut || {
-            // The other closed rows follow with this record, so that the next ones need no fetch.
+            // Lift the throttle, so that this record emits the other closed rows too and the next records need no
+            // fetch.
             self.throttled_until.set(i64::MIN);
             true
         })
@@ -272,7 +274,7 @@ impl ClosedWindows {
         if next.get() > to {
             return Ok(());
         }
-        // After an error the rows are fetched again.
+        // The rows are taken out of `self`, so after an error they are fetched again.
         let mut fetched = self.fetched.take();
         let mut should_continue = true;
         while should_continue && next.get() <= to {

@@ -1,7 +1,8 @@
 //! Drops the records that a source repeats: `deduplicate`.
 //!
-//! After a key change the operator runs twice. The first stage stays in the task of the input, where its store has the IDs of
-//! applications that ran without the repartition. It also finds the duplicates that got different keys.
+//! After a key change the operator runs in two stages. The first stays in the task of the input, whose store holds the
+//! IDs seen
+//! by deployments that ran without the repartition. It also finds duplicates that were given different keys.
 use std::{sync::Arc, time::Duration};
 
 use crate::{
@@ -15,7 +16,7 @@ use crate::{
 
 use super::{Processing, repartition::added_repartition};
 
-/// What identifies a record.
+/// Extracts the ID of a record.
 type Identify<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
 struct Rule<K, V, I> {
@@ -27,10 +28,10 @@ struct Rule<K, V, I> {
 struct Deduplicate<K, V, I> {
     rule: Arc<Rule<K, V, I>>,
     store: Arc<str>,
-    /// Present in a first stage that leaves duplicates with equal keys to the second. Only that one knows which records were
-    /// forwarded, but without ordering it may get them too late.
+    /// The key serde, if this is a first stage that leaves duplicates with equal keys to the second. Only the second
+    /// stage knows which records were forwarded, but without ordering it may receive duplicates too late.
     key: Option<SharedSerde<K>>,
-    /// When each ID was forwarded, with the bytes of `key`.
+    /// The forwarded IDs by timestamp. The value is the serialized record key if `key` is set, and empty otherwise.
     seen: Option<WindowStore<I, Vec<u8>>>,
 }
 

@@ -8,7 +8,7 @@ use crate::{
 
 /// The result after a record.
 pub(crate) enum Folded<'a, A> {
-    /// Made by the user's function.
+    /// A value returned by the user's function.
     Owned(A),
     /// The record's value itself: the first record of a reduction.
     Borrowed(&'a A),
@@ -45,7 +45,7 @@ type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 /// Computes the new result from a key, a value and the current result, if any.
 pub(crate) struct Fold<K, V, A> {
     pub(crate) apply: Function<K, V, A>,
-    /// None for reductions, which have nothing before the first value.
+    /// `None` for a reduction, which has no initial value.
     pub(crate) initial: Option<Initializer<A>>,
 }
 impl<K, V, A> Clone for Fold<K, V, A> {
@@ -63,7 +63,8 @@ impl<K, V, A> Fold<K, V, A> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
-    /// Returns the old value of a key's first update. Kafka Streams gives the initial value, which was never a row.
+    /// Returns the old value for a key's first update: `None` with event-time settings, else the initial value as in Kafka
+    /// Streams.
     pub(crate) fn old_of_first(
         &self,
         cx: &TaskContext,

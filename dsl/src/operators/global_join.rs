@@ -294,7 +294,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         named: &Named,
         left: bool,
     ) -> KStream<K, VR> {
-        // Kafka Streams gives both kinds this prefix.
+        // Kafka Streams uses this prefix for inner joins too.
         let name = self.next_name(named, "KSTREAM-LEFTJOIN-");
         let mut builder = self.builder.borrow_mut();
         let value = self.value_serde.clone().or_else(|| builder.default_serde::<V>());

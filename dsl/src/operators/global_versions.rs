@@ -125,7 +125,8 @@ impl SourceFactory for Effective<Arc<dyn SourceFactory>> {
 }
 
 impl SourcePort for Effective<Rc<dyn SourcePort>> {
-    /// Returns when the version was written. Ordered by effective time, a scheduled version would hold back the next.
+    /// Returns the time at which the version was written. If inputs were ordered by effective time, a version that is
+    /// scheduled for the future would block the next one.
     fn extract_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64) -> Result<i64, Box<ProcessError>> {
         match raw.timestamp {
             ..0 => self.inner.extract_timestamp(cx, raw, -1),

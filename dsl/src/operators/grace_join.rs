@@ -41,7 +41,7 @@ pub(super) struct Waiting<K, V> {
     reuse_key_bytes: KeyReuse,
 }
 impl<K: 'static, V: 'static> Waiting<K, V> {
-    /// `is_same_serde`: whether the key bytes of the join's input come from the serde `key`.
+    /// `is_same_serde` says whether the key bytes of the join's input were serialized by `key`.
     pub(super) fn new(
         join: &str,
         grace_ms: i64,
@@ -132,7 +132,7 @@ pub(super) struct GraceJoin<K, V, VT, VR> {
     waiting: Arc<Waiting<K, V>>,
     buffer: Rc<RecordBuffer>,
     clock: Clock,
-    /// The time at which nothing was left to release.
+    /// The clock time at which all due records were last released.
     released_at: Cell<i64>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
@@ -191,7 +191,8 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         let key = encode::key(&self.join.node, key_serde, record.key, reusable, key_buffer)?;
         write(&**value_serde, record.value, value_buffer).map_err(|e| faults::write("value", &self.join.node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
-        // The clock has decided that the record waits. Unlike the time of the buffer, it can be advanced and rewound.
+        // The clock has already decided that the record must wait. It can be advanced and rewound, unlike the buffer's
+        // time.
         self.buffer
             .put(key, value_buffer, &context, i64::MAX)
             .map_err(|e| faults::store(&self.join.node, e))
@@ -224,7 +225,7 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
         self.released_at.get() < self.clock.now()
     }
     fn next_due(&self) -> i64 {
-        // If the store cannot be read, emitting reports that.
+        // If the store cannot be read, the join is due immediately, so that `emit_due` reports the error.
         self.buffer
             .earliest()
             .map_or(0, |time| time.saturating_add(self.waiting.grace_ms))

@@ -1,6 +1,6 @@
 //! The stream of the records that came too late for a windowed aggregation or a stream-stream join.
 //!
-//! Its node exists before the operator does, and becomes a child of it.
+//! Its node is created before the operator, and later becomes the operator's child.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::merge::PassThrough;
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl<K: 'static, V: 'static> KStream<K, V> {
-    /// Returns a stream of this type that [`connect_late`] is to connect to an operator.
+    /// Returns an unconnected stream of this type, which [`connect_late`] later connects to an operator.
     #[track_caller]
     pub(crate) fn late_stream(&self, name: Arc<str>) -> Self {
         let write = |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -96,7 +96,7 @@ impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {
     ) -> (KStream<K, V1>, KStream<K, V2>) {
         let mut left = left.late_stream(format!("{name}-left").into());
         let mut right = right.late_stream(format!("{name}-right").into());
-        // A repartition for the join uses its serdes, so the key bytes that come with a record may be of either.
+        // A repartition for the join uses the join's key serde, so a record's key bytes may come from either serde.
         if self.key.is_some() {
             (left.key_serde, right.key_serde) = (None, None);
         }

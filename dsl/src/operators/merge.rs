@@ -79,7 +79,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             builder: self.builder.clone(),
             node,
             name,
-            // The two may come with different serdes, so neither is inherited.
+            // The two streams may have different serdes, so neither is inherited.
             key_serde: None,
             value_serde: None,
             sources: Arc::new(sources),

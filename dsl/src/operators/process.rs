@@ -12,7 +12,7 @@ use crate::{
 
 type AddStore = Box<dyn AnyStore>;
 
-/// A store of any types. A closure would hide the user's source line from build errors.
+/// A store with its key and value types erased. A closure would hide the user's source line from build errors.
 pub(crate) trait AnyStore {
     #[track_caller]
     fn resolve_boxed(self: Box<Self>, builder: &mut Builder) -> StoreBuilder;
@@ -32,7 +32,7 @@ pub struct Processing {
     resolved: Vec<StoreBuilder>,
     timers: Option<Arc<str>>,
     hold: Option<Duration>,
-    /// The processor is the user's, so it can change timestamps.
+    /// Whether the processor is user-defined, and can therefore change timestamps.
     is_custom: bool,
 }
 impl Processing {

@@ -97,7 +97,7 @@ pub(crate) fn burn_names(builder: &mut Builder, name: &str) -> Arc<str> {
 struct Shared<K, V> {
     topic: Arc<str>,
     shareable: bool,
-    /// Serdes that were given or came with the stream.
+    /// The serdes that were set explicitly or inherited from the stream.
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
 }
@@ -151,7 +151,7 @@ struct Plan<K, V> {
     partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
 
-/// Filter, sink and source.
+/// Returns a function that adds the filter, the sink and the source of a repartition topic.
 fn write_topic<K: 'static, V: 'static>(
     names: Names,
     topic: InternalTopic,
@@ -292,7 +292,7 @@ pub(crate) fn keyed_input<K: 'static, V: 'static>(
     input
 }
 
-/// `KSTREAM.*-[0-9]{10}`: such names keep generated names of the nodes around the topic.
+/// Returns whether `name` matches `KSTREAM.*-[0-9]{10}`. The nodes around such a topic keep their generated names.
 fn is_generated(name: &str) -> bool {
     let Some((head, digits)) = name.rsplit_once('-') else {
         return false;

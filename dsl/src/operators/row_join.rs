@@ -94,7 +94,7 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> Receiver<K, V> for RowJoin<K, V, VT, VR,
     }
 }
 
-/// A joiner that needs a row.
+/// Adapts the joiner of an inner join, which requires a matching row.
 pub(super) fn inner_joiner<K: 'static, V: 'static, VT: 'static, VR: 'static, E: Into<BoxError>>(
     joiner: impl Fn(&K, &V, &VT) -> Result<VR, E> + Send + Sync + 'static,
 ) -> Joiner<K, V, VT, VR> {

@@ -188,7 +188,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             for row in found.rows() {
                 let (start, end) = row.session();
                 self.store.put(key, start, end, None, &context).map_err(failed)?;
-                // A flush must not come between taking decoded sessions and keeping their union.
+                // With decoded values, forward nothing here: a cache flush must not happen before the merged session is
+                // kept.
                 if decoded.is_none() {
                     let old = self.output.send_old.then(|| self.read(row.value)).transpose()?;
                     self.forward(cx, key, Window { start, end }, None, old.as_ref())?;

@@ -122,7 +122,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         }
         let step = Step { record, key, closed };
         if record.timestamp < self.windows.difference_ms {
-            // Kafka Streams looks for closed windows only at later records.
+            // Kafka Streams does not emit closed windows for such early records.
             return self.add_early(cx, &step, found, buffer);
         }
         let results = &self.results;

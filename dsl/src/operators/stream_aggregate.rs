@@ -105,7 +105,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
             false => self.rows.put(cx, key, new.as_ref(), timestamp, origin, value_buffer)?,
         };
         if let Some(decoded) = decoded {
-            // The cache forwards it.
+            // The record cache forwards the new value when it is flushed.
             let value = std::mem::replace(&mut new, Folded::Nothing).into_owned();
             let value = value.filter(|_| placed != Placed::Refused);
             decoded.keep(cx, [key, &[], &[]], value, value_buffer.len(), defers);

@@ -381,7 +381,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             connect_late(&mut builder, this_windowed, left, &this.sources);
             connect_late(&mut builder, other_windowed, right, &other.sources);
         } else {
-            // Late records need both sides, which the optimization of a self-join would make one.
+            // Only a join without streams of late records may become a self-join, because those streams need two sides.
             node.role = Role::StreamJoin { other_windowed };
         }
         let node = builder.add(&[this.node, other.node], node);
@@ -470,7 +470,7 @@ impl Stores {
                 _ => settings(windows),
             };
             let mut store = StoreBuilder::persistent(name, kind, settings);
-            // The writer substitutes the application's default.
+            // If no backend is set, the topology writer replaces this one with the application's default.
             store.spec.backend = joined.backend.unwrap_or(StoreBackend::Persistent);
             store.spec.logging = joined.logging;
             store.spec.logged_headers = headers;

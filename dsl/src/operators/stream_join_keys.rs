@@ -15,7 +15,7 @@ pub(super) fn unmatched_keys<K: 'static>(key: &SharedSerde<K>) -> KeyFormat {
     }
 }
 
-/// A list starts with a tag (1 byte) and its length (4 bytes), which `count` checks.
+/// Concatenates two lists. Each starts with a tag (1 byte) and a count (4 bytes), whose presence `count` checks.
 fn concatenate(first: &[u8], second: &[u8]) -> Result<Vec<u8>, SerdeError> {
     let length = count(first)?.saturating_add(count(second)?);
     Ok([&first[..1], &length.to_be_bytes(), &first[5..], &second[5..]].concat())

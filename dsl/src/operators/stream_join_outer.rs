@@ -40,7 +40,7 @@ pub(crate) struct JoinTime {
     pub(crate) short_rows_from: Cell<u64>,
     /// A lower bound for the earliest waiting record, or `i64::MAX` if none is known.
     pub(crate) earliest: Cell<i64>,
-    /// Whether the store was seen to be empty. Unknown at the start: rows may have survived a restart.
+    /// Whether the store is known to be empty. Initially `false`, because rows may have survived a restart.
     pub(crate) empty: Cell<bool>,
     pub(crate) next_emission: Cell<i64>,
     /// A lower bound, in key order, for the times of waiting rows. Scans start here to avoid the tombstones of emitted

@@ -33,7 +33,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     /// Whether this side emits unmatched records.
     pub(crate) outer: bool,
     pub(crate) other_is_outer: bool,
-    /// As seen from this side.
+    /// The join windows, as seen from this side.
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
     pub(crate) reuse_key_bytes: KeyReuse,
@@ -130,7 +130,7 @@ struct Side<K, V, VO, VR> {
     waiting: Option<Waiting>,
     time: Rc<JoinTime>,
     children: Children<K, VR>,
-    /// Taken while they are in use.
+    /// Scratch buffers. The cell is empty while they are in use.
     buffers: Cell<Option<Box<Buffers<K, V, VO>>>>,
 }
 
@@ -186,7 +186,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             return Ok(());
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
-        // Kafka Streams leaves the grace period out here.
+        // Kafka Streams ignores the grace period here.
         let waits_until = if cx.time.exact.get() { open_until } else { to };
         match &waiting {
             // A matching record can still arrive.
@@ -224,7 +224,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             .forward(cx, record.with_value(&result).with_timestamp(timestamp))
     }
 
-    /// Returns whether a record at `time` can still match one that is `ahead` later.
+    /// Returns whether a record at `time` can still be matched by one that is up to `ahead` milliseconds later.
     ///
     /// The sum wraps as in Kafka Streams: if no record is known (`i64::MAX`), the store is still scanned, and that scan
     /// counts towards the throttle.
@@ -243,11 +243,11 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             return Ok(());
         };
         if cx.time.prompt.get() {
-            // The results of this record would make the rest late downstream.
+            // Emit the unmatched records first, or this record's results would make them late downstream.
             let (cannot_stop, mut has_time) = (self.time.clock.feeds_time.get(), cx.inline_budget());
             return self.emit_closed(cx, record.headers, buffers, &mut || cannot_stop || has_time());
         }
-        // What follows chooses the moment as Kafka Streams does. The time hook emits what that leaves behind.
+        // The rest emits at the same moments as Kafka Streams. The time hook emits any records that remain.
         if record.timestamp < self.time.clock.now()
             || self.is_open(self.time.earliest.get(), self.plan.windows.after_ms)
         {
@@ -266,7 +266,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_rows(cx, record, waiting, buffers)
     }
 
-    /// Scans the waiting rows until it has reached one on each side that can still be matched.
+    /// Emits waiting rows in time order, until it has found one on each side that can still be matched.
     fn emit_rows(
         &self,
         cx: &TaskContext,
@@ -282,7 +282,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         } = buffers;
         let windows = &self.plan.windows;
         let context = cx.update_context(record.timestamp, record.headers);
-        // How long a row of each side waits, as the left side sees the window.
+        // How long after its timestamp a row of each side can still be matched.
         let (left_ahead, right_ahead) = match self.plan.side {
             JoinSide::Left => (windows.after_ms, windows.before_ms),
             JoinSide::Right => (windows.before_ms, windows.after_ms),
@@ -355,7 +355,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 .saturating_add(plan.windows.grace_ms)
         };
         let mut open_until = i64::MAX;
-        // First the times at which both sides have closed, then those at which only the shorter window has.
+        // The first pass covers the times at which both sides have closed, the second those at which only the shorter
+        // window has.
         for (cursor, ahead) in [
             (&time.rows_from, own.max(other)),
             (&time.short_rows_from, own.or(other).min(other.or(own))),

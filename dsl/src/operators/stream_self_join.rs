@@ -59,7 +59,7 @@ struct SelfJoin<K, V, VO, VR> {
     store: Rc<WindowStore>,
     stream_time: Cell<i64>,
     children: Children<K, VR>,
-    /// Taken while they are in use.
+    /// Scratch buffers. The cell is empty while they are in use.
     buffers: Cell<Option<Box<Buffers<V, VO>>>>,
 }
 

@@ -285,7 +285,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         }
     }
 
-    /// This stream, through a repartition topic if its key may have changed.
+    /// Returns this stream, repartitioned if its key may have changed.
     #[track_caller]
     pub(crate) fn partitioned_for_join(
         &self,

@@ -38,7 +38,7 @@ use crate::{
 
 const PREFIX: &str = "KTABLE-SUPPRESS-";
 
-/// When updates are due, with the wait in milliseconds.
+/// The rule that decides when a buffered update is due.
 struct Rule<K> {
     until: Until<K>,
     wait_ms: i64,
@@ -70,7 +70,7 @@ struct Suppress<K, V> {
     buffer: Rc<SuppressBuffer>,
     children: TableChildren<K, V>,
     clock: Clock,
-    /// The time at which nothing was left to release.
+    /// The clock time at which all due updates were last released.
     released_at: Cell<i64>,
     /// The timestamp of a buffered update when the task was opened.
     stored_time: i64,
@@ -80,7 +80,7 @@ struct Suppress<K, V> {
 
 impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        // Existing rows on their way to a new operator have been through this buffer before.
+        // Rows that are backfilled to a new downstream operator have already passed through this buffer.
         if self
             .switch
             .as_ref()
@@ -191,7 +191,7 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
         self.released_at.get() < self.clock.now()
     }
     fn next_due(&self) -> i64 {
-        // If the store cannot be read, emitting reports that.
+        // If the store cannot be read, the operator is due immediately, so that `emit_due` reports the error.
         self.buffer
             .earliest()
             .map_or(0, |time| time.saturating_add(self.rule.wait_ms))
@@ -245,7 +245,7 @@ struct SuppressView<K, V> {
     parent: KTable<K, V>,
     store: Arc<str>,
     serdes: Arc<Serdes<K, V>>,
-    /// An operator downstream depends on the old values.
+    /// Whether a downstream operator depends on the old values.
     is_retracted: Rc<Cell<bool>>,
 }
 impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {

@@ -19,7 +19,7 @@ pub(crate) type Step<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A
 pub(crate) struct TableFold<K, V, A> {
     pub(crate) add: Step<K, V, A>,
     pub(crate) subtract: Step<K, V, A>,
-    /// A first value without a result may be the result itself (`reduce`), in which case its bytes are stored.
+    /// Set for `reduce`, where the first value of a group becomes its result without a call of `add`.
     pub(crate) first: Option<fn(&V) -> &A>,
 }
 impl<K, V, A> Clone for TableFold<K, V, A> {

@@ -25,7 +25,7 @@ struct TableFilter<K, V> {
     node: Arc<str>,
     predicate: Predicate<K, V>,
     output: Output<K, V>,
-    /// The old value comes with the update, not from a store of this operator.
+    /// Whether the old value comes with the update, rather than from this operator's store.
     old_from_update: bool,
     old: OldValue,
 }
@@ -215,7 +215,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let name = builder.name_burning(materialized.operator.name(), PREFIX);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), self.value_serde.as_ref());
         let view = Rc::new(DerivedView::new(self, planned.as_ref(), passing(predicate.clone())));
-        // With a materialized parent this is free, and avoids tombstones for rows that never passed.
+        // Old values cost nothing if the parent is materialized, and avoid tombstones for rows that never passed.
         view.send_old_if_known();
         let key_serde = materialized.key.clone().or_else(|| self.key_serde.clone());
         let value_serde = materialized.value.clone().or_else(|| self.value_serde.clone());

@@ -23,7 +23,7 @@ struct TableGroupBy<K, V, K2, V2> {
     selector: Selector<K, V, K2, V2>,
     key: SharedSerde<K2>,
     value: SharedSerde<V2>,
-    /// Whether old and new value of one group travel in one record. Older versions do not understand that.
+    /// Whether the old and the new value of one group are sent in one record. Older versions cannot read such records.
     combined: bool,
     versioned: bool,
     children: Children<K2, GroupedChange<V2>>,

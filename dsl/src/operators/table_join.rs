@@ -56,7 +56,7 @@ struct TableJoin<K, V, VO, VR> {
     other: Rc<dyn ValueGetter<K, VO>>,
     joiner: Joiner<V, VO, VR>,
     children: TableChildren<K, VR>,
-    /// Set if it only receives existing rows: whether they are those of the second table.
+    /// Set if this operator only receives a backfill of existing rows. `true` if they are the rows of the second table.
     backfill: Option<bool>,
 }
 
@@ -75,7 +75,7 @@ impl<K, V, VO, VR> TableJoin<K, V, VO, VR> {
         change: &Change<'_, K, V>,
     ) -> Result<Option<(Option<VR>, Option<VR>, i64)>, Box<ProcessError>> {
         let other = self.other.get(cx, change.key, change.key_bytes)?;
-        // A back-fill has sent the matched rows from the first table.
+        // During a backfill, matched rows have already been sent from the first table.
         if self
             .backfill
             .is_some_and(|is_second| change.new.is_none() || (is_second && other.is_some()))
@@ -111,7 +111,7 @@ impl<K, V, VO, VR> TableReceiver<K, V> for TableJoin<K, V, VO, VR> {
         }
         match self.results(cx, &change) {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            // The row has been sent from the first table.
+            // A backfill needs no tombstone for a row without a result, or one that was sent from the first table.
             Ok(None) if self.backfill.is_some() => Ok(()),
             Ok(None) => self.children.omit(cx, change),
             Ok(Some((new, old, timestamp))) => {
@@ -197,7 +197,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TableView<K, VR> for Join
             return Some(plan.view());
         }
         let (left, right) = (self.left.view.view()?, self.right.view.view()?);
-        // The order shows in `describe` if two names share a bucket of a Java set.
+        // The order affects the output of `describe` if two names share a bucket of a Java hash set.
         let mut stores = left.stores.clone();
         stores.extend(right.stores.iter().filter(|s| !left.stores.contains(s)).cloned());
         let (side, joiner) = (self.side, self.joiner.clone());
@@ -573,7 +573,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             );
             writer.add_processor(&other_name, std::slice::from_ref(other_parent), that);
             let plan = planned.as_ref().map(|p| p.plan.clone());
-            // Generated names change with other operators, so an unnamed join goes by its tables.
+            // Generated names change when other operators are added, so an unnamed join is identified by its tables'
+            // stores.
             let id = plan.as_ref().map(|plan| plan.store.clone()).or(given.clone());
             let id = id.unwrap_or_else(|| {
                 format!("{} {} {}", left.stores.join(","), side as u8, right.stores.join(",")).into()

@@ -24,7 +24,7 @@ type Mapper<K, V, V2> = Arc<dyn Fn(&K, &V) -> Result<Option<V2>, BoxError> + Sen
 
 /// Maps each row of a table to a new value.
 pub(super) trait MapRow<K, V, V2> {
-    /// `origin`: time and headers of the row or its update.
+    /// Maps a value. `origin` holds the timestamp and the headers of the row or its update.
     fn map(
         &self,
         cx: &TaskContext,
@@ -67,7 +67,7 @@ impl<K, V, V2> MapRow<K, V, V2> for ByFunction<K, V, V2> {
 struct TableMapValues<K, V, V2> {
     mapping: Rc<dyn MapRow<K, V, V2>>,
     output: Output<K, V2>,
-    /// The old value comes with the update, not from a store of this operator.
+    /// Whether the old value comes with the update, rather than from this operator's store.
     old_from_update: bool,
 }
 impl<K: 'static, V: 'static, V2: 'static> TableMapValues<K, V, V2> {
@@ -256,7 +256,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         self.add_mapping(PREFIX, make, materialized, Processing::new())
     }
 
-    /// An operator that maps rows. `processing`: the stores that the mapping itself uses.
+    /// Adds an operator that maps rows. `processing` lists the stores that the mapping itself uses.
     #[track_caller]
     pub(super) fn add_mapping<V2: 'static>(
         &self,
@@ -283,7 +283,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             let (old_from_update, make) = (plan.is_none(), make.clone());
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
-                // First, because a transformer flushes all connected stores without forwarding, including this one.
+                // Open the output first, because a transformer flushes all connected stores, including this one,
+                // without forwarding.
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 let mapping = make(scope)?;
                 Ok(table_port(TableMapValues {

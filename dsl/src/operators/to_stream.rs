@@ -11,7 +11,7 @@ use crate::{
 
 struct ToStream<K, V> {
     children: Children<K, Option<V>>,
-    /// Makes the owned null-or-value that a stream carries.
+    /// Clones a value, because a stream record needs an owned `Option<V>`.
     owned: Arc<dyn Fn(&V) -> V + Send + Sync>,
 }
 impl<K, V: 'static> TableReceiver<K, V> for ToStream<K, V> {

@@ -16,7 +16,7 @@ pub(super) struct Updated<'a, A, N> {
     pub(super) placed: Placed,
 }
 
-/// Forwards the outcome to the readers of the table; an error goes to the processing handler. `new` shows the new result.
+/// Forwards the outcome downstream, or passes its error to the processing handler. `new` extracts the new result.
 #[inline]
 pub(super) fn forward<K, V, A: 'static, N>(
     cx: &TaskContext,

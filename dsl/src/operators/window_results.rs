@@ -35,15 +35,17 @@ pub(crate) struct WindowResults<K, V, A> {
     emission: Emission,
     pub(crate) closed: ClosedWindows,
     late: Option<Children<K, V>>,
-    /// With a stream of late records: how many closed windows the current record has missed, and whether one took it.
+    /// The number of closed windows that the current record has missed. Counted only if there is a stream of late
+    /// records.
     missed: Cell<u32>,
+    /// Whether the current record has been added to any window.
     taken: Cell<bool>,
     fold: Fold<K, V, A>,
     output: Rc<Forwarder<Windowed<K>, A>>,
     scratch: ScratchCell,
     /// The key and the window that were forwarded last.
     last: Cell<Option<Windowed<K>>>,
-    /// Whether it is the key of the record that is being processed.
+    /// Whether `last` has the key of the current record.
     last_is_current: Cell<bool>,
 }
 
@@ -74,7 +76,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         })
     }
 
-    /// Keeps cached results decoded. Only for windows that read nothing but their own row, through [`update`](Self::update).
+    /// Keeps cached results deserialized. Valid only if each window reads just its own row, through
+    /// [`update`](Self::update).
     pub(crate) fn keeping_decoded(self, scope: &NodeScope<'_>) -> Self {
         let emits_updates = self.emission.strategy == EmitStrategy::OnWindowUpdate;
         if emits_updates && self.store.is_cached() && !self.store.keeps_headers() {
@@ -180,7 +183,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
         self.forward_update(cx, record, (key, window), (new.as_ref(), shown.as_ref()), timestamp)
     }
-    /// Starts a window with a result that is known.
+    /// Creates a window with an existing serialized result.
     pub(crate) fn start(
         &self,
         cx: &TaskContext,
@@ -252,7 +255,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         last.window = window;
         Ok(last)
     }
-    /// The windowed key owns its key, so it is read from the key's bytes.
+    /// Builds a windowed key. It must own its key, so the key is deserialized from its bytes.
     fn windowed(&self, key: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
         let key = self.plan.key.deserialize(key);
         let key = key.map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;

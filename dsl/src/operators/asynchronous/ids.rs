@@ -14,10 +14,12 @@ pub(super) struct Ids {
     /// `application/operator`.
     operator: String,
     partition: i32,
-    /// The topic of the last ID, and the ID up to its offset.
+    /// The topic of the last ID, and the part of that ID before the offset.
     prefix: Option<(Rc<str>, Arc<str>)>,
-    /// The topic, offset and upstream call or log of the last record, and how many records before it had the same.
+    /// The origin of the last record: its topic, its offset, and the upstream call or the incarnation of the topic's
+    /// log.
     last: Option<(Rc<str>, i64, Option<u64>)>,
+    /// The number of records before the last one that had the same origin.
     count: u64,
 }
 
@@ -33,10 +35,11 @@ impl Ids {
         }
     }
 
-    /// Returns the number of the current record among those of its source record.
+    /// Returns the number that distinguishes the current record from the others derived from the same source record.
     ///
-    /// Counting works only for records that arrive in one uninterrupted run. Others could get the same number twice, and a
-    /// service would skip the second call. So would the records of a topic whose offsets repeat, so their number names the log.
+    /// A counter works only for records that arrive in one uninterrupted run. Other records could get the same number
+    /// twice, and a service would skip the second call, so they get a hash. If a topic's offsets have started over, the
+    /// number also depends on the incarnation of its log.
     pub(super) fn number(
         &mut self,
         cx: &TaskContext,

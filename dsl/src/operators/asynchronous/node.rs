@@ -19,7 +19,7 @@ use crate::{
 /// Turns the result of a call into output records.
 type Forward<K, W, K2, V2> = fn(&Children<K2, V2>, &TaskContext, Record<'_, K, W>) -> ProcessResult;
 
-/// The parts in which the async operators differ.
+/// The parts that differ between the async operators.
 pub(super) struct Kind<K, V, W, S, K2, V2> {
     pub(super) function: Function<Input<K, V, S>, Output<W, S>>,
     pub(super) is_batched: bool,

@@ -35,7 +35,8 @@ use crate::{
     table::{faults, getter},
 };
 
-/// A larger record is stored when it arrives, so that the production handler can still skip it if the changelog rejects it.
+/// A record above this size is stored on arrival, so that the production handler can still skip it if the changelog
+/// rejects it.
 const LARGE_BYTES: usize = 64 << 10;
 
 type Fallible<T> = Result<T, Box<ProcessError>>;
@@ -44,7 +45,7 @@ pub(super) type Output<W, S> = (W, Option<S>);
 type Link<K, V, W, S> = Connection<Input<K, V, S>, Output<W, S>>;
 pub(super) type Emit<K, W> = Box<dyn Fn(&TaskContext, Record<'_, K, W>) -> ProcessResult>;
 
-/// The definition of an operator whose calls return `W` and have the state `S`.
+/// The definition of an operator whose calls return `W` and keep per-key state `S`.
 pub(super) struct Plan<K, V, W, S> {
     pub(super) settings: Settings,
     pub(super) store: Arc<str>,
@@ -65,7 +66,7 @@ pub(super) struct Operator<K, V, W, S> {
     ids: RefCell<Ids>,
     connection: OnceCell<Link<K, V, W, S>>,
     is_bounded: Cell<bool>,
-    /// The records below this sequence number have their time of arrival.
+    /// The arrival time has been set for all records below this sequence number.
     dated_below: Cell<u64>,
     released_time: Cell<i64>,
     fallbacks: RefCell<Throttle>,
@@ -207,7 +208,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         self.state(queue, held).map(|(state, size)| ((call, state), size))
     }
 
-    /// Prepares the next attempt of a record. None: that failed, which is now the record's outcome.
+    /// Prepares the next attempt for a record. On failure, makes the error the record's outcome and returns `None`.
     fn attempt(&self, queue: &mut Queue<W>, mailbox: u64, sequence: u64) -> Option<(Tag, Input<K, V, S>)> {
         let entry = queue.entries.get(&sequence)?;
         match self.input(queue, &entry.held, entry.attempt.saturating_add(1)) {
@@ -263,7 +264,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 }
                 Err(_) => {
                     let own = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
-                    // With different delays, a failed batch would return as many calls of one record each.
+                    // The records of a failed batch share one delay. Otherwise each would be retried in a call of its
+                    // own.
                     let jitter = if settings.batch.is_some() {
                         *batch_jitter.get_or_insert(own)
                     } else {
@@ -283,7 +285,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok(())
     }
 
-    /// Fires the timers downstream that precede the next result. False: the result has to wait for the time hook.
+    /// Fires the downstream timers that are due before the next result. Returns `false` if the result must wait until
+    /// the time hook has fired the rest.
     fn pass_gate(&self, cx: &TaskContext) -> Fallible<bool> {
         let Some(gate) = &self.gate else { return Ok(true) };
         let queue = self.queue.borrow();
@@ -407,7 +410,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             return Ok(());
         };
         let (timestamp, headers) = (held.context.timestamp, &held.context.headers);
-        // Stream time never decreases, and the task's may have been rewound since the record was stored.
+        // Downstream stream time must not decrease, but the task's may have been rewound since the record was stored.
         let time = self.released_time.get().max(held.stream_time).min(cx.stream_time());
         self.released_time.set(time);
         cx.collector().set_stamp(held.stamp);

@@ -31,7 +31,7 @@ pub(super) type Response<O> = (Tag, Result<O, CallError>);
 pub(super) struct Tag {
     /// When the task first saw the record.
     pub(super) arrived: Duration,
-    /// The incarnation of the task.
+    /// The ID of the task's mailbox. A task gets a new one each time it is opened.
     pub(super) mailbox: u64,
     pub(super) sequence: u64,
     pub(super) attempt: u32,
@@ -47,11 +47,11 @@ struct State<I, O> {
     queue: BTreeMap<Tag, I>,
     mailboxes: BTreeMap<u64, Mailbox<O>>,
     last_mailbox: u64,
-    /// The calls in flight, by their first record.
+    /// The wakers of the calls in flight, by the first record of each call.
     wakers: BTreeMap<Tag, Waker>,
-    /// A timer waits for a partial batch to become due.
+    /// Whether a timer is waiting for a partial batch to become due.
     is_lingering: bool,
-    /// The executor has dropped a future before its end.
+    /// Whether the executor has dropped a future before it completed.
     is_shut_down: bool,
     metrics: CallMetrics,
 }
@@ -81,7 +81,7 @@ pub(super) struct Connection<I, O> {
 }
 
 impl<I, O> Connection<I, O> {
-    /// Returns the responses that have arrived. None: the executor has shut down.
+    /// Returns the responses that have arrived, or `None` if the executor has shut down.
     pub(super) fn receive(&self, held: usize) -> Option<Vec<Response<O>>> {
         let state = &mut *lock(&self.pool.state);
         let mailbox = state.mailboxes.get_mut(&self.mailbox)?;
@@ -194,7 +194,8 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }));
     }
 
-    /// Takes a batch and a slot for it. The error has the time at which a partial batch becomes due.
+    /// Takes a batch and a concurrency slot. If only a partial batch is waiting, the error is the time at which it is
+    /// due.
     fn take_batch(&self, state: &mut State<I, O>, now: Duration) -> Result<(Vec<Tag>, Vec<I>), Option<Duration>> {
         let (size, linger) = self.settings.batch.unwrap_or((1, Duration::ZERO));
         let has_slot = state.metrics.in_flight < self.settings.concurrency as u64;
@@ -258,7 +259,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }
     }
 
-    /// None: the tasks of all records have closed.
+    /// Runs one call with its timeout. Returns `None` if the tasks of all its records have closed.
     async fn attempt(&self, tags: &[Tag], inputs: Vec<I>, start: Duration) -> Option<Result<Results<O>, CallError>> {
         let timeout = self.settings.timeout;
         let (mut call, mut deadline) = (pin!(self.call(tags, inputs, start)), None);

@@ -1,4 +1,4 @@
-//! The records that one task holds: which may be called, and which result is forwarded next.
+//! The records that one task holds. Decides which calls may start and which result is forwarded next.
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     time::Duration,
@@ -9,11 +9,11 @@ use rustc_hash::FxHashMap;
 use super::{CallError, CallOrder, row::Held};
 use crate::engine::{ProcessError, poll::Stamp};
 
-/// The serialized state of a key. None: it has none.
+/// The serialized state of a key, or `None` if it has no state.
 pub(super) type StateBytes = Option<Vec<u8>>;
 
 pub(super) enum Outcome<W> {
-    /// With the new state, if the operator has state.
+    /// The result of the call, and the new state if the operator is stateful.
     Done(W, Option<StateBytes>),
     Failed(CallError),
     /// A serde or a store failed, so neither retries nor the fallback apply.
@@ -22,14 +22,14 @@ pub(super) enum Outcome<W> {
 
 pub(super) struct Entry<W> {
     pub(super) held: Held,
-    /// Its key in the store, once it is stored.
+    /// The record's key in the store, once it is stored.
     pub(super) row: Option<[u8; 16]>,
     pub(super) arrived: Duration,
     pub(super) attempt: u32,
-    /// A response to `attempt` is expected.
+    /// Whether a response to `attempt` is expected.
     pub(super) is_called: bool,
     pub(super) outcome: Option<Outcome<W>>,
-    /// The size of the state that its call or its outcome has.
+    /// The size of the copy of the state that the record's call or outcome holds.
     state_bytes: usize,
 }
 
@@ -37,9 +37,9 @@ pub(super) struct Entry<W> {
 #[derive(Default)]
 struct Chain {
     sequences: VecDeque<u64>,
-    /// The number of records with an outcome. The next one is being called.
+    /// The number of records with an outcome. The call for the next record is ready or in flight.
     finished: usize,
-    /// The state after those, if one has succeeded. The store gets it only when the result is forwarded.
+    /// The state after the finished records, if one has succeeded. It is stored only when the result is forwarded.
     state: Option<StateBytes>,
 }
 
@@ -64,7 +64,7 @@ impl<T: Ord + Copy> Minimum<T> {
 
 pub(super) struct Queue<W> {
     order: CallOrder,
-    /// None: calls of one key may overlap.
+    /// The held records by key, or `None` if calls for the same key may overlap.
     chains: Option<HashMap<Vec<u8>, Chain>>,
     pub(super) entries: FxHashMap<u64, Entry<W>>,
     /// The lowest sequence number that is held, and the next to assign.
@@ -157,7 +157,8 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Returns the next record to call. While copies of state exceed `limit`, that is only the oldest record.
+    /// Returns the next record to call. Once the copies of state reach `limit` bytes, only the oldest record may be
+    /// called.
     pub(super) fn next_call(&self, limit: usize) -> Option<u64> {
         self.ready
             .first()
@@ -198,7 +199,7 @@ impl<W> Queue<W> {
     fn update_minimums(&mut self) {
         self.timestamps.start_at(self.first);
         self.stamps.start_at(self.first);
-        // Any number of records can overtake a call that hangs.
+        // Any number of records can overtake a call that hangs, so rebuild the minimums to bound their memory.
         if self.timestamps.0.len().max(self.stamps.0.len()) > 2 * self.entries.len() + 1024 {
             let mut held: Vec<_> = self
                 .entries
@@ -232,7 +233,7 @@ impl<W> Queue<W> {
         self.ready.extend(chain.sequences.front());
     }
 
-    /// Returns lower bounds for the held records.
+    /// Returns lower bounds for the timestamps and the stamps of the held records.
     pub(super) fn lowest(&self) -> Option<(i64, Stamp)> {
         self.timestamps.get().zip(self.stamps.get())
     }

@@ -14,7 +14,7 @@ use crate::engine::poll::Stamp;
 
 const VERSION: u8 = 0;
 const NULL: u32 = u32::MAX;
-/// The source record is not kept, equals the input, or follows.
+/// The values of the `source` byte: the source record is not kept, equals the input, or follows the byte.
 const NO_SOURCE: u8 = 0;
 const SAME_SOURCE: u8 = 1;
 const OTHER_SOURCE: u8 = 2;
@@ -41,7 +41,7 @@ pub(super) fn row_key(sequence: u64, row: &[u8]) -> [u8; 16] {
 }
 
 impl Held {
-    /// Returns the bytes that count towards the limit.
+    /// Returns the size in bytes that counts towards the limit on held records.
     pub(super) fn size(&self) -> usize {
         let size = |record: &SourceRecord| record.key.iter().chain(&record.value).map(Vec::len).sum::<usize>();
         let mut bytes = size(&self.input) + self.context.source.as_deref().map_or(0, size);

@@ -1,4 +1,4 @@
-//! Keeps held records in a logged store, so that a commit can pass them.
+//! Keeps held records in a logged store, so that their offsets can be committed before their calls finish.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -44,7 +44,7 @@ impl Storage {
         faults::row::<T>(&self.node, self.store.name(), error)
     }
 
-    /// Returns all rows in input order, however many the current limits allow.
+    /// Returns all rows in input order, even if they exceed the current limits.
     pub(super) fn load(&self) -> Result<Vec<(RowKey, Held)>, Box<ProcessError>> {
         let rows = self.store.range(None, None, false).map(|row| {
             let row = row.map_err(|e| faults::store(&self.node, e))?;

@@ -103,7 +103,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         self.write_subscribe(writer);
         writer.copartition(&with(foreign, &names.registration_source));
-        // Rows behind such a route can move, which outdates the partitions in their subscriptions.
+        // Rows that are partitioned by a key route can move to other partitions, which outdates those in their
+        // subscriptions.
         let route = writer.common_route(primary_sources);
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
@@ -216,7 +217,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         );
         let versioned = self.foreign_versioned;
         let respond_all = factory(move |scope| {
-            // It has no subscriptions yet when it is new, but the table must have its rows.
+            // A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
             scope.set_table_role(TableRole::Consumer {
                 id: format!("{store}/foreign").into(),
                 is_new: false,
@@ -409,7 +410,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
     }
 
-    /// Returns `None` if a table has no view, which its own node reports.
+    /// Returns `None` if a table has no view. The node of that table reports the error.
     #[expect(clippy::type_complexity, reason = "what the caller has, unnamed")]
     #[track_caller]
     fn parts<KO: 'static, VO: 'static, VR: 'static>(

@@ -1,4 +1,5 @@
-//! Moves subscriptions to more partitions. Each follows its foreign key, and names the new partition of its primary row.
+//! Moves subscriptions when partitions are added. Each follows its foreign key and gets the new partition of its
+//! primary row.
 use std::sync::Arc;
 
 use super::{keys::SubscriptionKeys, wire::SubscriptionSerde};
@@ -13,7 +14,7 @@ struct Mover {
     primary: Router,
 }
 
-/// `subscriber` is a node in the task of the primary table.
+/// Returns the mover for the subscription store. `subscriber` is a node in the task of the primary table.
 pub(super) fn mover(keys: Arc<SubscriptionKeys>, subscriber: Arc<str>, has_partitioner: bool) -> OpenMover {
     Arc::new(move |foreign, of_node| {
         let (keys, primary) = (keys.clone(), of_node(&subscriber));

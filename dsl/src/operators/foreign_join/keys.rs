@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// Finds the partition of a primary row that is behind a repartition topic.
+/// Finds the partition of a primary row that is downstream of a repartition topic.
 pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
 
 impl Router {

@@ -9,7 +9,7 @@ use super::{
     wire::Subscription,
 };
 
-/// Forgetting a row is safe: its latest result may then be emitted twice.
+/// The number of rows at which the map is cleared. That is safe: at worst, a row's latest result is emitted twice.
 const MAX_ROWS: usize = 4_096;
 
 /// The hash of each row's latest subscription, by the hash of its primary key.

@@ -23,10 +23,10 @@ use super::{
     wire::{Instruction, Subscription, SubscriptionResponse},
 };
 
-/// Holds the foreign key, and returns with the response.
+/// The header that marks a recheck. It holds the foreign key, and is copied to the response.
 const HEADER: &str = "__millstream.fk.recheck";
 
-/// The task's sink for subscriptions. It is shared instead of linked, so that the topology keeps its description.
+/// The task's sink for subscriptions. It is shared rather than linked, so that the topology description is unchanged.
 pub(super) type SubscriptionSink<KO> = OnceCell<Children<Option<KO>, Subscription>>;
 
 pub(super) fn is_recheck(headers: &Headers) -> bool {

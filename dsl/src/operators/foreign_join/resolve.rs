@@ -31,7 +31,7 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
     pub(super) children: Children<K, Option<VR>>,
-    /// Where rechecks go.
+    /// The sink for rechecks.
     pub(super) sink: Rc<SubscriptionSink<KO>>,
     pub(super) buffer: RefCell<Vec<u8>>,
 }

@@ -33,7 +33,7 @@ pub(super) struct KeepScratch {
 }
 
 impl<KO> Keep<KO> {
-    /// Returns false for a recheck of a row that has no subscription.
+    /// Applies the subscription to the store. Returns `false` for a recheck of a row that has no subscription.
     fn keep(
         &self,
         cx: &TaskContext,
@@ -154,7 +154,7 @@ impl<KO: 'static, VO: 'static> RespondNow<KO, VO> {
             return Ok(None);
         }
         if found.is_some() && is_repeated {
-            // The stored subscription has had this response already.
+            // This response has already been sent for the stored subscription.
             return Ok(None);
         }
         response.hash = subscription.hash;

@@ -116,7 +116,7 @@ pub(super) struct SubscriptionResponse {
     pub(super) foreign: Vec<u8>,
     /// The destination partition, which is not serialized.
     pub(super) partition: Option<i32>,
-    /// The hash that selects the destination instead. It is not serialized either.
+    /// A key hash that selects the destination instead of `partition`. It is not serialized either.
     pub(super) key_hash: Option<u32>,
 }
 

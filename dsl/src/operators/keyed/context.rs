@@ -12,7 +12,7 @@ pub enum KeyedEvent<'a, V> {
     Timer(&'a str),
 }
 
-/// The requests of one call, which take effect when it has succeeded. The buffers are reused.
+/// The outputs and timer changes of one call, which are applied if it succeeds. The buffers are reused.
 pub(super) struct Requests<O> {
     pub(super) outputs: Vec<O>,
     names: String,
@@ -34,7 +34,7 @@ impl<O> Requests<O> {
         self.timers.clear();
     }
 
-    /// `None` cancels.
+    /// Returns the timer changes in order. A time of `None` cancels the timer.
     pub(super) fn timers(&self) -> impl Iterator<Item = (&str, Option<At>)> {
         self.timers.iter().map(|(name, at)| (&self.names[name.clone()], *at))
     }

@@ -21,7 +21,7 @@ struct States<K, S> {
     rows: Rc<KeyValueStore>,
     serdes: StoreSerdes<K, S>,
     ttl: Option<Rc<Expiry>>,
-    /// The bytes of the default state, which is not stored. None: it is null or cannot be serialized.
+    /// The serialized default state, which is never stored. `None` if it is null or cannot be serialized.
     default: Option<Vec<u8>>,
     key: Vec<u8>,
     old_timestamp: Option<i64>,
@@ -57,7 +57,7 @@ impl<K: 'static, S: Default + 'static> Handle for States<K, S> {
 }
 
 impl<K, S: Default> States<K, S> {
-    /// None: the key is null.
+    /// Returns the state of `key`, or `None` if the key is null.
     fn load(&mut self, key: &K) -> Result<Option<S>, Box<ProcessError>> {
         let name = &self.name;
         if !write_key(&*self.serdes.key, key, &mut self.key).map_err(|e| faults::write("key", name, e))? {
@@ -83,7 +83,7 @@ impl<K, S: Default> States<K, S> {
             write(&*self.serdes.value, state, &mut self.new).map_err(|e| faults::write("state", name, e))?;
         let new = Some(self.new.as_slice()).filter(|new| has_bytes && self.default.as_deref() != Some(*new));
         let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
-        // Also without a TTL, which may be added later.
+        // A record renews the row's timestamp even without a TTL, because one may be added later.
         let renews = is_record && self.old_timestamp.is_some_and(|old| old < now);
         if new == self.old_timestamp.map(|_| self.old.as_slice()) && !renews {
             return Ok(());

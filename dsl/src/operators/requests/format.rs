@@ -21,7 +21,7 @@ pub(super) fn request_id(headers: &Headers) -> Option<Rc<[u8]>> {
     header(headers, REQUEST_ID).or_else(|| header(headers, CORRELATION_ID))
 }
 
-/// Where one attempt awaits its reply.
+/// The reply address of one attempt of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
     pub(super) correlation: Rc<[u8]>,
@@ -50,7 +50,7 @@ impl Address {
         ))
     }
 
-    /// Returns the requested partition if it is one of `count`.
+    /// Returns the requested partition if it is in `0..count`.
     pub(super) fn partition_among(&self, count: i32) -> Option<i32> {
         let bytes = self.partition.as_deref()?.try_into().ok()?;
         Some(i32::from_be_bytes(bytes)).filter(|partition| (0..count).contains(partition))
@@ -71,9 +71,9 @@ impl Address {
     }
 }
 
-/// What the first attempt carries through the topology.
+/// The header value that the first attempt of a request carries through the topology.
 pub(super) struct Ticket {
-    /// The key of the reply. It differs for an ID that is used again after it has expired.
+    /// The key in the reply store. An ID that is reused after it has expired gets a new token.
     pub(super) token: Vec<u8>,
     pub(super) address: Address,
 }

@@ -1,4 +1,4 @@
-//! Moves the IDs and replies of requests to more partitions.
+//! Moves the stored request IDs and replies when partitions are added.
 use std::sync::Arc;
 
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     topology::growth::{Destination, OpenMover, by_key},
 };
 
-/// An ID follows the key of its request.
+/// Returns the mover for request IDs. Each ID follows the key of its request.
 pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
     Arc::new(move |router, _| {
         let key = key.clone();
@@ -22,7 +22,8 @@ pub(super) fn ids<K: 'static>(key: SharedSerde<K>) -> OpenMover {
     })
 }
 
-/// A reply in the task of its ID lacks the key of its request, so each successor gets a copy.
+/// Returns the mover for replies that are stored in the task of their ID. They lack the key of their request, so each
+/// successor partition gets a copy.
 pub(super) fn local_replies() -> OpenMover {
     Arc::new(|_, _| Ok(by_key(|_, _| Ok(Destination::Successors))))
 }

@@ -6,13 +6,13 @@ pub const CORRELATION_ID: &str = "kafka_correlationId";
 pub const REPLY_TOPIC: &str = "kafka_replyTopic";
 /// The partition for the reply, as four big-endian bytes.
 pub const REPLY_PARTITION: &str = "kafka_replyPartition";
-/// Equal in all attempts of a request.
+/// Identifies a request. It is the same in all attempts.
 pub const REQUEST_ID: &str = "millstream.request-id";
 /// Why a reply has no result, in UTF-8.
 pub const ERROR: &str = "millstream.error";
 /// Accompanies [`ERROR`] if the request was processed. Without it, the request was rejected and has left no trace.
 pub const NO_RESULT: &str = "millstream.no-result";
-/// Accompanies a record from its source to `reply`. It is null if no caller waits.
+/// Carries the ticket from the source to `reply`. It is null if no caller is waiting for a reply.
 pub(crate) const TICKET: &str = "millstream.request";
-/// How often a requester looks for added partitions. A move of state waits for that.
+/// How often a requester refreshes its metadata to find added partitions. A move of state waits for that refresh.
 pub const METADATA_MAX_AGE: std::time::Duration = std::time::Duration::from_secs(1);

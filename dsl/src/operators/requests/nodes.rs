@@ -1,4 +1,5 @@
-//! The operators: one that tells first attempts from retries, one that sends results, and one that repeats them.
+//! The request operators: `Admit` separates first attempts from retries, `Respond` sends results, and `Repeat` resends
+//! them.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;
@@ -35,7 +36,7 @@ fn failed(node: &Arc<str>, failure: StoreFailure) -> Failure {
     ProcessError::caused(failure.kind(), node, failure)
 }
 
-/// Counts a result that no caller gets.
+/// Counts a dropped result and logs a throttled warning.
 #[cold]
 fn discard(cx: &TaskContext, warning: &RefCell<Throttle>, operator: &str, why: &str) {
     cx.count_dropped();
@@ -75,7 +76,7 @@ pub(super) fn admit<K: 'static, V: 'static>(key: SharedSerde<K>, retries: Arc<st
 impl<K, V> Admit<K, V> {
     /// Returns the token of a request, and whether this is its first attempt.
     fn token(&self, cx: &TaskContext, record: &Record<'_, K, V>, id: &[u8]) -> Result<(Vec<u8>, bool), Failure> {
-        // An ID belongs to its key: equal IDs of other keys are in other partitions anyway.
+        // IDs are scoped by key, because the same ID with another key may be in another partition anyway.
         let (mut key, mut row) = (Vec::new(), Vec::with_capacity(128));
         cx.try_call(&self.name, || write_key(&*self.key, record.key, &mut key))?;
         put_field(Some(id), &mut row);
@@ -124,7 +125,8 @@ impl<K, V> Receiver<K, V> for Admit<K, V> {
             if cx.request_continues.replace(outer) {
                 return Ok(());
             }
-            // No copy of the request is left, so no result can contradict this reply. The caller gets it like a retry.
+            // The request was dropped, so no later result can contradict this reply. It is delivered like that of a
+            // retry.
             let reply = Reply::error(DROPPED);
             reply.headers.add(NO_RESULT, Some(&[]));
             self.send_to_store(cx, &ticket.token, &Outcome::Replied(reply), record.timestamp)?;

@@ -86,7 +86,7 @@ pub(super) fn add_sinks(
     }
 }
 
-/// Removes a child that takes other types than the remaining ones.
+/// Removes and returns the named child, whose record types differ from those of the other children.
 pub(super) fn take_child<K: 'static, V: 'static>(
     scope: &mut NodeScope<'_>,
     name: &str,
@@ -114,7 +114,8 @@ impl Outbox {
         self.0.iter().position(|(topic, _)| topic.as_bytes() == &**wanted)
     }
 
-    /// A topic that is not allowed, or no longer after a deployment, is replaced by the default.
+    /// Returns the sink for an address, or the default sink if its topic is not allowed, for example after a
+    /// deployment.
     fn sink(&self, address: &Address) -> &(Arc<str>, StreamPort<(), Delivery>) {
         &self.0[self.position(address).unwrap_or(0)]
     }
@@ -123,7 +124,7 @@ impl Outbox {
         &self.sink(address).0
     }
 
-    /// Returns why a caller may not use this address.
+    /// Checks that a caller may use this address. The error is the reason why not.
     pub(super) fn check(&self, cx: &TaskContext, address: &Address) -> Result<(), String> {
         if self.position(address).is_none() {
             return Err(format!(

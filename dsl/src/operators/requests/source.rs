@@ -15,15 +15,16 @@ use crate::{
     serde::{SerdeContext, SerdeError, SharedSerde, read_at},
 };
 
-/// The default `max_ahead` of a request. A later time would also become that of the requests behind it.
+/// The default `max_ahead` of a request. Without a limit, a future timestamp would carry over to the following
+/// requests.
 pub(super) const MAX_AHEAD_MS: i64 = 1_000;
 
 pub(super) struct Checks<K, V> {
     pub(super) topic: Arc<str>,
-    /// Whether no request is older than the one before it. Callers stamp their requests before they race to the broker,
-    /// and a request that did not see an earlier one could pass a limit that the two exceed together.
+    /// Whether timestamps are raised to follow arrival order. Callers set them before they race to the broker, so
+    /// otherwise a request could miss an earlier one, and pass a limit that the two exceed together.
     pub(super) in_arrival_order: bool,
-    /// Unless the source has its own.
+    /// The limit for future timestamps. `None` if the source has its own limit or a custom event time.
     pub(super) max_ahead_ms: Option<i64>,
     pub(super) key: SharedSerde<K>,
     pub(super) value: SharedSerde<V>,
@@ -31,7 +32,7 @@ pub(super) struct Checks<K, V> {
     pub(super) reply_topics: Vec<Arc<str>>,
 }
 
-/// The factory of a source, with the checks around it.
+/// A source factory that wraps its source in the checks.
 struct Around<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
 
 impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
@@ -102,7 +103,8 @@ where
         }
     }
 
-    /// Only warns, because all callers may agree on another partitioner.
+    /// Warns if a request is not in the default partition of its key. That is no error: all callers may use another
+    /// partitioner.
     fn check_partition(&self, cx: &TaskContext, key: &[u8]) {
         let Checks { topic, key: serde, .. } = &*self.checks;
         let hash = murmur2(serde.partition_bytes(key).unwrap_or(key));

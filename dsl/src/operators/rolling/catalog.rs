@@ -9,18 +9,18 @@ use super::{
 };
 
 pub(super) const KEY: &[u8] = &[0];
-/// Stored among the features, where earlier versions accept it.
+/// The entry for the retention. It is stored among the features, so that earlier versions can still read the row.
 pub(super) const RETENTION: &str = "retention";
 
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct Catalog {
-    /// Counts the changes of the features.
+    /// A counter that increases whenever the set of features changes.
     pub(super) generation: u64,
-    /// The input in each slot. `None`: it has been removed.
+    /// The input in each slot, or `None` if it has been removed.
     pub(super) inputs: Vec<Option<String>>,
     /// For each feature, the time after which it is complete.
     pub(super) added: BTreeMap<String, i64>,
-    /// The retention by which keys are filed for expiry. Earlier versions did not record it.
+    /// The retention by which keys are indexed for expiry. Earlier versions did not record it.
     pub(super) retention: Option<i64>,
 }
 
@@ -47,7 +47,7 @@ impl Catalog {
         Ok(store.put(KEY, Some(row.as_bytes()), -1, context)?)
     }
 
-    /// Returns the catalog without what the plan no longer has.
+    /// Returns the catalog without the inputs and features that are no longer in `plan`.
     pub(super) fn reduced_to(&self, plan: &Plan) -> Self {
         let inputs: Vec<_> = plan.inputs.iter().map(|input| plan.input_id(input)).collect();
         let features = plan.features().map(|(input, horizon)| plan.feature_id(input, horizon));
@@ -66,7 +66,7 @@ impl Catalog {
         }
     }
 
-    /// Returns the recorded retention, or else that of its horizons with this grace period.
+    /// Returns the recorded retention, or else the longest horizon plus `grace`.
     pub(super) fn retention_or(&self, grace: i64) -> i64 {
         let span = |id: &String| {
             let (length, tile) = id.split_once(' ')?.0.split_once('/')?;

@@ -29,12 +29,12 @@ pub(super) enum Cell {
     Int(i64),
     Float(f64),
     Other(Box<Json>),
-    /// Its serde has failed, which is reported when the row is serialized.
+    /// The value's serde failed. The error is reported when the row is serialized.
     Unwritable,
 }
 
 impl Cell {
-    /// Returns a value of the column type for `T`, or null if the type does not tell.
+    /// Returns a value of the column type for `T`, or null if `T` is not a known primitive type.
     pub(super) fn sample<T: 'static>() -> Self {
         fn is<T: 'static, U: 'static>() -> bool {
             let (plain, optional) = (TypeId::of::<U>(), TypeId::of::<Option<U>>());
@@ -163,9 +163,9 @@ impl Plan {
 /// ```
 #[derive(Default, PartialEq)]
 pub struct FeatureColumns {
-    /// All names in one buffer, so that a row takes two allocations and shares nothing between threads.
+    /// All names in one buffer, so that a row needs only two allocations and shares nothing between threads.
     names: String,
-    /// Each with the end of its name.
+    /// Each value, with the offset at which its name ends in `names`.
     cells: Vec<(usize, Cell)>,
 }
 
@@ -203,12 +203,12 @@ impl FeatureColumns {
         self
     }
 
-    /// Returns the number in a column. `None`: there is no such column, or it is null or not a number.
+    /// Returns the number in a column, or `None` if the column is missing, null or not a number.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.iter().find(|(known, _)| *known == name)?.1
     }
 
-    /// Returns the name of each column with its number, as the input of a model. `None`: it is null or not a number.
+    /// Returns the name and the number of each column, for use as model input. A null or non-numeric value is `None`.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Option<f64>)> {
         self.entries().map(|(name, cell)| (name, cell.number()))
     }
@@ -317,7 +317,7 @@ impl<'de> Visitor<'de> for ColumnsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<FeatureColumns, A::Error> {
-        // Neither JSON nor a flattened map tells its length.
+        // Neither JSON nor a flattened map gives a size hint.
         let (mut names, mut cells) = (String::with_capacity(384), Vec::with_capacity(16));
         while map.next_key_seed(AppendName(&mut names))?.is_some() {
             cells.push((names.len(), map.next_value()?));

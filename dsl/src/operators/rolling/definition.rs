@@ -23,11 +23,12 @@ use crate::{
 
 const MAX_VALUE_BYTES: usize = 1024;
 const MAX_LAST_VALUES: usize = 100;
-/// Above every `i64`. It keeps squares finite and bounds the size of a histogram.
+/// The largest magnitude that a statistic accepts. It exceeds every `i64`, keeps squares finite and bounds the size of
+/// a histogram.
 const MAX_MAGNITUDE: f64 = 1e19;
 
-/// Writes a record's cell to an empty buffer, or its value if the cell depends on the time or the store. False: the
-/// record is left out.
+/// Writes a record's cell to an empty buffer, or only its value if the cell depends on the time or the store. Returns
+/// `false` if the record does not count for this input.
 pub(super) type Extract<V> = Box<dyn Fn(&V, &mut Vec<u8>) -> Result<bool> + Send + Sync>;
 
 pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;

@@ -1,7 +1,7 @@
 //! Exact distinct counts in constant amortized time.
 //!
-//! Each value has a row with its newest timestamp. A counter knows how many values were last seen at or after its
-//! start. Moving the start visits only the entries in between.
+//! Each value has a row with its newest timestamp. A counter holds the number of values that were last seen at or after
+//! the start of its horizon. Moving the start visits only the entries between the old and the new start.
 use std::ops::Range;
 
 use rustc_hash::FxHashMap;
@@ -38,7 +38,8 @@ impl<'a> Occurrence<'a> {
         out.extend_from_slice(self.value);
     }
 
-    /// Whether this entry stands for its value: it was the first in the newest millisecond or tile that has the value.
+    /// Returns whether this entry represents its value: it is the first in the newest millisecond or tile that has the
+    /// value.
     pub(super) fn is_newest(self, rows: &mut Rows, slot: usize, horizon: Horizon, time: i64) -> Result<bool> {
         let tile = horizon.round(time);
         Ok(self.previous < tile && horizon.round(rows.last_seen(slot, self.value)?) == tile)
@@ -53,9 +54,10 @@ pub(super) struct Counter {
     period: i64,
     start: i64,
     counts: Vec<(i64, u64)>,
-    /// The times that the last move has passed.
+    /// The time range between the previous and the current `start`.
     pub(super) passed: Range<i64>,
-    /// For a time before the key's newest record: whether a value occurs later, and whether it occurs in the horizon.
+    /// Used for a time before the key's newest record: whether each value occurs later, and whether it occurs in the
+    /// horizon.
     reordered: FxHashMap<Vec<u8>, (bool, bool)>,
 }
 
@@ -128,7 +130,8 @@ impl Counter {
         Ok(())
     }
 
-    /// Takes every entry since the first one that is later than `end`. Their `previous` times cover all earlier entries.
+    /// Must be called for every entry that arrived since the first one later than `end`. Their `previous` times cover
+    /// all earlier entries.
     pub(super) fn visit_reordered(&mut self, end: i64, time: i64, cells: &[u8]) -> Result<()> {
         let Some(Occurrence { previous, value }) = Occurrence::read(cells, self.slot)? else {
             return Ok(());

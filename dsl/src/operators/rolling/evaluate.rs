@@ -18,9 +18,9 @@ use crate::{operators::FeatureError, serde::framing::Reader};
 /// Buffers that are reused for each record.
 #[derive(Default)]
 pub(super) struct Bands {
-    /// Newest first.
+    /// The start time of each band, newest first.
     starts: Vec<i64>,
-    /// For each band, one per slot.
+    /// One total per band and slot, ordered by band.
     totals: Vec<Partial>,
 }
 
@@ -29,18 +29,19 @@ struct Walk<'a> {
     bands: &'a mut Bands,
     counters: &'a mut [Counter],
     end: i64,
-    /// There are entries after `end`, which the counters include.
+    /// Whether the key has entries after `end`. The counters include them.
     is_reordered: bool,
 }
 
 impl Walk<'_> {
-    /// Returns `None` after the end, and the number of bands before all horizons.
+    /// Returns the band of `time`: `None` if it is after `end`, and the number of bands if it is before all horizons.
     #[inline]
     fn band(&self, time: i64) -> Option<usize> {
         (time <= self.end).then(|| self.bands.starts.iter().take_while(|start| time < **start).count())
     }
 
-    /// Returns the times around `time` that are in its band, and the totals of that band. They are empty outside all horizons.
+    /// Returns the time range and the totals of the band that contains `time`. There are no totals outside the
+    /// horizons.
     fn span(&mut self, time: i64) -> (RangeInclusive<i64>, &mut [Partial]) {
         let Some(band) = self.band(time) else {
             return (time..=i64::MAX, &mut []);
@@ -125,7 +126,7 @@ impl Bands {
         Ok(())
     }
 
-    /// `own`: the cells of the record for which the features are computed; empty in a query.
+    /// Writes the feature values to `out`. `own` holds the cells of the current record, and is empty in a query.
     pub(super) fn finish(
         &self,
         layout: &Layout,

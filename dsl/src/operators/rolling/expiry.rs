@@ -1,7 +1,8 @@
 //! Deletes the rows of keys that no longer affect any result.
 //!
-//! This follows the operator's own clock, which also decides what is late. The clock of a store's TTL can be ahead of
-//! it. A key has one index row, which is filed again when it comes up too early, so records do not touch the index.
+//! Expiry follows the operator's own clock, which also decides which records are late. A store TTL could run ahead of
+//! that clock. Each key has one index row, which is rescheduled if it becomes due too early, so records need not update
+//! it.
 use std::{cell::Cell, rc::Rc};
 
 use millstream_state::{KeyValueStore, UpdateContext};
@@ -18,7 +19,7 @@ const NEVER: i64 = i64::MAX;
 pub(super) struct IdleKeys {
     store: Rc<KeyValueStore>,
     retention: i64,
-    /// No index row is earlier. Scans start here, beyond the tombstones of earlier rows.
+    /// A lower bound for the times of the index rows. Scans start here, to skip the tombstones of earlier rows.
     next_due: Cell<i64>,
 }
 
@@ -35,7 +36,7 @@ impl IdleKeys {
         }
     }
 
-    /// Rounded up, so that one scan finds many keys.
+    /// Returns the expiry time of a key, rounded up so that one scan finds many keys.
     fn due(&self, newest: i64) -> i64 {
         let step = self.retention / 256 + 1;
         (newest.saturating_add(self.retention) / step)
@@ -95,9 +96,9 @@ impl IdleKeys {
         Ok(())
     }
 
-    /// Returns false if it was interrupted.
+    /// Deletes all rows of a key. Returns `false` if it ran out of time.
     fn delete(&self, key: &[u8], context: &dyn UpdateContext, has_time: HasTime<'_>) -> Result<bool> {
-        // A resumed scan passes over the tombstones so far, so each step must get well beyond them.
+        // A resumed scan must skip all tombstones written so far, so each step deletes a large batch.
         for (count, row) in (1_u64..).zip(self.store.prefix(&prefix_of(key))) {
             self.store.put(&row?.key, None, -1, context)?;
             if count % 8192 == 0 && !has_time() {

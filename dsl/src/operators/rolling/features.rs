@@ -101,7 +101,7 @@ impl Value {
 pub struct Features {
     pub(super) plan: Arc<Plan>,
     owner: u64,
-    /// Each with whether it is complete.
+    /// Each value, and whether it covers its whole horizon.
     pub(super) values: Vec<(Value, bool)>,
 }
 

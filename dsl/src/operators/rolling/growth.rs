@@ -1,4 +1,4 @@
-//! Moves the rows of a rolling store to more partitions.
+//! Moves the rows of a rolling store when partitions are added.
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
@@ -17,7 +17,7 @@ use crate::{
 struct Mover {
     router: Router,
     key: Arc<dyn KeyCodec>,
-    /// By old partition: the catalog, and the position of a sweep.
+    /// The rows that belong to no key (the catalog and the position of a sweep), by old partition and row key.
     task_rows: BTreeMap<(i32, Vec<u8>), Vec<u8>>,
 }
 
@@ -28,7 +28,8 @@ pub(super) fn mover(key: Arc<dyn KeyCodec>) -> OpenMover {
     })
 }
 
-/// Combines two catalogs that give rows the same meaning. A feature is complete once it is in both.
+/// Combines two catalogs, or returns `None` if their layouts differ. A feature is complete from the later of its two
+/// times.
 fn combine(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
     let parse = |row| serde_json::from_slice::<(u64, serde_json::Value, BTreeMap<String, i64>)>(row).ok();
     let ((generation, inputs, mut added), other) = (parse(first)?, parse(second)?);

@@ -10,7 +10,7 @@ const DROPPED_BITS: u32 = 46;
 /// The remaining bits of 2^-32. That and smaller magnitudes count as 0, which bounds the number of buckets.
 const ZERO: i64 = (1023 - 32) << (52 - DROPPED_BITS);
 
-/// Buckets with their counts. They are unordered, and can repeat, until they are needed.
+/// Buckets with their counts. They may be unordered and repeated; `sorted` normalizes them on demand.
 #[derive(Clone, Default)]
 pub(super) struct Histogram(Vec<(i64, u64)>);
 
@@ -42,7 +42,7 @@ impl Histogram {
 
     fn sorted(&self) -> Vec<(i64, u64)> {
         let mut buckets = self.0.clone();
-        // This sort merges the runs that the cells have brought.
+        // Each merged cell is already a sorted run, and a stable sort merges such runs efficiently.
         buckets.sort_by_key(|(bucket, _)| *bucket);
         buckets.dedup_by(|(bucket, count), (kept, total)| {
             if bucket == kept {
@@ -53,7 +53,7 @@ impl Histogram {
         buckets
     }
 
-    /// For each bucket: its distance from the previous one, in zigzag encoding, and its count.
+    /// Writes each bucket as its zigzag-encoded distance from the previous one, followed by its count.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let mut previous = 0;
         for (bucket, count) in self.sorted() {

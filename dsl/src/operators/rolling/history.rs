@@ -30,7 +30,7 @@ impl History {
         }
     }
 
-    /// Starts a key that has no rows. It may have had records that expired before `cutoff`.
+    /// Resets the history for a key that has no rows. The key may have had records that expired before `cutoff`.
     pub(super) fn clear(&mut self, layout: &Layout, cutoff: i64) {
         self.newest = -1;
         self.records = Log::new(Series::Records, layout.longest.start(cutoff));
@@ -72,7 +72,7 @@ impl History {
         }
     }
 
-    /// Removes what no record from `cutoff` on needs, and writes full pages.
+    /// Removes the entries that no record at or after `cutoff` needs, and writes full pages.
     pub(super) fn age(
         &mut self,
         rows: &mut Rows,

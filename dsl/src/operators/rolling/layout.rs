@@ -131,7 +131,7 @@ pub(super) struct Slot {
     pub(super) is_tiled: bool,
 }
 
-/// A feature in a store.
+/// A feature with its position in the layout of a store.
 pub(super) struct Placed {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
@@ -145,7 +145,7 @@ pub(super) struct Placed {
 
 pub(super) struct Layout {
     pub(super) generation: u64,
-    /// `None`: the input has been removed.
+    /// The input in each slot, or `None` if it has been removed.
     pub(super) slots: Vec<Option<Slot>>,
     /// Whether each slot is a count, a sum or a mean.
     sums: Vec<bool>,
@@ -154,15 +154,15 @@ pub(super) struct Layout {
     pub(super) distinct: Vec<(usize, Horizon)>,
     /// Whether an input needs the order of records with equal times.
     pub(super) orders_ties: bool,
-    /// Shortest first.
+    /// The distinct horizons, shortest first.
     pub(super) horizons: Vec<Horizon>,
     pub(super) longest_exact: Horizon,
     pub(super) longest: Horizon,
 }
 
 impl Layout {
-    /// Also returns the new catalog, if the definition has changed. New features count as added at `now`, and those of a new
-    /// store at `first`.
+    /// Reads the layout, and returns a new catalog too if the definition has changed. New features count as added at
+    /// `now`, or at `first` in a new store.
     pub(super) fn read(plan: &Plan, store: &KeyValueStore, now: i64, first: i64) -> Result<(Self, Option<Catalog>)> {
         let stored = Catalog::read(store)?;
         let now = if stored.is_some() { now } else { first };

@@ -21,7 +21,8 @@ const LONG_LOG: u64 = 32;
 const TRIMMED_PAGES: usize = 4;
 
 pub(super) trait Visitor {
-    /// Whether entries with times from `oldest` to `newest` can be taken as one. `seen`: the highest time up to them.
+    /// Returns whether a summary can replace the entries from `oldest` to `newest`. `seen` is the highest time in the
+    /// log up to those entries.
     fn accepts(&self, oldest: i64, newest: i64, seen: i64) -> bool;
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()>;
     fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()>;
@@ -116,13 +117,13 @@ impl Log {
         put_field(Some(&self.tail), head);
     }
 
-    /// A page is missing only if it has expired, and a crash has left the head behind.
+    /// Reads a page. It is missing only if it has expired and a crash has left the head row behind.
     fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
         rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG)
     }
 
-    /// Returns a number above those that it gave for earlier entries with this time. It counts only such entries, because
-    /// older ones may be trimmed from the head row in between.
+    /// Returns an arrival number that is higher than those of earlier entries with this time. Only entries with the
+    /// same time are counted, because older ones may be trimmed from the head row between two calls.
     pub(super) fn next_arrival(&self, time: i64) -> Result<u64> {
         let mut arrival = self.pages.end.saturating_mul(PAGE_ENTRIES);
         each_entry(&self.tail, |other, _| {

@@ -4,6 +4,10 @@
 //! queries. A key has a head row (`history`), immutable pages of older records (`log`), and a row for each distinct
 //! value (`distinct`). The head is written after the pages that it refers to and before any deletion, so every prefix of
 //! the changelog is a usable state.
+//!
+//! An *input* is a value that is extracted from each record, and a *feature* aggregates one input over a *horizon*, the
+//! period that ends at the record's time. A log *entry* is one record, or a *tile* of merged older records. It has one
+//! *cell*, an encoded partial aggregate, for each input. The position of that cell is the input's *slot*.
 mod catalog;
 mod columns;
 mod definition;

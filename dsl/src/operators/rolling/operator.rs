@@ -104,7 +104,7 @@ impl<V: 'static> Rolling<V> {
     }
 }
 
-/// Keeps the offset metadata small: the catalog takes over the time at which the operator was added.
+/// Removes the time at which the operator was added from the offset metadata once the catalog holds it, to save space.
 fn forget_mark_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
     let name = scope.name().clone();
     scope.on_flush(move |cx| {

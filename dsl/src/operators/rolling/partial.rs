@@ -28,7 +28,7 @@ pub(super) enum Kind {
     Count,
     Int(Op),
     Float(Op),
-    /// Has no partial aggregate.
+    /// A distinct count, which has no partial aggregate.
     Distinct,
     Fold(Arc<dyn AnyFold>),
     Variance,
@@ -54,7 +54,7 @@ type Element = Box<dyn Fn(&Folded, usize) -> Cell + Send + Sync>;
 /// The `Option<A>` of a fold.
 pub(super) type Folded = Box<dyn Any + Send + Sync>;
 
-/// A plain tag is faster to match than a niche in a vector.
+/// A partial aggregate. It has an explicit tag, which is faster to match than a niche in a `Vec`.
 #[derive(Default)]
 #[repr(u8)]
 pub(super) enum Partial {
@@ -62,7 +62,7 @@ pub(super) enum Partial {
     Empty,
     /// Wider than the result, so that overflow does not depend on how records are grouped.
     Int(i128),
-    /// With the number of records, for a mean.
+    /// A float, with the number of records that a mean needs.
     Float(f64, u64),
     Folded(Folded),
     Moments(Moments),
@@ -72,7 +72,8 @@ pub(super) enum Partial {
 }
 
 impl Partial {
-    /// Adds the first cell to a sum if it has the usual length, and returns the others. A record does this for dozens of entries.
+    /// Adds the first cell to a sum if it has the most common length, and returns the remaining cells. This is the fast
+    /// path: one record reads dozens of entries.
     #[inline(always)]
     pub(super) fn add_short<'a>(&mut self, cells: &'a [u8]) -> Option<&'a [u8]> {
         match (self, cells) {
@@ -109,7 +110,7 @@ impl Kind {
         })
     }
 
-    /// Part of the stored format.
+    /// Returns the name in the catalog, which is part of the stored format.
     pub(super) fn name(&self) -> String {
         String::from(match self {
             Self::Count => "count",
@@ -132,7 +133,7 @@ impl Kind {
         })
     }
 
-    /// What else determines the result. It can change without a loss of stored values.
+    /// Returns the parameter that affects the result but not the stored values, so it can change without losing them.
     pub(super) fn setting(&self) -> String {
         match self {
             Self::Quantile(share) => format!("-{share}"),
@@ -156,7 +157,8 @@ impl Kind {
         )
     }
 
-    /// How many of the newest records it needs. The previous record comes after the record itself.
+    /// Returns how many of the newest records are needed. `SincePrevious` needs the current record and the one before
+    /// it.
     fn newest_needed(&self) -> usize {
         match self {
             Self::Last(list) => list.length,
@@ -195,7 +197,7 @@ impl Kind {
         Ok(())
     }
 
-    /// Keeps the loop over plain numbers small.
+    /// Handles the kinds other than plain numbers. It is separate to keep the loop over plain numbers small.
     #[inline(never)]
     fn add_compound(&self, total: &mut Partial, cell: Reader<'_>) -> Result<()> {
         let other = match (self, &mut *total) {
@@ -291,7 +293,7 @@ fn add_float(op: Op, total: &mut Partial, x: f64, count: u64) {
     }
 }
 
-/// Two's complement, big-endian, without redundant leading bytes.
+/// Appends `n` as a field in big-endian two's complement, without redundant leading bytes.
 pub(super) fn put_int(n: i128, out: &mut Vec<u8>) {
     let redundant = (n.leading_zeros().max(n.leading_ones()) - 1) / 8;
     put_field(n.to_be_bytes().get(redundant as usize..), out);
@@ -309,7 +311,7 @@ pub(super) fn put_float(x: f64, count: u64, out: &mut Vec<u8>) {
     out.push(0);
     out.extend(x.to_be_bytes());
     put_varint(count, out);
-    // At most 18 bytes, so the length takes one.
+    // The field has at most 18 bytes, so its length fits in one byte.
     out[start] = (out.len() - start) as u8;
 }
 

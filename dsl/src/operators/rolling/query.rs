@@ -38,8 +38,8 @@ pub(super) struct Assembler {
     extract: ExtractAll,
 }
 
-/// Calls `read` with the key's head row until that has not changed meanwhile. Reads have no snapshot, but every record
-/// changes the head.
+/// Calls `read` with the key's head row, and retries if the head has changed in the meantime. Reads have no snapshot,
+/// but every record changes the head.
 fn read_unchanged(
     store: &Rc<KeyValueStore>,
     key: &[u8],
@@ -117,7 +117,7 @@ impl Assemble for Assembler {
         })
     }
 
-    /// The caller's instance applies the functions, because the record may have no serde.
+    /// Extracts the record's inputs on the caller's instance, because the record may have no serde.
     fn preview_request(&self, key: &[u8], record: &dyn Any) -> Result<Vec<u8>, AssembleError> {
         let mut request = Vec::new();
         put_field(Some(key), &mut request);

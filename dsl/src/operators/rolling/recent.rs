@@ -2,7 +2,7 @@
 use super::rows::Result;
 use crate::serde::framing::{Reader, put_field, put_varint};
 
-/// Orders the records of a key. Merges see them in no fixed order.
+/// The sort key of a record among those of its key. It is needed because merges see records in no fixed order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     pub(super) time: i64,

@@ -100,7 +100,7 @@ pub(super) enum Row<'a> {
     Head,
 }
 
-/// Pages of keys with long logs. Each record rereads the same few, and the row cache takes no new rows once it is full.
+/// Caches the pages of keys with long logs. Each record rereads the same few, and a full row cache admits no new rows.
 #[derive(Default)]
 struct PageCache {
     pages: FxHashMap<Vec<u8>, Rc<Vec<u8>>>,
@@ -160,7 +160,7 @@ impl Rows {
         Ok(self.store.get(&self.key, &mut self.value)?.map(|_| &self.value[..]))
     }
 
-    /// Returns -1 for a value that has not occurred.
+    /// Returns the newest timestamp of a distinct value, or -1 if it has not occurred.
     pub(super) fn last_seen(&mut self, slot: usize, value: &[u8]) -> Result<i64> {
         let row = self.get(Row::Value(slot, value))?;
         Ok(row.map_or(Ok(-1), |row| Reader(row).long())?)

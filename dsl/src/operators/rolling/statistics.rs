@@ -6,7 +6,7 @@ fn float(cell: &mut Reader<'_>) -> Result<f64> {
     Ok(f64::from_be_bytes(cell.array()?))
 }
 
-/// Squares are taken around the mean, because the difference of two large sums would cancel the digits of the result.
+/// The count, the mean and the sum of squared deviations. A plain sum of squares would lose digits to cancellation.
 #[derive(Clone, Copy)]
 pub(super) struct Moments {
     count: u64,
@@ -50,7 +50,7 @@ impl Moments {
     }
 }
 
-/// Weighted as of its newest record, so that no weight exceeds 1 and their sum never underflows.
+/// A decayed sum. Weights are relative to its newest record, so none exceeds 1 and their sum never underflows.
 #[derive(Clone, Copy)]
 pub(super) struct Decayed {
     time: i64,
@@ -59,7 +59,7 @@ pub(super) struct Decayed {
 }
 
 impl Decayed {
-    /// `number`: as the extractor has written it.
+    /// Returns the aggregate of one record. `number` is the big-endian `f64` that the extractor wrote.
     pub(super) fn of(number: &[u8], time: i64) -> Result<Self> {
         Ok(Self {
             time,

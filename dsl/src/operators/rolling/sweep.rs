@@ -1,7 +1,7 @@
-//! One pass over the store after a change of the features: deletes the values of removed distinct counts, and files keys by a
-//! shorter retention.
+//! One pass over the store after the features have changed. It deletes the values of removed distinct counts, and
+//! reschedules the expiry of keys if the retention has become shorter.
 //!
-//! While it lasts, a row has the key at which it continues.
+//! While the pass is incomplete, the `POSITION` row holds the row key at which it continues.
 use std::{cell::RefCell, rc::Rc};
 
 use millstream_state::{KeyValueStore, UpdateContext};
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{engine::time::HasTime, store::composite::KEYED};
 
-/// Below the index, which earlier versions read to the end of the store.
+/// This key sorts before the expiry index, because earlier versions read the index up to the end of the store.
 const POSITION: &[u8] = &[0, 1];
 
 pub(super) struct Sweep {
@@ -42,7 +42,7 @@ impl Sweep {
         let mut row = Vec::new();
         let interrupted = store.get(POSITION, &mut row)?.map(|_| row);
         let new = match Catalog::read(&store) {
-            // The first record reports it.
+            // The error is reported when the first record is processed.
             Err(Fault::Malformed) => None,
             catalog => catalog?.and_then(|catalog| first_affected(&catalog, plan)),
         };
@@ -64,7 +64,8 @@ impl Sweep {
         let Some(from) = self.from.borrow().clone() else {
             return Ok(());
         };
-        // The catalog no longer shows the change once it is written, and must not list a feature that has lost rows.
+        // Write the position first, because the new catalog no longer shows the change. Write the catalog before any
+        // deletion, because it must not list a feature that has lost rows.
         let stored = Catalog::read(&self.store)?.unwrap_or_default();
         let catalog = stored.reduced_to(plan);
         if catalog != stored {
@@ -87,7 +88,7 @@ impl Sweep {
         }
         self.store.put(POSITION, next.as_deref(), -1, context)?;
         self.from.replace(next);
-        // Reports the work also if there was no row.
+        // Call `has_time` even if there was no row, because the call also reports that work was done.
         has_time();
         Ok(())
     }

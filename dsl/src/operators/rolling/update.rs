@@ -1,4 +1,4 @@
-//! One record's effect on its key: first the features, which need no write, and then the new rows.
+//! Applies one record to its key: first computes the features without writing, then writes the new rows.
 use std::sync::Arc;
 
 use millstream_state::UpdateContext;
@@ -22,7 +22,7 @@ use crate::{
 /// The encoding of a cell whose input has left the record out.
 const NULL_CELL: u8 = 0;
 
-/// The record in progress. Only `layout` and the page cache carry information to the next one.
+/// The state for processing one record. Only `layout` and the page cache carry information over to the next record.
 pub(super) struct Update {
     layout: Layout,
     /// The catalog row, until it is written.
@@ -37,7 +37,7 @@ pub(super) struct Update {
 }
 
 impl Update {
-    /// New features count as added at `now`, and those of a new store at `first`.
+    /// Reads the layout of the store. New features count as added at `now`, or at `first` in a new store.
     pub(super) fn open(plan: &Arc<Plan>, rows: Rows, now: i64, first: i64) -> Result<Box<Self>> {
         let (layout, catalog) = Layout::read(plan, &rows.store, now, first)?;
         Ok(Box::new(Self {
@@ -53,7 +53,7 @@ impl Update {
         }))
     }
 
-    /// Logs it if features were added at one of these times.
+    /// Logs a warning if the catalog has changed and features were added at one of these times.
     pub(super) fn warn_of_new_features(&self, operator: &str, added_at: [i64; 2]) {
         let times = self.layout.features.iter().map(|feature| feature.added_at);
         let since = times.filter(|time| *time >= 0 && added_at.contains(time)).max();
@@ -91,7 +91,7 @@ impl Update {
     }
 
     /// Computes the features of the selected key without writing to the store. `extract` writes the record's value for an
-    /// input. Unless the record `is_emitted`, the features may be left out.
+    /// input. If `is_emitted` is false, the computation may be skipped.
     pub(super) fn evaluate(
         &mut self,
         time: i64,
@@ -162,7 +162,8 @@ impl Update {
     }
 }
 
-/// A record that overflows a sum must be rejected before it is stored, or the later records would fail instead.
+/// Returns whether the record may overflow a sum. It must then be checked before it is stored, or later records would
+/// fail instead.
 fn may_overflow(layout: &Layout, cells: &[u8]) -> Result<bool> {
     let mut cells = Reader(cells);
     for slot in &layout.slots {

@@ -1,4 +1,4 @@
-//! Moves a ranking to more partitions.
+//! Moves a ranking when partitions are added.
 //!
 //! A list holds the top N of one task, so the lists on both sides of the repartition topic are computed again from the
 //! ranked rows. If the new tasks sent them instead, results would be wrong until the last one had arrived.
@@ -35,7 +35,7 @@ struct Mover {
     /// The old partition that is being read, and its rows other than the index and the lists.
     from: i32,
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// By new partition and group.
+    /// The top N ranks, by new partition and group.
     lists: BTreeMap<(i32, Vec<u8>), BTreeSet<Vec<u8>>>,
     task_rows: DerivedRows,
     obstacle: Option<Obstacle>,

@@ -10,17 +10,17 @@ use crate::{
     store::composite::{end_of, malformed, prefix_of},
 };
 
-/// The score type and the N that the lists were made for.
+/// A single row with the score type and the N for which the lists were built.
 pub(super) const SETTINGS: u8 = 0;
-// 1: `prefix_of(group) ++ rank`, for every row.
+// Byte 1 starts the index rows: one `prefix_of(group) ++ rank` for each ranked row.
 /// `key -> score ++ group`. An index row that disagrees with it is left over from a crash.
 pub(super) const PLACE: u8 = 2;
 /// `group -> list`, which saves a scan for updates outside the top N.
 pub(super) const TOP: u8 = 3;
-/// `group`: its list may be outdated, or may not have reached the repartition topic.
+/// `group`: marks a group whose list may be outdated, or may not have reached the repartition topic.
 pub(super) const UNCONFIRMED: u8 = 4;
 
-/// The position of a row.
+/// The group of a row, and its rank in that group.
 #[derive(PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) group: Vec<u8>,
@@ -52,14 +52,14 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// Returns no bytes if there is no such row.
+    /// Returns the value of a row, which is empty if there is no such row.
     pub(super) fn get(&self, kind: u8, key: &[u8]) -> Result<Vec<u8>> {
         let mut value = Vec::new();
         let found = self.store.get(&row_key(kind, key), &mut value)?;
         Ok(found.map_or_else(Vec::new, |_| value))
     }
 
-    /// An empty value deletes the row.
+    /// Writes a row, or deletes it if `value` is empty.
     pub(super) fn put(&self, kind: u8, key: &[u8], value: &[u8], context: &dyn UpdateContext) -> Result<()> {
         self.store
             .put(&row_key(kind, key), (!value.is_empty()).then_some(value), -1, context)

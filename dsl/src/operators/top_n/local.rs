@@ -49,7 +49,7 @@ struct Local<K, V, G> {
     children: Children<G, Vec<u8>>,
     is_recovered: Cell<bool>,
     unconfirmed: RefCell<BTreeSet<Vec<u8>>>,
-    /// While the stored lists are for another N: the next group to rebuild, and the punctuation that does so.
+    /// While the lists are rebuilt for a new N: the next group to rebuild, and the punctuation that does the work.
     resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
 
@@ -75,7 +75,7 @@ pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V
         });
         let (started, flushed, acknowledged) = (local.clone(), local.clone(), local.clone());
         scope.on_init(move |cx| started.check_settings(cx));
-        // The repeated input need not reach this operator.
+        // Also recover on a flush, because the reprocessed input may never reach this operator.
         scope.on_flush(move |cx| flushed.recover(cx));
         scope.on_acknowledged(move |cx| acknowledged.confirm(cx));
         Ok(table_port::<K, V>(local))
@@ -91,7 +91,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         result.map_err(|error| faults::store(&self.node, error))
     }
 
-    /// N is 0 while the lists are rebuilt.
+    /// Returns the value of the `SETTINGS` row. Its N is 0 while the lists are being rebuilt.
     fn settings(&self) -> Vec<u8> {
         let n = if self.resizing.borrow().is_some() {
             0
@@ -263,7 +263,7 @@ impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, 
             }
             Err(error) => return failed(faults::write("key", &self.node, error)),
         }
-        // If the handler skips the update, the row's old score is outdated all the same.
+        // Even if the handler skips the update, the row's old score is outdated, so the row is no longer ranked.
         let new = self
             .select(cx, &change, &key)
             .or_else(|error| failed(error).map(|()| None))?;

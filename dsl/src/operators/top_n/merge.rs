@@ -1,6 +1,7 @@
 //! Merges the top lists that the upstream tasks send for a group.
 //!
-//! After a change of N it merges all groups again: in a rolling restart, the longer lists may have reached the old version.
+//! After N has changed, all groups are merged again, because in a rolling restart the old version may have received the
+//! longer lists.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -38,7 +39,7 @@ struct Merge<G, L> {
     results: Rc<KeyValueStore>,
     output: Output<G, L>,
     is_checked: Cell<bool>,
-    /// While the results are for another N: the next group to merge, and the punctuation that does so.
+    /// While the results are merged again for a new N: the next group, and the punctuation that does the work.
     resizing: RefCell<Option<(Vec<u8>, Cancellable)>>,
 }
 
@@ -78,7 +79,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         result.map_err(|error| faults::store(&self.plan.store, error))
     }
 
-    /// The committed N is known only after `init`.
+    /// Schedules a new merge of all results. The committed N is known only after `init`, so `check_n` may cancel it.
     fn schedule_resize(self: &Rc<Self>, cx: &TaskContext) -> ProcessResult {
         if self.results.range(None, None, false).next().is_none() {
             return Ok(());
@@ -95,7 +96,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         Ok(())
     }
 
-    /// Must precede the first change of a result.
+    /// Cancels the scheduled merge if N is unchanged. It must be called before the first change of a result.
     fn check_n(&self, cx: &TaskContext) {
         if self.is_checked.replace(true) {
             return;

@@ -1,4 +1,4 @@
-//! A rank is `score(8) ++ key`, encoded so that byte order puts the highest score first. A list is a field per rank.
+//! A rank is `score(8) ++ key`, encoded so that byte order puts the highest score first. A list has one field per rank.
 use crate::{
     operators::number::sealed::Number,
     serde::framing::{Malformed, Reader},
