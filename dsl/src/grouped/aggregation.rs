@@ -51,7 +51,8 @@ impl<K: 'static, V: 'static, A: 'static> Aggregation<K, V, A> {
     }
 }
 
-/// Kafka Streams wastes an index on a count with options but no store name, and later names depend on it.
+/// Skips a name index for a count that has options but no store name. Kafka Streams does so, and later names depend on
+/// it.
 pub(super) fn skip_count_index<K>(builder: &BuilderRef, materialized: &Materialized<K, i64>) {
     if materialized.name.is_none() {
         builder.borrow_mut().new_store_name(AGGREGATE);

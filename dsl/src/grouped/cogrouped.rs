@@ -50,7 +50,8 @@ trait Member<K, A> {
 struct Typed<K, V, A> {
     grouped: KGroupedStream<K, V>,
     f: Aggregator<K, V, A>,
-    /// Resolved early, because the builder is borrowed while operators are created.
+    /// The serde that identifies null values. It is resolved early, because the builder is borrowed while operators are
+    /// created.
     null_check: Option<SharedSerde<V>>,
 }
 impl<K: 'static, V: 'static, A: 'static> Typed<K, V, A> {
@@ -342,7 +343,8 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             .iter()
             .flat_map(|(_, sources)| sources.iter().cloned())
             .collect();
-        // Kafka Streams takes the cogroup for its own source, and so requires no equal partition counts in joins downstream.
+        // Kafka Streams treats the cogroup as its own source, and so does not require co-partitioning for downstream
+        // joins.
         builder.stand_ins.insert(name.clone(), sources.clone());
         let mut asked = Vec::new();
         for member in &self.members {

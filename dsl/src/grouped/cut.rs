@@ -28,7 +28,7 @@ pub(crate) enum TimeCut {
     Sliding(SlidingWindows),
 }
 
-/// Time windows, or session windows with their merger.
+/// How an aggregation divides time: into time windows, or into session windows with their merger.
 pub(crate) enum Cut<K, A> {
     Time(TimeCut),
     Session(SessionWindows, Merge<K, A>),

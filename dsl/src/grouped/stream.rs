@@ -27,7 +27,7 @@ use super::{
 
 /// A stream grouped by its key. Kafka Streams: `KGroupedStream`.
 pub struct KGroupedStream<K, V> {
-    /// With the serdes of the grouping.
+    /// The stream before any repartition. The serdes in `grouped` override its own.
     stream: KStream<K, V>,
     grouped: Grouped<K, V>,
     /// The repartition topic that all aggregations of a named grouping share.
@@ -481,7 +481,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         view.into_table(&self.stream.builder, (node, name), parent.sources, materialized.name)
     }
 
-    /// A table of windowed results.
+    /// Adds a windowed aggregation and returns its table.
     #[track_caller]
     pub(super) fn aggregate_in<A: 'static>(
         &self,

@@ -464,7 +464,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
 
-    /// The repartition topic: its own, or the one that a named grouping shares.
+    /// Returns the repartition topic for an aggregation: a new one, or the one that a named grouping shares.
     #[track_caller]
     fn repartition(&self, store: &Arc<str>, sink: Arc<str>, source: Arc<str>) -> (GraphId, Arc<str>) {
         if let Some(name) = self.name.name() {

@@ -152,7 +152,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
-        // Kafka Streams wastes no index with sliding windows.
+        // Kafka Streams skips no name index for sliding windows.
         if matches!(self.cut, TimeCut::Aligned(_)) {
             skip_count_index(self.grouped.builder(), &materialized);
         }

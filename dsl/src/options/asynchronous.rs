@@ -88,12 +88,14 @@ pub(crate) struct Settings {
     pub(crate) order: CallOrder,
     pub(crate) allows_reordering: bool,
     pub(crate) takes_history: bool,
+    /// The maximum number of held records, and their maximum size in bytes.
     pub(crate) hold: (usize, usize),
+    /// The maximum batch size, and how long a record waits for its batch to fill.
     pub(crate) batch: Option<(usize, Duration)>,
 }
 
 impl Settings {
-    /// Returns the delay after a failed attempt. `jitter` selects between half and all of it.
+    /// Returns the delay after a failed attempt. `jitter` scales it to between half and all of its full length.
     pub(crate) fn backoff(&self, attempt: u32, jitter: u64) -> Duration {
         let doubled = self
             .backoff

@@ -38,14 +38,14 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 pub struct Materialized<K, V> {
     pub(crate) name: Option<Arc<str>>,
     pub(crate) operator: Named,
-    /// Whether an operator that can do without a store gets one.
+    /// Whether to materialize an operator that does not need a store.
     pub(crate) stored: bool,
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     /// `None` uses the application's default.
     backend: Option<StoreBackend>,
     max_entries: Option<usize>,
-    /// `None` enables it, unless ordering needs every update.
+    /// Whether the record cache is enabled. `None` enables it unless ordering needs every update.
     caching: Option<bool>,
     logging: bool,
     topic_config: Vec<(String, String)>,
@@ -395,7 +395,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         }
     }
 
-    /// Works as [`plan`](Self::plan), for the results of an aggregation.
+    /// Like [`plan`](Self::plan), for the results of an aggregation.
     #[track_caller]
     pub(crate) fn plan_aggregate(
         &self,
@@ -409,7 +409,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         planned
     }
 
-    /// An unnamed table may get no store at all.
+    /// Reports an error if a table with a TTL has no name, because an unnamed table may get no store.
     #[track_caller]
     fn check_ttl_name(&self, builder: &mut Builder, table: &Arc<str>) {
         if self.ttl.is_some() && self.name.is_none() {
@@ -432,7 +432,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         })
     }
 
-    /// A store of windows with timestamps, or of sessions.
+    /// Plans a timestamped window store or a session store.
     #[track_caller]
     pub(crate) fn plan_windowed(
         &self,
@@ -515,7 +515,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         let spec = StoreSpec {
             name: name.clone(),
             kind,
-            // The writer substitutes the application's default.
+            // If no backend is set, the topology writer replaces this one with the application's default.
             backend: self.backend.unwrap_or(StoreBackend::Persistent),
             caching,
             logging: self.logging,

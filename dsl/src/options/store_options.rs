@@ -1,4 +1,4 @@
-//! Options of the stores that an operator makes, for types with the fields `backend`, `logging` and `topic_config`.
+//! Options for the stores that an operator creates, for types with the fields `backend`, `logging` and `topic_config`.
 
 /// Generates the methods that configure the store backend and changelog.
 ///

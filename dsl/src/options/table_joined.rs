@@ -3,10 +3,10 @@ use std::sync::Arc;
 
 use crate::stream::Named;
 
-/// Chooses the partition of a key: topic, key, number of partitions. None: the default partitioner.
+/// Chooses a partition from the topic, the key and the partition count. `None` selects the default partitioner.
 type ChoosePartition<K> = Arc<dyn Fn(&str, &K, i32) -> Option<i32> + Send + Sync>;
 
-/// Options of a foreign-key join of tables. `K`: key of the left table, `KO`: key of the other one.
+/// Options of a foreign-key join of tables. `K` is the key of the left table, and `KO` that of the other one.
 /// Kafka Streams: `TableJoined`.
 ///
 /// ```

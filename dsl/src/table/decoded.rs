@@ -1,7 +1,7 @@
 //! Keeps the aggregates that wait in a record cache decoded, so that each is decoded and encoded once per flush.
 //!
-//! The store still gets a write for each record, which keeps the order and the origin of its updates, but with the bytes that
-//! it had before. The flush replaces them. That is safe only while nothing else reads the store.
+//! The store still gets a write for each record, which preserves the order and the origin of its updates. That write
+//! repeats the old bytes, and the flush replaces them. This is safe only while nothing else reads the store.
 //!
 //! An aggregator takes its aggregate by value, so a failure loses it. Encoding is therefore deferred only where every failure
 //! stops the task. Otherwise the store has current bytes, and only decoding is saved.
@@ -19,21 +19,22 @@ use crate::{
     serde::{SharedSerde, write},
 };
 
-/// The memory of an entry beside its key and its value.
+/// The memory overhead of an entry, in addition to its key and its value.
 const ENTRY_BYTES: usize = 64;
 
 struct Entry<A> {
     value: A,
-    /// An estimate of its memory.
+    /// The estimated memory use of the entry.
     bytes: usize,
-    /// The size of the records that were added since it was encoded. Above 0, the store has older bytes.
+    /// The size of the records that were added since `value` was last encoded. If it is above 0, the stored bytes are
+    /// stale.
     unencoded: usize,
 }
 
-/// The key of a record and what a store appends to it in its changelog.
+/// A row key in parts: the record key, and up to two suffixes that the store appends in its changelog.
 pub(crate) type RowKey<'a> = [&'a [u8]; 3];
 
-/// The decoded aggregates of one store. They take at most as much memory again as its record cache.
+/// The decoded aggregates of one store. Their memory is limited to the size of its record cache, in addition to it.
 pub(crate) struct Decoded<A> {
     node: Arc<str>,
     serde: SharedSerde<A>,
@@ -43,14 +44,14 @@ pub(crate) struct Decoded<A> {
     bytes: Cell<usize>,
     /// [`Entry::unencoded`] of the aggregates that the current record has taken. It stays above 0 if that record fails.
     taken: Cell<usize>,
-    /// Two key buffers: one for lookups, and that of the last entry that was taken.
+    /// Two reusable key buffers: one for lookups, and one recovered from the last entry that was taken.
     keys: RefCell<[Vec<u8>; 2]>,
 }
 
 impl<A> Decoded<A> {
     /// Returns `None` if the aggregates of this cached store must always be read from it.
     pub(crate) fn open(scope: &NodeScope<'_>, store: StoreIndex, serde: &SharedSerde<A>) -> Option<Self> {
-        // Other serdes may round or truncate, and the next record would then see another aggregate.
+        // Other serdes may round or truncate, so skipping their round trip would change the aggregate.
         (scope.owns_stores && serde.is_json()).then(|| Self {
             node: scope.name().clone(),
             serde: serde.clone(),
@@ -100,7 +101,7 @@ impl<A> Decoded<A> {
         cx.keeps_decoded() && needed <= self.state.cache_bytes(self.store)
     }
 
-    /// Ends the update of a row that was written with `stored` bytes. `is_deferred`: they are not those of the new aggregate.
+    /// Completes the update of a row that was written with `stored` bytes. If `is_deferred`, those bytes are stale.
     pub(crate) fn keep(&self, cx: &TaskContext, key: RowKey<'_>, new: Option<A>, stored: usize, is_deferred: bool) {
         let unencoded = if is_deferred { self.unencoded(cx) } else { 0 };
         self.taken.set(0);
@@ -122,7 +123,8 @@ impl<A> Decoded<A> {
             .update(|all| all + bytes - replaced.map_or(0, |entry| entry.bytes));
     }
 
-    /// Removes the aggregate of a row that leaves the cache. Returns it with whether `stored` had to be replaced.
+    /// Removes the aggregate of a row that leaves the cache. Also returns whether `stored` was stale and has been
+    /// replaced.
     pub(super) fn flush(&self, key: &[u8], stored: &mut Vec<u8>) -> Result<Option<(A, bool)>, Box<ProcessError>> {
         let Some(entry) = self.entries.borrow_mut().remove(key) else {
             return Ok(None);

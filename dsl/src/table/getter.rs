@@ -19,7 +19,7 @@ type Found = Result<Option<i64>, Box<ProcessError>>;
 
 /// Reads the current value of a key.
 pub(crate) trait ValueGetter<K, V> {
-    /// `key_bytes`: the serialized key, if the caller has it.
+    /// Returns the row for `key`. `key_bytes` is the serialized key, if the caller has it.
     fn get(&self, cx: &TaskContext, key: &K, key_bytes: Option<&[u8]>) -> Result<RowOf<V>, Box<ProcessError>>;
     /// Reads the value of a key as of a time. An unversioned table returns its current value.
     fn get_as_of(
@@ -31,17 +31,18 @@ pub(crate) trait ValueGetter<K, V> {
     ) -> Result<RowOf<V>, Box<ProcessError>> {
         self.get(cx, key, key_bytes)
     }
-    /// Replaces `out` with the JSON of a row and returns its timestamp. The outer `None`: the table does not store JSON.
+    /// Replaces `out` with the JSON of a row and returns its timestamp. Returns `None` if the table does not store
+    /// JSON.
     fn get_json(&self, _key: &K, _key_bytes: Option<&[u8]>, _out: &mut Vec<u8>) -> Option<Found> {
         None
     }
-    /// Announces the keys of the next reads. Returns `false` if that is of no use.
+    /// Announces the keys of the next reads for prefetching. Returns `false` if this getter does not prefetch.
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
     }
 }
 
-/// Returns a getter that passes each row of `parent`, also a missing one, through `derive`.
+/// Returns a getter that passes each row of `parent` through `derive`, even if the row is missing.
 pub(crate) fn derived<K: 'static, V: 'static, V2>(
     parent: Rc<dyn ValueGetter<K, V>>,
     derive: impl Fn(&TaskContext, &K, RowOf<V>) -> Result<RowOf<V2>, Box<ProcessError>> + 'static,

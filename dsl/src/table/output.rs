@@ -25,7 +25,7 @@ use super::{
     store::{Placed, TableStore},
 };
 
-/// A key as it comes out of a cache, with the bytes that a sink may reuse.
+/// Decodes a key that is flushed from a cache. Also returns the key bytes if a sink may reuse them.
 type DecodeKey<K> = Box<dyn for<'a> Fn(&'a [u8]) -> Result<(K, Option<&'a [u8]>), SerdeError>>;
 
 /// Forwards a table's updates downstream, including those flushed from its cache.
@@ -38,9 +38,9 @@ pub(crate) struct Forwarder<K, V> {
     decode_key: DecodeKey<K>,
     /// Header-aware session rows carry no headers, and neither do the updates flushed from their cache.
     without_headers: bool,
-    /// Sessions: the time of an update is the end of its window.
+    /// For sessions: returns the timestamp of an update, which is the end of its window.
     time_of: Option<fn(&K) -> i64>,
-    /// Set by an aggregation that uses it for every update.
+    /// The decoded values. An aggregation that enables them must use them for every update.
     decoded: OnceCell<Decoded<V>>,
 }
 
@@ -425,7 +425,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
         })
     }
 
-    /// Passes on that a tombstone is omitted.
+    /// Notifies downstream operators that a tombstone was omitted.
     pub(crate) fn omit<U>(&self, cx: &TaskContext, change: Change<'_, K, U>) -> ProcessResult {
         let forwarder = self.forwarder.as_ref();
         forwarder
@@ -433,7 +433,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
             .omit(cx, change)
     }
 
-    /// Stores and forwards one update. Only errors of downstream operators have already been handled.
+    /// Stores and forwards one update. The caller must handle errors, except that downstream operators have handled
+    /// their own.
     pub(crate) fn emit(&self, cx: &TaskContext, change: Change<'_, K, V>, old: OldValue) -> ProcessResult {
         let (Some(rows), Some(forwarder)) = (&self.rows, &self.forwarder) else {
             let old_value = if self.send_old { change.old } else { None };
@@ -491,9 +492,9 @@ pub(crate) struct WindowPlan<K, V> {
     pub(crate) reuse_key_bytes: KeyReuse,
     /// The window size, from which the end of a stored window is computed.
     pub(crate) size_ms: i64,
-    /// The definition of aligned windows, which may give a row another end.
+    /// The definition of aligned windows, which may override the end that is computed from `size_ms`.
     pub(crate) windows: Option<SharedWindows>,
-    /// How readers see the rows where windows are emitted when they close.
+    /// The order in which readers see the rows, if results are emitted on window close.
     pub(crate) order_on_close: RowOrder,
 }
 impl<K, V> Clone for WindowPlan<K, V> {

@@ -1,4 +1,4 @@
-//! Reads all rows of a table's store for a back-fill.
+//! Reads all rows of a table's store for a backfill.
 use std::rc::Rc;
 
 use millstream_state::{CachedUpdate, Result, Row, SessionStore, UpdateContext, WindowStore};
@@ -6,7 +6,7 @@ use millstream_state::{CachedUpdate, Result, Row, SessionStore, UpdateContext, W
 use super::{faults, output::Forwarder, store::TableStore};
 use crate::engine::{NodeScope, backfill::StoredRows};
 
-/// Keys are as in the changelog.
+/// An iterator over rows, with their keys in the changelog format.
 type Rows = Box<dyn Iterator<Item = Result<Row>>>;
 
 pub(super) trait Scan: 'static {

@@ -7,15 +7,15 @@ use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex,
 /// The outcome of writing an update to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Placed {
-    /// It is the newest row of its key.
+    /// The update is now the newest row of its key.
     Newest,
-    /// It is an older version: the key has a row with a later timestamp.
+    /// The update was stored as an older version, because the key has a row with a later timestamp.
     Older,
-    /// It is older than the history retention.
+    /// The update was rejected, because it is older than the history retention or the TTL.
     Refused,
 }
 
-/// A store as tables use it.
+/// The store of a table.
 #[derive(Clone)]
 pub(crate) enum TableStore {
     /// The newest row, in the order of arrival.
@@ -80,7 +80,7 @@ impl TableStore {
             Self::Versioned(store) => Ok(store.get(key)?.map(|row| copy(&row.value, row.valid_from, buffer))),
         }
     }
-    /// Reads the row that was valid at a time; without history the newest one.
+    /// Reads the row that was valid at `timestamp`. An unversioned store returns its current row.
     #[inline]
     pub(crate) fn get_as_of(&self, key: &[u8], timestamp: i64, buffer: &mut Vec<u8>) -> Result<Option<i64>> {
         match self {

@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static, V2: 'static> TableView<K, V2> for DerivedView<K, V,
 pub(crate) struct WindowStoredView<K, V> {
     pub(crate) store: Arc<str>,
     pub(crate) serdes: (SharedSerde<K>, SharedSerde<V>),
-    /// The store holds sessions.
+    /// Whether the store holds sessions.
     pub(crate) sessions: bool,
     pub(crate) send_old: Rc<Cell<bool>>,
 }

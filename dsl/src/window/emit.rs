@@ -7,7 +7,7 @@ pub enum EmitStrategy {
     #[default]
     #[doc(alias = "onWindowUpdate")]
     OnWindowUpdate,
-    /// Once, when the window has closed: its end and the grace have passed in stream time. That takes a later record in the same
+    /// Once, when stream time has passed the window end plus the grace period. That takes a later record in the same
     /// partition, with any key, or [`close_when_idle`](crate::topology::EventTime::close_when_idle).
     #[doc(alias = "onWindowClose")]
     OnWindowClose,
@@ -18,6 +18,6 @@ pub enum EmitStrategy {
 pub(crate) struct Emission {
     pub(crate) strategy: EmitStrategy,
     pub(crate) send_old: bool,
-    /// The streams of a cogroup have one clock.
+    /// Whether all streams of a cogroup share one clock.
     pub(crate) shares_clock: bool,
 }

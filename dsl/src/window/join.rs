@@ -213,7 +213,7 @@ impl JoinWindows {
         self.grace_ms = whole_millis(grace);
         self
     }
-    /// How long a record may have to be looked up, without the grace, in milliseconds.
+    /// Returns the length of the window in milliseconds, without the grace period.
     pub(crate) fn size_ms(&self) -> i64 {
         self.before_ms.saturating_add(self.after_ms)
     }
