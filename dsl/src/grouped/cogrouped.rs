@@ -18,7 +18,7 @@ use crate::{
 
 use super::{
     cut::{Cut, WindowedTable},
-    operator_node::{MadeOperator, operator_node},
+    operator_node::{StoreAndFactory, operator_node},
     stream::KGroupedStream,
 };
 
@@ -47,20 +47,20 @@ trait Member<K, A> {
     ) -> Arc<dyn NodeFactory>;
 }
 
-struct Typed<K, V, A> {
+struct TypedMember<K, V, A> {
     grouped: KGroupedStream<K, V>,
     f: Aggregator<K, V, A>,
     /// The serde that identifies null values. It is resolved early, because the builder is borrowed while operators are
     /// created.
     null_check: Option<SharedSerde<V>>,
 }
-impl<K: 'static, V: 'static, A: 'static> Typed<K, V, A> {
+impl<K: 'static, V: 'static, A: 'static> TypedMember<K, V, A> {
     fn fold(&self, initial: &Initializer<A>) -> Fold<K, V, A> {
         let (f, initial) = (self.f.clone(), initial.clone());
         Fold::aggregate(move || initial(), move |key, value, result| f(key, value, result))
     }
 }
-impl<K: 'static, V: 'static, A: 'static> Member<K, A> for Typed<K, V, A> {
+impl<K: 'static, V: 'static, A: 'static> Member<K, A> for TypedMember<K, V, A> {
     fn late(&self) -> &Cell<Option<GraphId>> {
         &self.grouped.late
     }
@@ -204,7 +204,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         other: &KGroupedStream<K, V>,
         f: impl Fn(&K, &V, A) -> Result<Option<A>, E> + Send + Sync + 'static,
     ) -> Self {
-        let member: Rc<dyn Member<K, A>> = Rc::new(Typed {
+        let member: Rc<dyn Member<K, A>> = Rc::new(TypedMember {
             grouped: other.clone(),
             null_check: other.null_check(),
             f: Arc::new(move |key: &K, value: &V, result| f(key, value, result).map_err(Into::into)),
@@ -265,14 +265,14 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let store = materialized.store_name(&mut self.builder.borrow_mut(), AGGREGATE);
         let planned = materialized.plan_aggregate(&mut self.builder.borrow_mut(), &store, None, None);
         let view = StoredView::new(&planned.plan);
-        let make = |member: &Rc<dyn Member<K, A>>| -> MadeOperator {
+        let make = |member: &Rc<dyn Member<K, A>>| -> StoreAndFactory {
             let Planned { plan, store } = planned.clone();
             let (member, initial, send_old) = (member.clone(), initial.clone(), view.send_old.clone());
             let make = move || member.operator(&initial, plan.clone(), send_old.get());
             (store, Box::new(make))
         };
         let name = materialized.operator.name();
-        let (node, name) = self.add(name, (&store, None), make, together::<K, A>());
+        let (node, name) = self.add(name, (&store, None), make, merge_factory::<K, A>());
         let sources = Arc::new(BTreeSet::from([name.clone()]));
         view.into_table(&self.builder, (node, name), sources, materialized.name)
     }
@@ -306,7 +306,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         };
         let place = (&table.store, Some(table.grace_ms()));
         let name = materialized.operator.name();
-        let (node, name) = self.add(name, place, make, together::<Windowed<K>, A>());
+        let (node, name) = self.add(name, place, make, merge_factory::<Windowed<K>, A>());
         let sources = Arc::new(BTreeSet::from([name.clone()]));
         table.table(&self.builder, (node, name), sources)
     }
@@ -317,8 +317,8 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         &self,
         given: Option<&Arc<str>>,
         (store, grace_ms): (&Arc<str>, Option<i64>),
-        make: impl Fn(&Rc<dyn Member<K, A>>) -> MadeOperator,
-        together: Arc<dyn NodeFactory>,
+        make: impl Fn(&Rc<dyn Member<K, A>>) -> StoreAndFactory,
+        merge_factory: Arc<dyn NodeFactory>,
     ) -> (GraphId, Arc<str>) {
         let mut parents = Vec::new();
         for member in &self.members {
@@ -346,30 +346,30 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         // Kafka Streams treats the cogroup as its own source, and so does not require co-partitioning for downstream
         // joins.
         builder.stand_ins.insert(name.clone(), sources.clone());
-        let mut asked = Vec::new();
+        let mut input_sources = Vec::new();
         for member in &self.members {
-            asked.extend(member.sources().iter().cloned());
+            input_sources.extend(member.sources().iter().cloned());
         }
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            writer.add_processor(name, parents, together.clone());
-            writer.copartition_as(&sources, &asked);
+            writer.add_processor(name, parents, merge_factory.clone());
+            writer.copartition_as(&sources, &input_sources);
         };
         (builder.add(&nodes, GraphNode::new(name.clone(), write)), name)
     }
 }
 
 /// Forwards the updates of all streams.
-struct Together<K, A> {
+struct CogroupMerge<K, A> {
     children: TableChildren<K, A>,
 }
-impl<K, A> TableReceiver<K, A> for Together<K, A> {
+impl<K, A> TableReceiver<K, A> for CogroupMerge<K, A> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, A>) -> ProcessResult {
         self.children.forward(cx, change)
     }
 }
-fn together<K: 'static, A: 'static>() -> Arc<dyn NodeFactory> {
+fn merge_factory<K: 'static, A: 'static>() -> Arc<dyn NodeFactory> {
     factory(|scope| {
-        Ok(table_port(Together::<K, A> {
+        Ok(table_port(CogroupMerge::<K, A> {
             children: scope.table_children()?,
         }))
     })

@@ -19,7 +19,7 @@ use crate::{
     window::{Alignment, Emission, EmitStrategy, SessionWindows, SharedWindows, SlidingWindows, Windowed},
 };
 
-use super::operator_node::MadeOperator;
+use super::operator_node::StoreAndFactory;
 
 /// The kinds of time window.
 #[derive(Clone)]
@@ -48,7 +48,7 @@ impl TimeCut {
             Self::Aligned(windows) => Extent {
                 size_ms: windows.size_ms(),
                 grace_ms: windows.grace_ms(),
-                least_ms: windows.size_ms().saturating_add(windows.grace_ms()),
+                min_retention_ms: windows.size_ms().saturating_add(windows.grace_ms()),
                 sessions: false,
                 cached_on_close: true,
             },
@@ -56,7 +56,7 @@ impl TimeCut {
             Self::Sliding(windows) => Extent {
                 size_ms: windows.difference_ms,
                 grace_ms: windows.grace_ms,
-                least_ms: windows.difference_ms.saturating_mul(2).saturating_add(windows.grace_ms),
+                min_retention_ms: windows.difference_ms.saturating_mul(2).saturating_add(windows.grace_ms),
                 sessions: false,
                 cached_on_close: false,
             },
@@ -102,7 +102,7 @@ impl<K: 'static, A: 'static> Cut<K, A> {
             Self::Session(windows, _) => Extent {
                 size_ms: windows.gap_ms,
                 grace_ms: windows.grace_ms,
-                least_ms: windows.gap_ms.saturating_add(windows.grace_ms),
+                min_retention_ms: windows.gap_ms.saturating_add(windows.grace_ms),
                 sessions: true,
                 cached_on_close: false,
             },
@@ -117,11 +117,11 @@ impl<K: 'static, A: 'static> Cut<K, A> {
         let Extent {
             size_ms,
             grace_ms,
-            least_ms,
+            min_retention_ms,
             ..
         } = self.extent();
         own.or_else(|| {
-            (closes && least_ms == i64::MAX).then(|| {
+            (closes && min_retention_ms == i64::MAX).then(|| {
                 format!("windows of {size_ms} ms with a grace of {grace_ms} ms are longer than the timestamp range")
             })
         })
@@ -197,7 +197,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     pub(super) fn operator(
         &self,
         make: impl Fn(&Cut<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
-    ) -> MadeOperator {
+    ) -> StoreAndFactory {
         let Planned { plan, store } = self.planned.clone();
         let (cut, strategy, send_old) = (self.cut.clone(), self.strategy, self.send_old.clone());
         let make = move || {

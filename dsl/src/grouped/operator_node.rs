@@ -7,10 +7,10 @@ use crate::{
 };
 
 /// A store, and a function that creates its operator's factory at build time.
-pub(super) type MadeOperator = (StoreBuilder, Box<dyn Fn() -> Arc<dyn NodeFactory>>);
+pub(super) type StoreAndFactory = (StoreBuilder, Box<dyn Fn() -> Arc<dyn NodeFactory>>);
 
 /// Creates the node of an operator and its store.
-pub(super) fn operator_node(name: Arc<str>, (store, make): MadeOperator) -> GraphNode {
+pub(super) fn operator_node(name: Arc<str>, (store, make): StoreAndFactory) -> GraphNode {
     let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
         writer.add_processor(name, parents, make());
         writer.add_store(store.clone(), std::slice::from_ref(name));

@@ -126,7 +126,7 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     #[must_use]
     #[track_caller]
     pub fn count(&self) -> KTable<Windowed<K>, i64> {
-        self.counted(Materialized::new())
+        self.add_count(Materialized::new())
     }
     /// Like [`count`](Self::count), with options.
     ///
@@ -160,10 +160,10 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
         skip_count_index(self.grouped.builder(), &materialized);
-        self.counted(materialized)
+        self.add_count(materialized)
     }
     #[track_caller]
-    fn counted(&self, materialized: Materialized<K, i64>) -> KTable<Windowed<K>, i64> {
+    fn add_count(&self, materialized: Materialized<K, i64>) -> KTable<Windowed<K>, i64> {
         let merge = merger(|_: &K, one: i64, two| Ok::<_, BoxError>(Some(one.wrapping_add(two))));
         self.add(Aggregation::count(), merge, materialized)
     }

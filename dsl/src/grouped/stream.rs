@@ -9,7 +9,8 @@ use std::{
 use crate::{
     engine::BoxError,
     operators::{
-        RepartitionParts, burn_names, fold::Fold, late::connect_late, repartition, stream_aggregate::stream_aggregate,
+        RepartitionParts, fold::Fold, late::connect_late, repartition, skip_repartition_names,
+        stream_aggregate::stream_aggregate,
     },
     options::{Grouped, Materialized},
     serde::SharedSerde,
@@ -22,7 +23,7 @@ use crate::{
 use super::{
     aggregation::{Aggregation, skip_count_index},
     cut::{Cut, WindowedTable},
-    operator_node::{MadeOperator, operator_node},
+    operator_node::{StoreAndFactory, operator_node},
 };
 
 /// A stream grouped by its key. Kafka Streams: `KGroupedStream`.
@@ -508,7 +509,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
 
     /// Adds the node of an aggregation, after a repartition topic if the key may have changed.
     #[track_caller]
-    fn attach(&self, name: &Arc<str>, made: MadeOperator, grace_ms: Option<i64>) -> (KStream<K, V>, GraphId) {
+    fn attach(&self, name: &Arc<str>, made: StoreAndFactory, grace_ms: Option<i64>) -> (KStream<K, V>, GraphId) {
         let parent = self.partitioned(&made.0.spec.name);
         let mut node = operator_node(name.clone(), made);
         node.grace_ms = grace_ms;
@@ -532,7 +533,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         if let Some(name) = self.grouped.name.name() {
             if let Some(shared) = &*self.repartitioned.borrow() {
                 // The topic already exists, but the names of a new one are still consumed.
-                burn_names(&mut self.stream.builder.borrow_mut(), name);
+                skip_repartition_names(&mut self.stream.builder.borrow_mut(), name);
                 return shared.clone();
             }
             let made = self.repartition(name.clone());

@@ -33,14 +33,14 @@ use crate::{
 use super::row_join::{RowJoin, SameKey};
 
 /// The buffer and the serdes for its records.
-pub(super) struct Waiting<K, V> {
+pub(super) struct GraceBuffer<K, V> {
     store: Arc<str>,
     grace_ms: i64,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     reuse_key_bytes: KeyReuse,
 }
-impl<K: 'static, V: 'static> Waiting<K, V> {
+impl<K: 'static, V: 'static> GraceBuffer<K, V> {
     /// `is_same_serde` says whether the key bytes of the join's input were serialized by `key`.
     pub(super) fn new(
         join: &str,
@@ -102,7 +102,7 @@ impl<K: 'static, V: 'static> Waiting<K, V> {
         Ok(GraceJoin {
             join,
             buffer: getter::record_buffer(scope, &self.store)?,
-            waiting: self.clone(),
+            grace_buffer: self.clone(),
             clock: Clock::default(),
             released_at: Cell::new(-1),
             buffers: RefCell::default(),
@@ -129,7 +129,7 @@ impl<K: 'static> KeyCodec for BufferedKeys<K> {
 /// A join that buffers its stream records.
 pub(super) struct GraceJoin<K, V, VT, VR> {
     join: RowJoin<K, V, VT, VR, SameKey<K, VT>>,
-    waiting: Arc<Waiting<K, V>>,
+    grace_buffer: Arc<GraceBuffer<K, V>>,
     buffer: Rc<RecordBuffer>,
     clock: Clock,
     /// The clock time at which all due records were last released.
@@ -146,8 +146,8 @@ impl<K, V, VT, VR> Receiver<K, V> for GraceJoin<K, V, VT, VR> {
 
 impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
     fn take(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> ProcessResult {
-        let null_key = self.waiting.key.is_null(record.key);
-        if self.waiting.value.is_null(record.value) || (null_key && !self.join.left) {
+        let null_key = self.grace_buffer.key.is_null(record.key);
+        if self.grace_buffer.value.is_null(record.value) || (null_key && !self.join.left) {
             cx.drop_record(&self.join.node, DropReason::Null);
             return Ok(());
         }
@@ -167,24 +167,24 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         self.release(|row| self.emit(cx, row), &mut cx.inline_budget())
     }
     fn due(&self) -> i64 {
-        self.clock.now().saturating_sub(self.waiting.grace_ms)
+        self.clock.now().saturating_sub(self.grace_buffer.grace_ms)
     }
     fn release(&self, emit: impl Fn(&Waited<'_>) -> ProcessResult, has_time: HasTime<'_>) -> ProcessResult {
-        let released = self
-            .buffer
-            .release_until(self.due(), |row| emit(&row).map(|()| has_time()).map_err(Failed::Taker));
+        let released = self.buffer.release_until(self.due(), |row| {
+            emit(&row).map(|()| has_time()).map_err(Failed::Callback)
+        });
         let is_complete = released.map_err(|failed| failed.in_node(&self.join.node))?;
         self.released_at
             .set(if is_complete { self.clock.now() } else { i64::MIN });
         Ok(())
     }
     fn keep(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<bool, Box<ProcessError>> {
-        let Waiting {
+        let GraceBuffer {
             key: key_serde,
             value: value_serde,
             reuse_key_bytes,
             ..
-        } = &*self.waiting;
+        } = &*self.grace_buffer;
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
         let reusable = record.key_bytes.filter(|_| reuse_key_bytes.applies(cx));
@@ -199,15 +199,15 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
     }
     fn emit(&self, cx: &TaskContext, row: &Waited<'_>) -> ProcessResult {
         let read = |error| faults::row::<V>(&self.join.node, self.buffer.name(), error);
-        let key = self.waiting.key.deserialize(row.key);
+        let key = self.grace_buffer.key.deserialize(row.key);
         let key = key.map_err(|e| faults::row::<K>(&self.join.node, self.buffer.name(), e))?;
-        let value = self.waiting.value.deserialize(row.value).map_err(read)?;
+        let value = self.grace_buffer.value.deserialize(row.value).map_err(read)?;
         let record = Record {
             key: &key,
             value: &value,
             timestamp: row.context.timestamp,
             headers: &row.context.headers,
-            key_bytes: cx.passes_key_bytes(&self.waiting.key).then_some(row.key),
+            key_bytes: cx.passes_key_bytes(&self.grace_buffer.key).then_some(row.key),
             is_copy: true,
         };
         cx.with_buffered(row.context, row.key, || self.join.join_record(cx, &record))
@@ -228,7 +228,7 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
         // If the store cannot be read, the join is due immediately, so that `emit_due` reports the error.
         self.buffer
             .earliest()
-            .map_or(0, |time| time.saturating_add(self.waiting.grace_ms))
+            .map_or(0, |time| time.saturating_add(self.grace_buffer.grace_ms))
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let emit = |row: &Waited<'_>| {

@@ -89,7 +89,7 @@ pub(crate) fn repartition_topic(name: &str) -> Arc<str> {
 
 /// Consumes the names of a topic that is shared instead of created, and returns its source name.
 #[track_caller]
-pub(crate) fn burn_names(builder: &mut Builder, name: &str) -> Arc<str> {
+pub(crate) fn skip_repartition_names(builder: &mut Builder, name: &str) -> Arc<str> {
     Names::new(builder, name).source
 }
 

@@ -65,7 +65,7 @@ struct Step<'a, K, V> {
 
 /// The neighbouring windows from which a record's new windows are derived.
 #[derive(Default)]
-struct Around<'a> {
+struct Neighbours<'a> {
     /// A window that contains the record and later ones. Its contents determine the record's right window.
     right: Option<ListedRow<'a>>,
     right_exists: bool,
@@ -130,15 +130,15 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             let kept_from = results.store.readable_from(results.closed.clock.now());
             results.closed.before_expiry(cx, results, kept_from, record.headers)?;
         }
-        self.find_around(&step, found)?;
-        if let Some(around) = self.update_around(cx, &step, found, buffer)? {
-            self.make(cx, &step, &around, found, buffer)?;
+        self.find_neighbours(&step, found)?;
+        if let Some(neighbours) = self.update_existing(cx, &step, found, buffer)? {
+            self.create_windows(cx, &step, &neighbours, found, buffer)?;
         }
         results.closed.after_record(cx, results, record.headers)
     }
 
     /// Reads the windows that hold the record, newest first, and the newest one that ends before it.
-    fn find_around(&self, step: &Step<'_, K, V>, found: &mut WindowList) -> ProcessResult {
+    fn find_neighbours(&self, step: &Step<'_, K, V>, found: &mut WindowList) -> ProcessResult {
         let timestamp = step.record.timestamp;
         let from = timestamp.saturating_sub(self.windows.difference_ms.saturating_mul(2));
         // Read one millisecond further to include the record's right window.
@@ -152,49 +152,49 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
 
     /// Updates the windows that contain the record, newest first. Returns `None` if an earlier record had the same
     /// timestamp, so that all windows already exist.
-    fn update_around<'a>(
+    fn update_existing<'a>(
         &self,
         cx: &TaskContext,
         step: &Step<'_, K, V>,
         found: &'a WindowList,
         buffer: &mut Vec<u8>,
-    ) -> Result<Option<Around<'a>>, Box<ProcessError>> {
+    ) -> Result<Option<Neighbours<'a>>, Box<ProcessError>> {
         let timestamp = step.record.timestamp;
-        let mut around = Around::default();
+        let mut neighbours = Neighbours::default();
         for row in found.rows() {
             let window = self.window(row.window_start());
             let base = Base::Result(row.value, row.timestamp);
             if window.start > timestamp {
-                around.right_exists = true;
+                neighbours.right_exists = true;
             } else if window.end > timestamp {
-                around.right.get_or_insert(row);
+                neighbours.right.get_or_insert(row);
                 self.update(cx, step, window, base, buffer)?;
             } else if window.end == timestamp {
-                around.left_exists = true;
+                neighbours.left_exists = true;
                 self.update(cx, step, window, base, buffer)?;
                 if row.timestamp >= timestamp {
                     return Ok(None);
                 }
-                around.previous = Some(row.timestamp);
+                neighbours.previous = Some(row.timestamp);
             } else {
-                around.previous = Some(row.timestamp);
-                around.left = Some(row);
+                neighbours.previous = Some(row.timestamp);
+                neighbours.left = Some(row);
             }
         }
-        Ok(Some(around))
+        Ok(Some(neighbours))
     }
 
     /// Creates the new windows that the record defines.
-    fn make(
+    fn create_windows(
         &self,
         cx: &TaskContext,
         step: &Step<'_, K, V>,
-        around: &Around<'_>,
+        neighbours: &Neighbours<'_>,
         found: &WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let timestamp = step.record.timestamp;
-        if let Some(previous) = around.previous {
+        if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
             if !is_among(found, right_of_previous) && right_of_previous.end >= timestamp {
                 self.update(cx, step, right_of_previous, Base::Initial, buffer)?;
@@ -204,19 +204,24 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             start: timestamp.saturating_sub(self.windows.difference_ms),
             end: timestamp,
         };
-        if !around.left_exists {
-            let base = match (&around.left, around.previous) {
+        if !neighbours.left_exists {
+            let base = match (&neighbours.left, neighbours.previous) {
                 (Some(known), Some(previous)) if left.start <= previous => Base::Neighbour(known.value, timestamp),
                 _ => Base::Initial,
             };
             self.update(cx, step, left, base, buffer)?;
         }
-        self.make_right(cx, step, around)
+        self.create_right_window(cx, step, neighbours)
     }
-    fn make_right(&self, cx: &TaskContext, step: &Step<'_, K, V>, around: &Around<'_>) -> ProcessResult {
+    fn create_right_window(
+        &self,
+        cx: &TaskContext,
+        step: &Step<'_, K, V>,
+        neighbours: &Neighbours<'_>,
+    ) -> ProcessResult {
         let timestamp = step.record.timestamp;
-        match &around.right {
-            Some(known) if !around.right_exists && known.timestamp > timestamp => {
+        match &neighbours.right {
+            Some(known) if !neighbours.right_exists && known.timestamp > timestamp => {
                 let window = self.window(timestamp.saturating_add(1));
                 let place = (step.key, window);
                 self.results
@@ -239,27 +244,27 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             .store
             .fetch_into(step.key, 0, timestamp.saturating_add(1), found)
             .map_err(|e| faults::store(&self.results.node, e))?;
-        let mut around = Around::default();
+        let mut neighbours = Neighbours::default();
         let mut combined = None;
         for row in found.rows() {
             let start = row.window_start();
             if start == 0 {
                 combined = Some(row);
-                around.previous = Some(row.timestamp).filter(|previous| *previous < timestamp);
+                neighbours.previous = Some(row.timestamp).filter(|previous| *previous < timestamp);
             } else if start <= timestamp {
-                around.right = Some(row);
+                neighbours.right = Some(row);
                 let base = Base::Result(row.value, row.timestamp);
                 self.update(cx, step, self.window(start), base, buffer)?;
             } else {
-                around.right_exists = true;
+                neighbours.right_exists = true;
             }
         }
         // If no other window contains the record, the shared left window supplies any later records.
-        if around.right.is_none() {
-            around.right = combined.filter(|known| known.timestamp > timestamp);
+        if neighbours.right.is_none() {
+            neighbours.right = combined.filter(|known| known.timestamp > timestamp);
         }
-        self.make_right(cx, step, &around)?;
-        if let Some(previous) = around.previous {
+        self.create_right_window(cx, step, &neighbours)?;
+        if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
             if !is_among(found, right_of_previous) {
                 self.update(cx, step, right_of_previous, Base::Initial, buffer)?;

@@ -252,7 +252,7 @@ impl<K: 'static, V: 'static> Branches<K, V> {
     /// ```
     #[track_caller]
     pub fn default_branch_with(self, name: &str) -> KStream<K, V> {
-        let stream = self.make(format!("{}{name}", self.name).into());
+        let stream = self.branch_stream(format!("{}{name}", self.name).into());
         self.rules.borrow_mut().default = Some(stream.name.clone());
         stream
     }
@@ -263,12 +263,12 @@ impl<K: 'static, V: 'static> Branches<K, V> {
         let name: Arc<str> = name
             .map_or_else(|| format!("{}{place}", self.name), |n| format!("{}{n}", self.name))
             .into();
-        let stream = self.make(name.clone());
+        let stream = self.branch_stream(name.clone());
         self.rules.borrow_mut().branches.push((predicate, name));
         stream
     }
     #[track_caller]
-    fn make(&self, name: Arc<str>) -> KStream<K, V> {
+    fn branch_stream(&self, name: Arc<str>) -> KStream<K, V> {
         // Kafka Streams consumes an index for each branch.
         self.stream.builder.borrow_mut().new_processor_name(&name);
         let splitter = KStream {

@@ -89,7 +89,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
             kept => kept,
         };
         // The function consumes the old result, so it is deserialized again if it must be forwarded.
-        let shown = if !self.output.send_old || self.rows.store.is_cached() {
+        let forwarded_old = if !self.output.send_old || self.rows.store.is_cached() {
             None
         } else if stored.is_some() {
             Some(self.rows.decode(value_buffer)?)
@@ -107,13 +107,13 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
         if let Some(decoded) = decoded {
             // The record cache forwards the new value when it is flushed.
             let value = std::mem::replace(&mut new, Folded::Nothing).into_owned();
-            let value = value.filter(|_| placed != Placed::Refused);
+            let value = value.filter(|_| placed != Placed::Rejected);
             decoded.keep(cx, [key, &[], &[]], value, value_buffer.len(), defers);
         }
         Ok(Updated {
             key,
             new,
-            old: shown,
+            old: forwarded_old,
             timestamp,
             placed,
         })

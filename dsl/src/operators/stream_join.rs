@@ -25,7 +25,7 @@ use super::{
     late::connect_late,
     merge::pass_through,
     stream_join_outer::JoinSide,
-    stream_join_side::{Joiner, SidePlan, remember_factory, side_factory},
+    stream_join_side::{Joiner, SidePlan, side_factory, store_records_factory},
     stream_self_join::self_join_factory,
 };
 
@@ -294,7 +294,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let (key, value) = (joined.key.clone(), joined.other_value.clone());
         let other = other.partitioned_for_join(topic("-right").as_ref(), key, value);
         let mut names = self.join_names(&joined, kind);
-        if windows.at_once {
+        if windows.emits_on_arrival {
             names.waiting_store = None;
         }
         let mut builder = self.builder.borrow_mut();
@@ -348,10 +348,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             join: names.this_store.clone(),
             joiner: mirrored,
         });
-        let remember = processor(remember_factory(this_plan.clone(), names.this_store.clone()));
-        let this_windowed = builder.add(&[this.node], GraphNode::new(names.this_windowed.clone(), remember));
-        let remember = processor(remember_factory(other_plan.clone(), names.other_store.clone()));
-        let other_windowed = builder.add(&[other.node], GraphNode::new(names.other_windowed.clone(), remember));
+        let store_records = processor(store_records_factory(this_plan.clone(), names.this_store.clone()));
+        let this_windowed = builder.add(&[this.node], GraphNode::new(names.this_windowed.clone(), store_records));
+        let store_records = processor(store_records_factory(other_plan.clone(), names.other_store.clone()));
+        let other_windowed = builder.add(
+            &[other.node],
+            GraphNode::new(names.other_windowed.clone(), store_records),
+        );
         let self_join = self_join_factory(this_plan.clone());
         let (this_side, other_side) = (side_factory(this_plan), side_factory(other_plan));
         let merge = pass_through::<K, VR>();

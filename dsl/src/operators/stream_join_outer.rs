@@ -64,7 +64,7 @@ impl Default for JoinTime {
 
 impl JoinTime {
     /// Registers a new unmatched record.
-    fn waits(&self, timestamp: i64) {
+    fn register_unmatched(&self, timestamp: i64) {
         self.earliest.set(self.earliest.get().min(timestamp));
         self.empty.set(false);
         self.short_rows_from
@@ -79,7 +79,7 @@ pub(crate) fn in_key_order(time: i64) -> u64 {
 }
 
 /// The store of the waiting records.
-pub(crate) struct Waiting {
+pub(crate) struct WaitingStore {
     pub(crate) node: Arc<str>,
     pub(crate) store: Rc<KeyValueStore>,
 }
@@ -159,7 +159,7 @@ fn append<V>(list: &mut Vec<u8>, side: JoinSide, value: &V, serde: &dyn Serde<V>
     Ok(())
 }
 
-impl Waiting {
+impl WaitingStore {
     /// Adds a record.
     pub(crate) fn add<V>(
         &self,
@@ -170,7 +170,7 @@ impl Waiting {
         (row, list): &mut (Vec<u8>, Vec<u8>),
     ) -> Result<(), Box<ProcessError>> {
         let (side, key) = place;
-        time.waits(context.timestamp());
+        time.register_unmatched(context.timestamp());
         row_key(context.timestamp(), side, key, row);
         let fault = |e| faults::store(&self.node, e);
         if self.store.get(row, list).map_err(fault)?.is_none() {
@@ -182,7 +182,7 @@ impl Waiting {
             .map_err(fault)
     }
     /// Deletes the records of a key and time after they have been matched.
-    pub(crate) fn met(
+    pub(crate) fn remove_matched(
         &self,
         place: (i64, JoinSide, &[u8]),
         context: &dyn UpdateContext,

@@ -22,7 +22,7 @@ use crate::{
     window::JoinWindows,
 };
 
-use super::stream_join_outer::{JoinSide, JoinTime, Waiting, WaitingRow, count, in_key_order, split_row, values};
+use super::stream_join_outer::{JoinSide, JoinTime, WaitingRow, WaitingStore, count, in_key_order, split_row, values};
 
 /// Joins a key, this side's value and the other side's value. At least one value is present.
 pub(crate) type Joiner<K, V, VO, VR> = Arc<dyn Fn(&K, Option<&V>, Option<&VO>) -> Result<VR, BoxError> + Send + Sync>;
@@ -64,7 +64,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     };
     timing.of(factory(move |scope| {
         let waiting = match &plan.waiting_store {
-            Some(name) => Some(Waiting {
+            Some(name) => Some(WaitingStore {
                 node: scope.name().clone(),
                 store: getter::key_value(scope, name)?,
             }),
@@ -89,12 +89,12 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
 }
 
 /// The initial and the maximum number of waiting rows per read.
-const ROWS: (usize, usize) = (16, 1_024);
+const ROWS_PER_READ: (usize, usize) = (16, 1_024);
 
 struct Buffers<K, V, VO> {
     key: Vec<u8>,
-    met: (Vec<u8>, Vec<u8>),
-    partners: WindowList,
+    waiting_row: (Vec<u8>, Vec<u8>),
+    matches: WindowList,
     waiting: RowList,
     /// The last deserialized values, kept to reuse their allocations.
     read: Read<K, V, VO>,
@@ -110,8 +110,8 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
     fn default() -> Self {
         Self {
             key: Vec::new(),
-            met: Default::default(),
-            partners: WindowList::default(),
+            waiting_row: Default::default(),
+            matches: WindowList::default(),
             waiting: RowList::default(),
             read: Read {
                 key: None,
@@ -127,7 +127,7 @@ struct Side<K, V, VO, VR> {
     plan: Arc<SidePlan<K, V, VO, VR>>,
     left: Rc<WindowStore>,
     other: Rc<WindowStore>,
-    waiting: Option<Waiting>,
+    waiting: Option<WaitingStore>,
     time: Rc<JoinTime>,
     children: Children<K, VR>,
     /// Scratch buffers. The cell is empty while they are in use.
@@ -158,31 +158,31 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_unmatched(cx, record, buffers)?;
         let Buffers {
             key: key_buffer,
-            met,
-            partners,
+            waiting_row,
+            matches,
             read,
             ..
         } = buffers;
         let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
         let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
-        let from = self.first_partner_time(record.timestamp);
+        let from = self.earliest_match_time(record.timestamp);
         let to = record.timestamp.saturating_add(plan.windows.after_ms).max(0);
-        let mut alone = true;
+        let mut is_unmatched = true;
         self.other
-            .fetch_into(key, from, to, partners)
+            .fetch_into(key, from, to, matches)
             .map_err(|e| faults::store(&self.node, e))?;
         let waiting = self.waiting.as_ref();
         let waiting = waiting.map(|waiting| (waiting, cx.update_context(record.timestamp, record.headers)));
-        for (time, value) in partners.iter() {
-            alone = false;
+        for (time, value) in matches.iter() {
+            is_unmatched = false;
             if let Some((waiting, context)) = &waiting {
-                waiting.met((time, plan.side.other(), key), context, met)?;
+                waiting.remove_matched((time, plan.side.other(), key), context, waiting_row)?;
             }
             read_into(&*plan.other_value, Some(value), &mut read.other)
                 .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
             self.forward(cx, record, read.other.as_ref(), record.timestamp.max(time))?;
         }
-        if !(alone && plan.outer) {
+        if !(is_unmatched && plan.outer) {
             return Ok(());
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
@@ -193,14 +193,14 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             Some((waiting, context)) if waits_until >= self.time.clock.now() => {
                 self.time.open_until.set(self.time.open_until.get().min(open_until));
                 let value = (record.value, &*plan.value);
-                Ok(waiting.add(&self.time, (plan.side, key), value, context, met)?)
+                Ok(waiting.add(&self.time, (plan.side, key), value, context, waiting_row)?)
             }
             _ => self.forward(cx, record, None, record.timestamp),
         }
     }
 
     #[inline]
-    fn first_partner_time(&self, timestamp: i64) -> i64 {
+    fn earliest_match_time(&self, timestamp: i64) -> i64 {
         let (windows, grace, now) = (&self.plan.windows, &self.time.grace, self.time.clock.now());
         let from = timestamp.saturating_sub(windows.before_ms).max(0);
         if !(self.plan.other_is_outer && grace.is_ahead(now)) {
@@ -271,7 +271,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, V>,
-        waiting: &Waiting,
+        waiting: &WaitingStore,
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
         let Buffers {
@@ -291,7 +291,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let (mut rows_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
         from.extend_from_slice(&self.time.rows_from.get().to_be_bytes());
-        let (mut rows, most) = ROWS;
+        let (mut rows, most) = ROWS_PER_READ;
         'all: loop {
             waiting.list(from, rows, list)?;
             let mut last = None;
@@ -363,7 +363,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         ] {
             let mut from = cursor.get().max(time.rows_from.get()).to_be_bytes().to_vec();
             'pass: loop {
-                waiting.list(&from, ROWS.0, &mut buffers.waiting)?;
+                waiting.list(&from, ROWS_PER_READ.0, &mut buffers.waiting)?;
                 from.clear();
                 for (row_key, row) in buffers.waiting.iter() {
                     let place =
@@ -410,14 +410,14 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let Some(key) = key else { return Ok(()) };
         for value in values(row).map_err(fault)? {
             let value = Some(value.map_err(fault)?);
-            let alone = if place.side == plan.side {
+            let sides = if place.side == plan.side {
                 read_into(&*plan.value, value, own).map_err(fault)?;
                 (own.as_ref(), None)
             } else {
                 read_into(&*plan.other_value, value, other).map_err(|e| faults::row::<VO>(&self.node, store, e))?;
                 (None, other.as_ref())
             };
-            let result = cx.try_call(&self.node, || (plan.joiner)(key, alone.0, alone.1));
+            let result = cx.try_call(&self.node, || (plan.joiner)(key, sides.0, sides.1));
             let sent = result.and_then(|result| {
                 let unmatched = Record {
                     key: &*key,
@@ -464,7 +464,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
 }
 
 /// Stores one stream's records for the other side, after they have looked up their own matches.
-struct Remember<K, V> {
+struct StoreRecords<K, V> {
     node: Arc<str>,
     key: SharedSerde<K>,
     reuse_key_bytes: KeyReuse,
@@ -478,12 +478,12 @@ struct Remember<K, V> {
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
 
-pub(crate) fn remember_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
+pub(crate) fn store_records_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     plan: Arc<SidePlan<K, V, VO, VR>>,
     store: Arc<str>,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port(Remember {
+        Ok(port(StoreRecords {
             node: scope.name().clone(),
             key: plan.key.clone(),
             reuse_key_bytes: plan.reuse_key_bytes,
@@ -498,7 +498,7 @@ pub(crate) fn remember_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>
     })
 }
 
-impl<K, V> Remember<K, V> {
+impl<K, V> StoreRecords<K, V> {
     fn put(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<(), Box<ProcessError>> {
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
@@ -517,7 +517,7 @@ impl<K, V> Remember<K, V> {
     }
 }
 
-impl<K, V> Receiver<K, V> for Remember<K, V> {
+impl<K, V> Receiver<K, V> for StoreRecords<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if let Some(late) = &self.late
             && record.timestamp.saturating_add(self.open_ms) < self.time.grace.closed(self.time.clock.now())

@@ -99,7 +99,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         };
         let with_itself = self.call(cx, record.key, record.value, as_other)?;
         let expired = record.timestamp <= now.saturating_sub(plan.windows.retention_ms()).saturating_add(1);
-        let mut itself_is_out = expired;
+        let mut is_self_match_done = expired;
         let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
         let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
         let (before, after) = (plan.windows.before_ms, plan.windows.after_ms);
@@ -115,8 +115,8 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
             self.fetch(key, record.timestamp, (after, before), others)?;
         }
         for (time, value) in others.iter() {
-            if record.timestamp < time && !itself_is_out {
-                itself_is_out = true;
+            if record.timestamp < time && !is_self_match_done {
+                is_self_match_done = true;
                 self.forward(cx, record, &with_itself, record.timestamp)?;
             }
             read_into(&*plan.value, Some(value), left)
@@ -125,7 +125,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
             let result = self.call(cx, record.key, other, as_other)?;
             self.forward(cx, record, &result, record.timestamp.max(time))?;
         }
-        if !itself_is_out {
+        if !is_self_match_done {
             self.forward(cx, record, &with_itself, record.timestamp)?;
         }
         Ok(())

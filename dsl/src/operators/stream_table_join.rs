@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     engine::{BoxError, port},
-    operators::{RepartitionParts, burn_names, repartition, repartition_topic},
+    operators::{RepartitionParts, repartition, repartition_topic, skip_repartition_names},
     options::Joined,
     serde::SharedSerde,
     stream::{KStream, factory},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 use super::{
-    grace_join::Waiting,
+    grace_join::GraceBuffer,
     row_join::{Joiner, RowJoin, SameKey, inner_joiner},
 };
 
@@ -233,7 +233,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
             let reuse_key_bytes = joined.key.is_none() && stream.key_serde.is_some();
-            Arc::new(Waiting::new(&name, grace_ms, key, value, reuse_key_bytes))
+            Arc::new(GraceBuffer::new(&name, grace_ms, key, value, reuse_key_bytes))
         });
         let key_serde = joined.key.or_else(|| stream.key_serde.clone());
         let sources: BTreeSet<_> = stream.sources.union(&table.sources).cloned().collect();
@@ -305,7 +305,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 // The names of the unused topic are still consumed. Kafka Streams continues with that source name, and
                 // requires co-partitioning with it only if it equals the name of the existing source.
                 let mut builder = self.builder.borrow_mut();
-                let source = burn_names(&mut builder, &self.name);
+                let source = skip_repartition_names(&mut builder, &self.name);
                 if source != shared.source {
                     builder.stand_ins.insert(source.clone(), vec![shared.source.clone()]);
                 }

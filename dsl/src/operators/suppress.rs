@@ -45,7 +45,7 @@ struct Rule<K> {
     bounds: Bounds,
 }
 impl<K> Rule<K> {
-    fn is_over(&self, totals: BufferTotals) -> bool {
+    fn exceeds_bounds(&self, totals: BufferTotals) -> bool {
         totals.records > self.bounds.max_records || totals.bytes > self.bounds.max_bytes
     }
 }
@@ -118,15 +118,15 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         }
         let count = || self.buffer.totals().map_err(|e| faults::store(&self.node, e));
         let mut totals = count()?;
-        if (self.is_due() || self.clock.is_scheduled()) && self.rule.is_over(totals) {
-            self.emit_due(cx, &mut || count().is_ok_and(|totals| self.rule.is_over(totals)))?;
+        if (self.is_due() || self.clock.is_scheduled()) && self.rule.exceeds_bounds(totals) {
+            self.emit_due(cx, &mut || count().is_ok_and(|totals| self.rule.exceeds_bounds(totals)))?;
             totals = count()?;
         }
-        if !self.rule.is_over(totals) {
+        if !self.rule.exceeds_bounds(totals) {
             return Ok(());
         }
         match self.rule.bounds.when_full {
-            WhenFull::Emit => self.evict(cx, |_, totals| self.rule.is_over(totals)),
+            WhenFull::Emit => self.evict(cx, |_, totals| self.rule.exceeds_bounds(totals)),
             WhenFull::ShutDown => Err(self.full(totals)),
         }
     }
@@ -154,7 +154,7 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
     fn evict(&self, cx: &TaskContext, should_continue: impl Fn(i64, BufferTotals) -> bool) -> ProcessResult {
         let result = self
             .buffer
-            .evict_while(should_continue, |row| self.emit(cx, &row).map_err(Failed::Taker));
+            .evict_while(should_continue, |row| self.emit(cx, &row).map_err(Failed::Callback));
         result.map_err(|failed| failed.in_node(&self.node))
     }
     fn emit(&self, cx: &TaskContext, row: &Evicted<'_>) -> ProcessResult {
@@ -203,7 +203,7 @@ impl<K: 'static, V: 'static> TimedOperator for Suppress<K, V> {
             |row| {
                 self.emit(cx, &row)
                     .map(|()| should_continue.set(has_time()))
-                    .map_err(Failed::Taker)
+                    .map_err(Failed::Callback)
             },
         );
         self.released_at.set(if should_continue.get() {
@@ -246,11 +246,11 @@ struct SuppressView<K, V> {
     store: Arc<str>,
     serdes: Arc<Serdes<K, V>>,
     /// Whether a downstream operator depends on the old values.
-    is_retracted: Rc<Cell<bool>>,
+    needs_old_values: Rc<Cell<bool>>,
 }
 impl<K: 'static, V: 'static> TableView<K, V> for SuppressView<K, V> {
     fn enable_old_values(&self, force: bool) -> bool {
-        self.is_retracted.update(|known| known || force);
+        self.needs_old_values.update(|known| known || force);
         self.parent.view.enable_old_values(force)
     }
     fn view(&self) -> Option<View<K, V>> {
@@ -350,15 +350,15 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             wait_ms,
             bounds: suppressed.bounds,
         });
-        let is_retracted = Rc::new(Cell::new(false));
+        let needs_old_values = Rc::new(Cell::new(false));
         let view = SuppressView {
-            is_retracted: is_retracted.clone(),
+            needs_old_values: needs_old_values.clone(),
             parent: self.clone(),
             store: store.clone(),
             serdes: serdes.clone(),
         };
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
-            warn_of_retractions(writer, name, is_retracted.get());
+            warn_of_retractions(writer, name, needs_old_values.get());
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
             let built = store_builder(&store, &rule).with_keys(keys);
             let factory = suppress_factory(store.clone(), rule.clone(), serdes.clone());
@@ -385,8 +385,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     }
 }
 
-fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, is_retracted: bool) {
-    if is_retracted && writer.event_time == EventTime::default() {
+fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, needs_old_values: bool) {
+    if needs_old_values && writer.event_time == EventTime::default() {
         writer.warnings.push(format!(
             "as in Kafka Streams, {name} forwards the old value of the last suppressed update, so an aggregation or join \
              downstream retracts a value that it never received; add `builder.event_time(EventTime::ordered());`"

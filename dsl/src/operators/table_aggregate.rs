@@ -86,7 +86,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
         let stored = self.rows.get(key, value_buffer)?;
         let read = |bytes: &[u8]| stored.map(|_| self.rows.decode(bytes)).transpose();
         let mut result = read(value_buffer)?;
-        let shown = if self.output.send_old && !self.rows.store.is_cached() {
+        let forwarded_old = if self.output.send_old && !self.rows.store.is_cached() {
             read(value_buffer)?
         } else {
             None
@@ -118,7 +118,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
         Ok(Updated {
             key,
             new: outcome,
-            old: shown,
+            old: forwarded_old,
             timestamp,
             placed,
         })

@@ -223,7 +223,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let old = if self.view.is_versioned() {
             OldValue::Stored
         } else {
-            OldValue::StoredSkippingNothing
+            OldValue::StoredUnlessBothAbsent
         };
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {

@@ -512,8 +512,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, VR> {
         const PREFIX: &str = "KTABLE-MERGE-";
         let mut builder = self.builder.borrow_mut();
-        let wished = materialized.as_ref().filter(|m| m.stored);
-        let store = wished.map(|m| match &m.name {
+        let requested = materialized.as_ref().filter(|m| m.stored);
+        let store = requested.map(|m| match &m.name {
             Some(_) => m.store_name(&mut builder, PREFIX),
             // Kafka Streams accepts this generated name even if explicit names are required.
             None => builder.new_store_name(PREFIX),
@@ -528,7 +528,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
         let this_name = builder.suffixed(given.as_ref(), "-join-this", "KTABLE-JOINTHIS-");
         let other_name = builder.suffixed(given.as_ref(), "-join-other", "KTABLE-JOINOTHER-");
-        let planned = wished
+        let planned = requested
             .zip(store)
             .map(|(m, store)| m.plan(&mut builder, &store, self.key_serde.as_ref(), None));
         let versioned = (self.view.is_versioned(), other.view.is_versioned());

@@ -91,7 +91,7 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
         let (mut scratch, mut old) = (self.scratch.take(), self.old.take());
         let result = match put(cx, rows, output, &change, &mut scratch, &mut old) {
             Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-            Ok(written) if rows.store.is_cached() || written.placed == Placed::Refused => {
+            Ok(written) if rows.store.is_cached() || written.placed == Placed::Rejected => {
                 output.make_room(cx, &rows.store)
             }
             Ok(Written { key_bytes, old, placed }) => {

@@ -94,16 +94,16 @@ impl<K: 'static, V: 'static> KStream<K, V> {
 
     #[track_caller]
     fn add_dynamic_sink(&self, topic: TopicFn<K, V>, produced: Produced<K, V>) {
-        let shown = if produced.topic.is_empty() {
+        let description = if produced.topic.is_empty() {
             "topic-fn".to_owned()
         } else {
             produced.topic.to_string()
         };
-        self.add_sink(produced, Some(topic), &shown);
+        self.add_sink(produced, Some(topic), &description);
     }
 
     #[track_caller]
-    fn add_sink(&self, produced: Produced<K, V>, topic_fn: Option<TopicFn<K, V>>, shown: &str) {
+    fn add_sink(&self, produced: Produced<K, V>, topic_fn: Option<TopicFn<K, V>>, description: &str) {
         let name = self.next_name(&produced.name, "KSTREAM-SINK-");
         let mut builder = self.builder.borrow_mut();
         let reuse_key_bytes = produced.key.is_none() && self.key_serde.is_some();
@@ -111,7 +111,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let value = builder.resolve_serde(&name, produced.value.as_ref(), self.value_serde.as_ref());
         builder.opt_in(&name, produced.takes_history);
         let target = if topic_fn.is_some() {
-            SinkTarget::Dynamic(shown.into())
+            SinkTarget::Dynamic(description.into())
         } else {
             SinkTarget::Topic(produced.topic.clone())
         };

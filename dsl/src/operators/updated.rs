@@ -27,7 +27,9 @@ pub(super) fn forward<K, V, A: 'static, N>(
 ) -> ProcessResult {
     match outcome {
         Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-        Ok(updated) if rows.store.is_cached() || updated.placed == Placed::Refused => output.make_room(cx, &rows.store),
+        Ok(updated) if rows.store.is_cached() || updated.placed == Placed::Rejected => {
+            output.make_room(cx, &rows.store)
+        }
         Ok(updated) => output.children.forward(
             cx,
             Change {

@@ -39,7 +39,7 @@ pub(crate) struct WindowResults<K, V, A> {
     /// records.
     missed: Cell<u32>,
     /// Whether the current record has been added to any window.
-    taken: Cell<bool>,
+    is_aggregated: Cell<bool>,
     fold: Fold<K, V, A>,
     output: Rc<Forwarder<Windowed<K>, A>>,
     scratch: ScratchCell,
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             closed: ClosedWindows::open(scope, &plan.store, emission, times_ms),
             late,
             missed: Cell::new(0),
-            taken: Cell::new(false),
+            is_aggregated: Cell::new(false),
             fold: fold.clone(),
             output,
             scratch: ScratchCell::default(),
@@ -96,7 +96,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let mut scratch = self.scratch.take();
         let Scratch { key, value } = &mut *scratch;
         self.last_is_current.set(false);
-        self.taken.set(false);
+        self.is_aggregated.set(false);
         let reusable = record.key_bytes.filter(|_| self.plan.reuse_key_bytes.applies(cx));
         let mut result = encode::key(&self.node, &self.plan.key, record.key, reusable, key).and_then(|key| {
             self.closed.clock.observe(record.timestamp);
@@ -105,7 +105,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         self.scratch.replace(scratch);
         if let Some(late) = &self.late {
             match self.missed.take() {
-                1.. if !self.taken.get() => result = result.and_then(|()| late.forward(cx, *record)),
+                1.. if !self.is_aggregated.get() => result = result.and_then(|()| late.forward(cx, *record)),
                 missed => (0..missed).for_each(|_| cx.drop_record(&self.node, DropReason::Late)),
             }
         }
@@ -135,7 +135,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
     }
     /// Returns whether results are forwarded with the record that updates them.
-    fn at_update(&self) -> bool {
+    fn forwards_immediately(&self) -> bool {
         self.emission.strategy == EmitStrategy::OnWindowUpdate && !self.store.is_cached()
     }
 
@@ -148,7 +148,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         base: Base<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        self.taken.set(true);
+        self.is_aggregated.set(true);
         let (decoded, start) = (self.output.decoded()?, window.start.to_be_bytes());
         let row_key = [key, &start, &[0; 4]];
         let kept = decoded.and_then(|decoded| decoded.take(row_key));
@@ -160,8 +160,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             ),
         };
         // The function consumes the old result, so it is deserialized again if it must be forwarded.
-        let shown = match base {
-            _ if !self.emission.send_old || !self.at_update() => None,
+        let forwarded_old = match base {
+            _ if !self.emission.send_old || !self.forwards_immediately() => None,
             Base::Neighbour(..) if cx.time.exact.get() => None,
             Base::Result(bytes, _) | Base::Neighbour(bytes, _) => Some(self.read(bytes)?),
             Base::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
@@ -179,9 +179,15 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         if let Some(decoded) = decoded {
             let stored = bytes.map_or(0, <[u8]>::len);
             decoded.keep(cx, row_key, new.into_owned(), stored, deferred.is_some());
-            return self.wait(cx);
+            return self.defer_forwarding(cx);
         }
-        self.forward_update(cx, record, (key, window), (new.as_ref(), shown.as_ref()), timestamp)
+        self.forward_update(
+            cx,
+            record,
+            (key, window),
+            (new.as_ref(), forwarded_old.as_ref()),
+            timestamp,
+        )
     }
     /// Creates a window with an existing serialized result.
     pub(crate) fn start(
@@ -193,8 +199,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     ) -> ProcessResult {
         let (bytes, timestamp) = result;
         self.put(cx, record, place, Some(bytes), timestamp)?;
-        if !self.at_update() {
-            return self.wait(cx);
+        if !self.forwards_immediately() {
+            return self.defer_forwarding(cx);
         }
         let value = self.read(bytes)?;
         self.forward_update(cx, record, place, (Some(&value), None), timestamp)
@@ -218,7 +224,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         Ok(())
     }
     /// Defers forwarding a stored result until its window closes or the record cache is flushed.
-    fn wait(&self, cx: &TaskContext) -> ProcessResult {
+    fn defer_forwarding(&self, cx: &TaskContext) -> ProcessResult {
         match self.emission.strategy {
             EmitStrategy::OnWindowClose => Ok(()),
             EmitStrategy::OnWindowUpdate => self.output.make_room(cx, &*self.store),
@@ -233,8 +239,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         values: (Option<&A>, Option<&A>),
         timestamp: i64,
     ) -> ProcessResult {
-        if !self.at_update() {
-            return self.wait(cx);
+        if !self.forwards_immediately() {
+            return self.defer_forwarding(cx);
         }
         let (key, window) = place;
         let windowed = self.last_windowed(key, window)?;

@@ -315,7 +315,7 @@ pub(crate) struct Extent {
     pub(crate) size_ms: i64,
     pub(crate) grace_ms: i64,
     /// How long rows must be kept for the operator to work.
-    pub(crate) least_ms: i64,
+    pub(crate) min_retention_ms: i64,
     pub(crate) sessions: bool,
     /// Whether the record cache applies when results are emitted on window close. Kafka Streams disables it only for
     /// sliding and session windows.
@@ -445,11 +445,11 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         let (inherited_key, inherited_value) = inherited;
         let key = builder.resolve_serde(store_name, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store_name, self.value.as_ref(), inherited_value);
-        let retention_ms = self.retention_ms.unwrap_or(extent.least_ms);
-        if retention_ms < extent.least_ms {
+        let retention_ms = self.retention_ms.unwrap_or(extent.min_retention_ms);
+        if retention_ms < extent.min_retention_ms {
             let message = format!(
                 "windows of {} ms with a grace of {} ms must be kept for at least {} ms, not {retention_ms} ms",
-                extent.size_ms, extent.grace_ms, extent.least_ms
+                extent.size_ms, extent.grace_ms, extent.min_retention_ms
             );
             builder.argument(store_name, message);
         }

@@ -14,7 +14,7 @@ pub(crate) enum Failed {
     /// The store failed.
     Store(StateError),
     /// The callback that received a row failed.
-    Taker(Box<ProcessError>),
+    Callback(Box<ProcessError>),
 }
 impl From<StateError> for Failed {
     fn from(error: StateError) -> Self {
@@ -25,7 +25,7 @@ impl Failed {
     pub(crate) fn in_node(self, node: &Arc<str>) -> Box<ProcessError> {
         match self {
             Self::Store(error) => store(node, error),
-            Self::Taker(error) => error,
+            Self::Callback(error) => error,
         }
     }
 }

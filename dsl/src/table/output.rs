@@ -350,14 +350,14 @@ impl<K, V> Rows<K, V> {
             && ttl.rejects(key, timestamp).map_err(|e| faults::store(&self.node, e))?
         {
             cx.drop_record(&self.node, DropReason::Late);
-            return Ok(Placed::Refused);
+            return Ok(Placed::Rejected);
         }
         let context = cx.update_context(origin.0, origin.1);
         let placed = self
             .store
             .put(key, bytes, timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
-        if placed == Placed::Refused {
+        if placed == Placed::Rejected {
             cx.drop_record(&self.node, DropReason::Late);
         }
         Ok(placed)
@@ -396,7 +396,7 @@ pub(crate) struct Output<K, V> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldValue {
     /// From the store, skipping updates with neither an old nor a new value (`filter`).
-    StoredSkippingNothing,
+    StoredUnlessBothAbsent,
     /// From the store.
     Stored,
     /// From the update itself.
@@ -438,7 +438,7 @@ impl<K: 'static, V: 'static> Output<K, V> {
     pub(crate) fn emit(&self, cx: &TaskContext, change: Change<'_, K, V>, old: OldValue) -> ProcessResult {
         let (Some(rows), Some(forwarder)) = (&self.rows, &self.forwarder) else {
             let old_value = if self.send_old { change.old } else { None };
-            if self.send_old && old == OldValue::StoredSkippingNothing && change.new.is_none() && old_value.is_none() {
+            if self.send_old && old == OldValue::StoredUnlessBothAbsent && change.new.is_none() && old_value.is_none() {
                 return self.omit(cx, change);
             }
             return self.children.forward(cx, change.with_values(change.new, old_value));
@@ -459,19 +459,19 @@ impl<K: 'static, V: 'static> Output<K, V> {
         if self.send_old && old != OldValue::Given && rows.get(key, value_buffer)?.is_some() {
             stored = Some(rows.decode(value_buffer)?);
         }
-        if self.send_old && old == OldValue::StoredSkippingNothing && stored.is_none() && change.new.is_none() {
+        if self.send_old && old == OldValue::StoredUnlessBothAbsent && stored.is_none() && change.new.is_none() {
             return self.omit(cx, change);
         }
         let origin = (change.timestamp, change.headers);
         let placed = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;
-        if rows.store.is_cached() || placed == Placed::Refused {
+        if rows.store.is_cached() || placed == Placed::Rejected {
             self.scratch.replace(scratch);
             return forwarder.make_room(cx, &rows.store);
         }
         let old_value = match old {
             _ if !self.send_old => None,
             OldValue::Given => change.old,
-            OldValue::Stored | OldValue::StoredSkippingNothing => stored.as_ref(),
+            OldValue::Stored | OldValue::StoredUnlessBothAbsent => stored.as_ref(),
         };
         let forwarded = Change {
             key_bytes: rows.lend_key_bytes.then_some(key),

@@ -12,7 +12,7 @@ pub(crate) enum Placed {
     /// The update was stored as an older version, because the key has a row with a later timestamp.
     Older,
     /// The update was rejected, because it is older than the history retention or the TTL.
-    Refused,
+    Rejected,
 }
 
 /// The store of a table.
@@ -103,7 +103,7 @@ impl TableStore {
             Self::Plain(store) => store.put(key, value, timestamp, context).map(|()| Placed::Newest),
             Self::Versioned(store) => Ok(match store.put(key, value, timestamp, context)? {
                 IS_NEWEST => Placed::Newest,
-                NOT_PUT => Placed::Refused,
+                NOT_PUT => Placed::Rejected,
                 _ => Placed::Older,
             }),
         }

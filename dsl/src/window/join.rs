@@ -23,7 +23,7 @@ pub struct JoinWindows {
     pub(crate) after_ms: i64,
     pub(crate) grace_ms: i64,
     /// Whether an unmatched record is emitted on arrival instead of when its window closes.
-    pub(crate) at_once: bool,
+    pub(crate) emits_on_arrival: bool,
 }
 
 impl JoinWindows {
@@ -52,7 +52,7 @@ impl JoinWindows {
             before_ms: ms,
             after_ms: ms,
             grace_ms: 0,
-            at_once: false,
+            emits_on_arrival: false,
         }
     }
     /// Creates windows like Kafka Streams' `JoinWindows.of`, deprecated since 3.1. A left or outer join emits an
@@ -81,7 +81,7 @@ impl JoinWindows {
         let windows = Self::of(difference);
         Self {
             grace_ms: DAY_MS.saturating_sub(windows.size_ms()).max(0),
-            at_once: true,
+            emits_on_arrival: true,
             ..windows
         }
     }

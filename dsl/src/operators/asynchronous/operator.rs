@@ -67,7 +67,7 @@ pub(super) struct Operator<K, V, W, S> {
     connection: OnceCell<Link<K, V, W, S>>,
     is_bounded: Cell<bool>,
     /// The arrival time has been set for all records below this sequence number.
-    dated_below: Cell<u64>,
+    arrival_set_below: Cell<u64>,
     released_time: Cell<i64>,
     fallbacks: RefCell<Throttle>,
     gate: Option<Gate>,
@@ -88,7 +88,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             ids: RefCell::new(Ids::new(scope.context(), &name)),
             connection: OnceCell::new(),
             is_bounded: Cell::new(false),
-            dated_below: Cell::new(0),
+            arrival_set_below: Cell::new(0),
             released_time: Cell::new(-1),
             fallbacks: RefCell::default(),
             gate: Gate::after(scope.context(), &name),
@@ -253,7 +253,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             let entry = queue
                 .entries
                 .get(&tag.sequence)
-                .filter(|entry| entry.is_called && entry.attempt == tag.attempt);
+                .filter(|entry| entry.is_in_flight && entry.attempt == tag.attempt);
             let Some(held) = entry.map(|entry| &entry.held) else {
                 continue;
             };
@@ -380,7 +380,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     fn exchange(&self) -> ProcessResult {
         let (connection, queue) = (self.connection()?, &mut *self.queue.borrow_mut());
         let now = connection.pool.executor.now();
-        for sequence in self.dated_below.replace(queue.next).max(queue.first)..queue.next {
+        for sequence in self.arrival_set_below.replace(queue.next).max(queue.first)..queue.next {
             queue.entries.entry(sequence).and_modify(|entry| entry.arrived = now);
         }
         self.receive_responses(queue, connection, now)?;

@@ -27,7 +27,7 @@ pub(super) struct Entry<W> {
     pub(super) arrived: Duration,
     pub(super) attempt: u32,
     /// Whether a response to `attempt` is expected.
-    pub(super) is_called: bool,
+    pub(super) is_in_flight: bool,
     pub(super) outcome: Option<Outcome<W>>,
     /// The size of the copy of the state that the record's call or outcome holds.
     state_bytes: usize,
@@ -35,7 +35,7 @@ pub(super) struct Entry<W> {
 
 /// The held records of one key.
 #[derive(Default)]
-struct Chain {
+struct KeyQueue {
     sequences: VecDeque<u64>,
     /// The number of records with an outcome. The call for the next record is ready or in flight.
     finished: usize,
@@ -45,9 +45,9 @@ struct Chain {
 
 /// The minimum of a sliding range of sequence numbers.
 #[derive(Default)]
-struct Minimum<T>(VecDeque<(u64, T)>);
+struct SlidingMinimum<T>(VecDeque<(u64, T)>);
 
-impl<T: Ord + Copy> Minimum<T> {
+impl<T: Ord + Copy> SlidingMinimum<T> {
     fn push(&mut self, sequence: u64, value: T) {
         while self.0.pop_back_if(|(_, last)| *last >= value).is_some() {}
         self.0.push_back((sequence, value));
@@ -65,7 +65,7 @@ impl<T: Ord + Copy> Minimum<T> {
 pub(super) struct Queue<W> {
     order: CallOrder,
     /// The held records by key, or `None` if calls for the same key may overlap.
-    chains: Option<HashMap<Vec<u8>, Chain>>,
+    key_queues: Option<HashMap<Vec<u8>, KeyQueue>>,
     pub(super) entries: FxHashMap<u64, Entry<W>>,
     /// The lowest sequence number that is held, and the next to assign.
     pub(super) first: u64,
@@ -76,15 +76,15 @@ pub(super) struct Queue<W> {
     pub(super) ready: BTreeSet<u64>,
     /// Under [`CallOrder::Key`], the records with an outcome.
     finished: VecDeque<u64>,
-    timestamps: Minimum<i64>,
-    stamps: Minimum<Stamp>,
+    timestamps: SlidingMinimum<i64>,
+    stamps: SlidingMinimum<Stamp>,
 }
 
 impl<W> Queue<W> {
     pub(super) fn new(order: CallOrder, has_state: bool, first: u64) -> Self {
         Self {
             order,
-            chains: (has_state || order == CallOrder::Key).then(HashMap::new),
+            key_queues: (has_state || order == CallOrder::Key).then(HashMap::new),
             entries: FxHashMap::default(),
             first,
             next: first,
@@ -92,8 +92,8 @@ impl<W> Queue<W> {
             state_bytes: 0,
             ready: BTreeSet::new(),
             finished: VecDeque::new(),
-            timestamps: Minimum::default(),
-            stamps: Minimum::default(),
+            timestamps: SlidingMinimum::default(),
+            stamps: SlidingMinimum::default(),
         }
     }
 
@@ -104,13 +104,13 @@ impl<W> Queue<W> {
         self.timestamps.push(sequence, held.context.timestamp);
         self.stamps.push(sequence, held.stamp);
         let is_ready = self
-            .chains
+            .key_queues
             .as_mut()
             .zip(held.input.key.as_ref())
-            .is_none_or(|(chains, key)| {
-                let chain = chains.entry(key.clone()).or_default();
-                chain.sequences.push_back(sequence);
-                chain.sequences.len() == chain.finished + 1
+            .is_none_or(|(key_queues, key)| {
+                let key_queue = key_queues.entry(key.clone()).or_default();
+                key_queue.sequences.push_back(sequence);
+                key_queue.sequences.len() == key_queue.finished + 1
             });
         self.ready.extend(is_ready.then_some(sequence));
         let entry = Entry {
@@ -118,7 +118,7 @@ impl<W> Queue<W> {
             row,
             arrived: Duration::ZERO,
             attempt: 0,
-            is_called: false,
+            is_in_flight: false,
             outcome: None,
             state_bytes: 0,
         };
@@ -127,25 +127,25 @@ impl<W> Queue<W> {
 
     /// Returns the state of a key if it may be newer than that in the store.
     pub(super) fn state(&self, key: &[u8]) -> Option<&StateBytes> {
-        self.chains.as_ref()?.get(key)?.state.as_ref()
+        self.key_queues.as_ref()?.get(key)?.state.as_ref()
     }
 
     pub(super) fn finish(&mut self, sequence: u64, outcome: Outcome<W>) {
         let Some(entry) = self.entries.get_mut(&sequence) else {
             return;
         };
-        if let Some((chains, key)) = self.chains.as_mut().zip(entry.held.input.key.as_ref())
-            && let Some(chain) = chains.get_mut(key)
+        if let Some((key_queues, key)) = self.key_queues.as_mut().zip(entry.held.input.key.as_ref())
+            && let Some(key_queue) = key_queues.get_mut(key)
         {
             if let Outcome::Done(_, state) = &outcome {
-                chain.state.clone_from(state);
+                key_queue.state.clone_from(state);
                 let size = state.iter().flatten().map(Vec::len).sum();
                 self.state_bytes = self.state_bytes - std::mem::replace(&mut entry.state_bytes, size) + size;
             }
-            chain.finished += 1;
-            self.ready.extend(chain.sequences.get(chain.finished));
+            key_queue.finished += 1;
+            self.ready.extend(key_queue.sequences.get(key_queue.finished));
         }
-        (entry.outcome, entry.is_called) = (Some(outcome), false);
+        (entry.outcome, entry.is_in_flight) = (Some(outcome), false);
         self.finished.extend((self.order == CallOrder::Key).then_some(sequence));
     }
 
@@ -170,7 +170,7 @@ impl<W> Queue<W> {
     pub(super) fn call(&mut self, sequence: u64, state_bytes: usize) -> Option<&Entry<W>> {
         let entry = self.entries.get_mut(&sequence)?;
         self.state_bytes = self.state_bytes - std::mem::replace(&mut entry.state_bytes, state_bytes) + state_bytes;
-        (entry.attempt, entry.is_called) = (entry.attempt.saturating_add(1), true);
+        (entry.attempt, entry.is_in_flight) = (entry.attempt.saturating_add(1), true);
         Some(entry)
     }
 
@@ -180,13 +180,13 @@ impl<W> Queue<W> {
         self.finished.pop_front();
         self.bytes -= entry.held.size();
         self.state_bytes -= entry.state_bytes;
-        if let Some((chains, key)) = self.chains.as_mut().zip(entry.held.input.key.as_ref())
-            && let Some(chain) = chains.get_mut(key)
+        if let Some((key_queues, key)) = self.key_queues.as_mut().zip(entry.held.input.key.as_ref())
+            && let Some(key_queue) = key_queues.get_mut(key)
         {
-            chain.sequences.pop_front();
-            chain.finished -= 1;
-            if chain.sequences.is_empty() {
-                chains.remove(key);
+            key_queue.sequences.pop_front();
+            key_queue.finished -= 1;
+            if key_queue.sequences.is_empty() {
+                key_queues.remove(key);
             }
         }
         while self.first < self.next && !self.entries.contains_key(&self.first) {
@@ -217,20 +217,20 @@ impl<W> Queue<W> {
 
     /// Repeats the calls of a key, because they started from a state that the store has rejected.
     pub(super) fn restart(&mut self, key: &[u8]) {
-        let Some(chain) = self.chains.as_mut().and_then(|chains| chains.get_mut(key)) else {
+        let Some(key_queue) = self.key_queues.as_mut().and_then(|key_queues| key_queues.get_mut(key)) else {
             return;
         };
-        (chain.finished, chain.state) = (0, None);
-        for sequence in &chain.sequences {
+        (key_queue.finished, key_queue.state) = (0, None);
+        for sequence in &key_queue.sequences {
             let Some(entry) = self.entries.get_mut(sequence) else {
                 continue;
             };
-            (entry.outcome, entry.is_called) = (None, false);
+            (entry.outcome, entry.is_in_flight) = (None, false);
         }
-        let is_other = |sequence: &u64| chain.sequences.binary_search(sequence).is_err();
+        let is_other = |sequence: &u64| key_queue.sequences.binary_search(sequence).is_err();
         self.finished.retain(is_other);
         self.ready.retain(is_other);
-        self.ready.extend(chain.sequences.front());
+        self.ready.extend(key_queue.sequences.front());
     }
 
     /// Returns lower bounds for the timestamps and the stamps of the held records.

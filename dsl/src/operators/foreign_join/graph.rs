@@ -194,8 +194,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         });
         writer.add_processor(&names.keep, std::slice::from_ref(&names.registration_source), keep);
         let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
-        let names_key = !self.value.has_unique_encoding();
-        let named_key = names_key.then(|| self.foreign_key.clone());
+        let includes_foreign_key = !self.value.has_unique_encoding();
+        let foreign_key_serde = includes_foreign_key.then(|| self.foreign_key.clone());
         let route = route.map(|route| (route, primary.clone()));
         let first_route = route.clone();
         let respond_now = factory(move |scope| {
@@ -204,7 +204,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 foreign: getter(scope)?,
                 value: value.clone(),
                 children: scope.children()?,
-                named_key: named_key.clone(),
+                foreign_key_serde: foreign_key_serde.clone(),
                 router: Router::open(scope, first_route.as_ref()),
                 response: RefCell::default(),
             }))
@@ -225,7 +225,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             Ok(table_port(RespondAll {
                 node: scope.name().clone(),
                 versioned,
-                names_key,
+                includes_foreign_key,
                 router: Router::open(scope, route.as_ref()),
                 store: key_value(scope, &store)?,
                 key: key.clone(),

@@ -57,7 +57,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
         let Some(foreign_key) = extracted.ok().flatten().filter(|key| !self.foreign_key.is_null(key)) else {
             return Ok(true);
         };
-        let unwritten = |e| faults::write("subscription", &self.node, e);
+        let write_error = |e| faults::write("subscription", &self.node, e);
         if let Some(rechecked) = rechecked {
             let rechecked = self
                 .foreign_key
@@ -65,16 +65,16 @@ impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
                 .map_err(|e| faults::read(&self.node, e))?;
             if KeyPair::default()
                 .same(&*self.foreign_key, &rechecked, &foreign_key)
-                .map_err(unwritten)?
+                .map_err(write_error)?
             {
                 return Ok(true);
             }
         }
 
         let (headers, mut bytes) = (record.headers.clone(), Vec::new());
-        write_key(&*self.foreign_key, &foreign_key, &mut bytes).map_err(unwritten)?;
+        write_key(&*self.foreign_key, &foreign_key, &mut bytes).map_err(write_error)?;
         headers.add(HEADER, Some(&bytes));
-        write(&*self.value, &row, &mut bytes).map_err(unwritten)?;
+        write(&*self.value, &row, &mut bytes).map_err(write_error)?;
         let mut subscription = Subscription {
             hash: Some(hash128(&bytes)),
             instruction: Instruction::KeepAndRespond,
@@ -82,7 +82,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
             partition: Some(cx.task_partition()),
         };
         if record.key_bytes.is_none() {
-            write_key(&*self.key, record.key, &mut subscription.primary_key).map_err(unwritten)?;
+            write_key(&*self.key, record.key, &mut subscription.primary_key).map_err(write_error)?;
         }
         let no_sink = || ProcessError::new(ProcessErrorKind::Other, &self.node, "the task has no subscription sink");
         let sink = self.sink.get().ok_or_else(no_sink)?;

@@ -44,21 +44,27 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
 
     /// Returns whether a row still has the foreign key in a response. The response is then valid regardless of the
     /// hash, which also varies with `HashMap` order and the row's schema.
-    fn refers_to(&self, cx: &TaskContext, key: &K, row: &V, named: Option<&[u8]>) -> Result<bool, Box<ProcessError>> {
+    fn refers_to(
+        &self,
+        cx: &TaskContext,
+        key: &K,
+        row: &V,
+        response_key: Option<&[u8]>,
+    ) -> Result<bool, Box<ProcessError>> {
         // A failure of the extractor is reported when the row subscribes.
         let Ok(current) = cx.try_call(&self.node, || (self.extractor)(key, row)) else {
             return Ok(false);
         };
-        match (current.filter(|key| !self.foreign_key.is_null(key)), named) {
-            (Some(current), Some(named)) => {
-                let named = self
+        match (current.filter(|key| !self.foreign_key.is_null(key)), response_key) {
+            (Some(current), Some(response_key)) => {
+                let response_key = self
                     .foreign_key
-                    .deserialize(named)
+                    .deserialize(response_key)
                     .map_err(|e| faults::read(&self.node, e))?;
-                let same = KeyPair::default().same(&*self.foreign_key, &named, &current);
+                let same = KeyPair::default().same(&*self.foreign_key, &response_key, &current);
                 same.map_err(|e| faults::write("foreign key", &self.node, e))
             }
-            (current, named) => Ok(current.is_none() && named.is_none()),
+            (current, response_key) => Ok(current.is_none() && response_key.is_none()),
         }
     }
 
@@ -68,8 +74,8 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
         cx: &TaskContext,
         record: &Record<'_, K, SubscriptionResponse>,
     ) -> Result<Option<Option<VR>>, Box<ProcessError>> {
-        let named = record.headers.last(FOREIGN_KEY_HEADER);
-        if named.is_some() {
+        let response_key = record.headers.last(FOREIGN_KEY_HEADER);
+        if response_key.is_some() {
             record.headers.remove(FOREIGN_KEY_HEADER);
         }
         let row = self.primary.get(cx, record.key, record.key_bytes)?.map(|(row, _)| row);
@@ -82,14 +88,16 @@ impl<K, V, KO, VO, VR> Resolve<K, V, KO, VO, VR> {
             }
         };
         let SubscriptionResponse {
-            hash: asked, foreign, ..
+            hash: subscribed_hash,
+            foreign,
+            ..
         } = record.value;
-        let is_valid = match (&row, named) {
-            _ if *asked == hash => true,
+        let is_valid = match (&row, response_key) {
+            _ if *subscribed_hash == hash => true,
             // The later subscription also gets a response, unless an inner join finds no foreign row.
             (_, Some(_)) if (self.left || !foreign.is_empty()) && self.is_superseded(record) => false,
-            (Some(row), Some(named)) if asked.is_some() => {
-                self.refers_to(cx, record.key, row, named.value.as_deref())?
+            (Some(row), Some(response_key)) if subscribed_hash.is_some() => {
+                self.refers_to(cx, record.key, row, response_key.value.as_deref())?
             }
             _ => false,
         };

@@ -47,15 +47,15 @@ impl<KO> Keep<KO> {
             row_key,
             row,
         } = &mut *scratch;
-        let unwritten = |e| faults::write("foreign key", &self.node, e);
+        let write_error = |e| faults::write("foreign key", &self.node, e);
         let bytes = match key_bytes {
             Some(bytes) => bytes,
             None => {
-                write_key(&*self.foreign_key, key, foreign_key).map_err(unwritten)?;
+                write_key(&*self.foreign_key, key, foreign_key).map_err(write_error)?;
                 foreign_key
             }
         };
-        put_prefix(bytes, row_key).map_err(unwritten)?;
+        put_prefix(bytes, row_key).map_err(write_error)?;
         let primary_key = &record.value.primary_key;
         match &self.primary_key {
             Some(codec) => row_key.extend(codec.canonical(primary_key).map_err(|e| faults::read(&self.node, e))?),
@@ -112,14 +112,16 @@ pub(super) struct RespondNow<KO, VO> {
     pub(super) value: SharedSerde<VO>,
     pub(super) children: Children<Vec<u8>, SubscriptionResponse>,
     /// Present if responses include their foreign key.
-    pub(super) named_key: Option<SharedSerde<KO>>,
+    pub(super) foreign_key_serde: Option<SharedSerde<KO>>,
     pub(super) router: Router,
     pub(super) response: RefCell<SubscriptionResponse>,
 }
 
 impl<KO: 'static, VO: 'static> RespondNow<KO, VO> {
     fn headers(&self, record: &Record<'_, Option<KO>, Subscription>) -> Result<Option<Headers>, Box<ProcessError>> {
-        let Some(serde) = &self.named_key else { return Ok(None) };
+        let Some(serde) = &self.foreign_key_serde else {
+            return Ok(None);
+        };
         let mut bytes = Vec::new();
         // The row of a cancelled subscription has no foreign key any more.
         let key = record
@@ -227,7 +229,7 @@ pub(super) struct RespondAll<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
     /// Whether responses include their foreign key.
-    pub(super) names_key: bool,
+    pub(super) includes_foreign_key: bool,
     pub(super) router: Router,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) key: SharedSerde<KO>,
@@ -246,9 +248,9 @@ pub(super) struct AllScratch {
 
 impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
     fn prepare(&self, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> Result<(), Box<ProcessError>> {
-        let unwritten = |e| faults::write("key", &self.node, e);
-        write_key(&*self.key, change.key, &mut scratch.key).map_err(unwritten)?;
-        put_prefix(&scratch.key, &mut scratch.prefix).map_err(unwritten)?;
+        let write_error = |e| faults::write("key", &self.node, e);
+        write_key(&*self.key, change.key, &mut scratch.key).map_err(write_error)?;
+        put_prefix(&scratch.key, &mut scratch.prefix).map_err(write_error)?;
         scratch.response.foreign.clear();
         if let Some(value) = change.new {
             put_value(&*self.value, value, &mut scratch.response.foreign)
@@ -259,7 +261,7 @@ impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
 
     fn respond(&self, cx: &TaskContext, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> ProcessResult {
         let headers = self
-            .names_key
+            .includes_foreign_key
             .then(|| with_foreign_key(change.headers, Some(&scratch.key)));
         let AllScratch {
             prefix,

@@ -185,7 +185,7 @@ fn write_requests<K: 'static, V: 'static>(
         if let Some(node) = writer.nodes.iter_mut().find(|node| node.name == *parent)
             && let NodeKind::Source { factory, .. } = &mut node.kind
         {
-            *factory = checks.clone().around(factory.clone());
+            *factory = checks.clone().wrap(factory.clone());
         }
         outbox::add_sinks(writer, parent, &source.reply_topics, None);
     }

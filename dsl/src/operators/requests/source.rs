@@ -33,16 +33,16 @@ pub(super) struct Checks<K, V> {
 }
 
 /// A source factory that wraps its source in the checks.
-struct Around<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
+struct CheckedSourceFactory<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
 
-impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
+impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
         // A replay builds the source alone to extract timestamps, and gives it no record to process.
         let topics: &[Arc<str>] = match scope.children.is_empty() {
             true => &[],
             false => &self.1.reply_topics,
         };
-        Ok(Rc::new(WrappedSource(Checked {
+        Ok(Rc::new(WrappedSource(CheckedSource {
             outbox: Outbox::take(scope, topics)?,
             inner: self.0.instantiate(scope)?,
             name: scope.name().clone(),
@@ -58,8 +58,8 @@ impl<K: 'static, V: 'static> SourceFactory for Around<K, V> {
 }
 
 impl<K: 'static, V: 'static> Checks<K, V> {
-    pub(super) fn around(self: Arc<Self>, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
-        Arc::new(Around(source, self))
+    pub(super) fn wrap(self: Arc<Self>, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+        Arc::new(CheckedSourceFactory(source, self))
     }
 
     fn read(&self, raw: &RawRecord<'_>, headers: &Headers) -> Result<(), (&'static str, SerdeError)> {
@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static> Checks<K, V> {
     }
 }
 
-struct Checked<K, V> {
+struct CheckedSource<K, V> {
     name: Arc<str>,
     checks: Arc<Checks<K, V>>,
     inner: Rc<dyn SourcePort>,
@@ -79,7 +79,7 @@ struct Checked<K, V> {
     misplaced: RefCell<Throttle>,
 }
 
-impl<K, V> Checked<K, V>
+impl<K, V> CheckedSource<K, V>
 where
     K: 'static,
     V: 'static,
@@ -136,7 +136,7 @@ where
     }
 }
 
-impl<K: 'static, V: 'static> SourceWrapper for Checked<K, V> {
+impl<K: 'static, V: 'static> SourceWrapper for CheckedSource<K, V> {
     fn inner(&self) -> &dyn SourcePort {
         &*self.inner
     }

@@ -56,9 +56,9 @@ impl Walk<'_> {
 }
 
 impl Visitor for Walk<'_> {
-    fn accepts(&self, oldest: i64, newest: i64, seen: i64) -> bool {
+    fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool {
         let needs_entries = |Counter { passed, .. }: &Counter| {
-            seen > self.end || (!passed.is_empty() && passed.start <= newest && oldest < passed.end)
+            max_time > self.end || (!passed.is_empty() && passed.start <= newest && oldest < passed.end)
         };
         self.band(oldest) == self.band(newest) && !self.counters.iter().any(needs_entries)
     }

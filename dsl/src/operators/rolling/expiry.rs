@@ -44,24 +44,24 @@ impl IdleKeys {
             .saturating_mul(step)
     }
 
-    fn note(&self, due: i64) {
+    fn lower_next_due(&self, due: i64) {
         self.next_due.set(due.min(self.next_due.get()));
     }
 
-    pub(super) fn file(&self, key: &[u8], newest: i64, context: &dyn UpdateContext) -> Result<()> {
+    pub(super) fn schedule(&self, key: &[u8], newest: i64, context: &dyn UpdateContext) -> Result<()> {
         let due = self.due(newest);
-        self.note(due);
+        self.lower_next_due(due);
         Ok(self.store.put(&index_key(due, key), Some(&[]), -1, context)?)
     }
 
     /// Moves an index row to an earlier time if the retention has become shorter.
-    pub(super) fn refile(&self, row_key: &[u8], rows: &mut Rows, context: &dyn UpdateContext) -> Result<()> {
+    pub(super) fn reschedule(&self, row_key: &[u8], rows: &mut Rows, context: &dyn UpdateContext) -> Result<()> {
         let mut fields = Reader(row_key.get(1..).unwrap_or_default());
         let (due, key) = (fields.long()?, fields.0);
         rows.select(key);
         let newest = rows.get(Row::Head)?.map(History::newest_of).transpose()?;
         if let Some(newest) = newest.filter(|newest| self.due(*newest) < due) {
-            self.file(key, newest, context)?;
+            self.schedule(key, newest, context)?;
             self.store.put(row_key, None, -1, context)?;
         }
         Ok(())
@@ -79,15 +79,15 @@ impl IdleKeys {
             let mut fields = Reader(row.key.get(1..).unwrap_or_default());
             let (due, key) = (fields.long()?, fields.0);
             if due > now || !continues {
-                self.note(due);
+                self.lower_next_due(due);
                 break;
             }
             rows.select(key);
             let newest = rows.get(Row::Head)?.map(History::newest_of).transpose()?;
             if let Some(newest) = newest.filter(|newest| self.due(*newest) > now) {
-                self.file(key, newest, context)?;
+                self.schedule(key, newest, context)?;
             } else if !self.delete(key, context, has_time)? {
-                self.note(due);
+                self.lower_next_due(due);
                 break;
             }
             self.store.put(&row.key, None, -1, context)?;

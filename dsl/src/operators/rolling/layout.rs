@@ -132,7 +132,7 @@ pub(super) struct Slot {
 }
 
 /// A feature with its position in the layout of a store.
-pub(super) struct Placed {
+pub(super) struct PlacedFeature {
     pub(super) name: Arc<str>,
     pub(super) kind: Kind,
     pub(super) slot: usize,
@@ -149,7 +149,7 @@ pub(super) struct Layout {
     pub(super) slots: Vec<Option<Slot>>,
     /// Whether each slot is a count, a sum or a mean.
     sums: Vec<bool>,
-    pub(super) features: Vec<Placed>,
+    pub(super) features: Vec<PlacedFeature>,
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
     /// Whether an input needs the order of records with equal times.
@@ -183,7 +183,7 @@ impl Layout {
         for (input, horizon) in plan.features() {
             let (input_id, id) = (Some(plan.input_id(input)), plan.feature_id(input, horizon));
             let added_at = *added.entry(id).or_insert(now);
-            features.push(Placed {
+            features.push(PlacedFeature {
                 name: input.name.clone(),
                 kind: input.kind.clone(),
                 slot: ids.iter().take_while(|id| **id != input_id).count(),

@@ -16,14 +16,14 @@ use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
 
 const PAGE_ENTRIES: u64 = 16;
 /// Logs with more pages use the page cache.
-const LONG_LOG: u64 = 32;
+const LONG_LOG_PAGES: u64 = 32;
 /// Limits the work of one record after a long gap. Later records trim the rest.
-const TRIMMED_PAGES: usize = 4;
+const MAX_TRIMMED_PAGES: usize = 4;
 
 pub(super) trait Visitor {
-    /// Returns whether a summary can replace the entries from `oldest` to `newest`. `seen` is the highest time in the
+    /// Returns whether a summary can replace the entries from `oldest` to `newest`. `max_time` is the highest time in the
     /// log up to those entries.
-    fn accepts(&self, oldest: i64, newest: i64, seen: i64) -> bool;
+    fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool;
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()>;
     fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()>;
 }
@@ -37,7 +37,7 @@ pub(super) struct Log {
     /// A lower bound of the highest time in the first page, which saves reading it.
     first_newest: i64,
     /// The highest time in any page.
-    seen: i64,
+    max_time: i64,
     /// Entries before this time may have been removed.
     pub(super) complete_from: i64,
     tail_entries: u64,
@@ -45,7 +45,7 @@ pub(super) struct Log {
 }
 
 struct Page<'a> {
-    seen: i64,
+    max_time: i64,
     summaries: Reader<'a>,
     entries: &'a [u8],
 }
@@ -55,7 +55,7 @@ impl<'a> Page<'a> {
     fn parse(row: &'a [u8]) -> Result<Self> {
         let mut row = Reader(row);
         Ok(Self {
-            seen: row.long()?,
+            max_time: row.long()?,
             summaries: Reader(row.bytes()?),
             entries: row.0,
         })
@@ -87,7 +87,7 @@ impl Log {
             series,
             pages: 0..0,
             first_newest: 0,
-            seen: 0,
+            max_time: 0,
             complete_from,
             tail_entries: 0,
             tail: Vec::new(),
@@ -96,7 +96,7 @@ impl Log {
 
     pub(super) fn read(&mut self, head: &mut Reader<'_>) -> Result<()> {
         self.pages = head.varint()?..head.varint()?;
-        for time in [&mut self.first_newest, &mut self.seen, &mut self.complete_from] {
+        for time in [&mut self.first_newest, &mut self.max_time, &mut self.complete_from] {
             *time = head.varint()? as i64;
         }
         self.tail_entries = head.varint()?.min(PAGE_ENTRIES);
@@ -110,7 +110,7 @@ impl Log {
     pub(super) fn write(&self, head: &mut Vec<u8>) {
         put_varint(self.pages.start, head);
         put_varint(self.pages.end, head);
-        for time in [self.first_newest, self.seen, self.complete_from] {
+        for time in [self.first_newest, self.max_time, self.complete_from] {
             put_varint(time as u64, head);
         }
         put_varint(self.tail_entries, head);
@@ -119,7 +119,7 @@ impl Log {
 
     /// Reads a page. It is missing only if it has expired and a crash has left the head row behind.
     fn page(&self, rows: &mut Rows, number: u64) -> Result<Option<Rc<Vec<u8>>>> {
-        rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG)
+        rows.page(self.series, number, self.pages.end - self.pages.start > LONG_LOG_PAGES)
     }
 
     /// Returns an arrival number that is higher than those of earlier entries with this time. Only entries with the
@@ -166,7 +166,7 @@ impl Log {
             (oldest, newest) = (time.min(oldest), time.max(newest));
             layout.add(&mut totals, cells)
         })?;
-        self.seen = self.seen.max(newest);
+        self.max_time = self.max_time.max(newest);
         let (number, mut summaries, mut cells) = (self.pages.end, Vec::new(), Vec::new());
         for level in 0..=(number + 1).trailing_zeros() {
             if level > 0 {
@@ -191,7 +191,7 @@ impl Log {
             summaries.extend(newest.to_be_bytes());
             put_field(Some(&cells), &mut summaries);
         }
-        let mut row = self.seen.to_be_bytes().to_vec();
+        let mut row = self.max_time.to_be_bytes().to_vec();
         put_field(Some(&summaries), &mut row);
         row.append(&mut self.tail);
         (self.tail_entries, self.pages.end) = (0, number + 1);
@@ -201,18 +201,18 @@ impl Log {
     /// Visits each entry from time `from` on exactly once, alone or in a summary. It may also visit older ones.
     pub(super) fn walk(&self, rows: &mut Rows, from: i64, visitor: &mut impl Visitor) -> Result<()> {
         visitor.entries(rows, &self.tail)?;
-        let mut end = if self.seen < from { 0 } else { self.pages.end };
+        let mut end = if self.max_time < from { 0 } else { self.pages.end };
         while end > self.pages.start {
             let Some(row) = self.page(rows, end - 1)? else { break };
             let mut page = Page::parse(&row)?;
-            if page.seen < from {
+            if page.max_time < from {
                 break;
             }
             let (mut largest, mut size) = (None, 1);
             // A summary that includes trimmed pages would repeat what has moved to the tiles.
             while size <= end - self.pages.start
                 && let Some((oldest, newest, cells)) = page.next_summary()?
-                && visitor.accepts(oldest, newest, page.seen)
+                && visitor.accepts(oldest, newest, page.max_time)
             {
                 largest = Some((oldest, cells));
                 size *= 2;
@@ -228,7 +228,7 @@ impl Log {
 
     /// Removes entries before time `floor` from the start of the log.
     pub(super) fn trim(&mut self, rows: &mut Rows, floor: i64, removed: Removed<'_>) -> Result<()> {
-        for _ in 0..TRIMMED_PAGES {
+        for _ in 0..MAX_TRIMMED_PAGES {
             if self.pages.is_empty() || self.first_newest >= floor {
                 break;
             }

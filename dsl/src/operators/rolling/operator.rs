@@ -85,7 +85,7 @@ impl<V: 'static> Rolling<V> {
         });
         let factory = factory(move |scope| {
             let store = getter::key_value(scope, &definition.plan.name)?;
-            forget_mark_once_cataloged(scope, store.clone());
+            remove_added_at_once_cataloged(scope, store.clone());
             let plan = &definition.plan;
             let operator = Operator {
                 grace: Grace::of(plan.grace),
@@ -105,7 +105,7 @@ impl<V: 'static> Rolling<V> {
 }
 
 /// Removes the time at which the operator was added from the offset metadata once the catalog holds it, to save space.
-fn forget_mark_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
+fn remove_added_at_once_cataloged(scope: &mut NodeScope<'_>, store: Rc<KeyValueStore>) {
     let name = scope.name().clone();
     scope.on_flush(move |cx| {
         if cx.marks.get(Mark::AddedAt, &name).is_some()

@@ -8,7 +8,7 @@ use super::{
     evaluate::Bands,
     features::{Features, FeaturesSerde},
     history::History,
-    layout::{Layout, Placed},
+    layout::{Layout, PlacedFeature},
     rows::{Fault, Row, Rows},
     update::Update,
 };
@@ -20,7 +20,7 @@ use crate::{
     topology::{Assemble, AssembleError},
 };
 
-const ATTEMPTS: usize = 8;
+const MAX_READ_ATTEMPTS: usize = 8;
 const EXPIRED: &str = "records for that time have expired; query a time within the grace period, or later";
 const LATE: &str =
     "the record would be late; preview a time within the grace period of the key's newest record, or later";
@@ -51,7 +51,7 @@ fn read_unchanged(
         rows
     };
     let (mut heads, failed) = (rows(), |fault: Fault| fault.in_query(store.name()));
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_READ_ATTEMPTS {
         let head = heads.get(Row::Head).map_err(failed)?.map(<[u8]>::to_vec);
         let result = read(rows(), head.as_deref());
         if heads.get(Row::Head).map_err(failed)? == head.as_deref() {
@@ -106,7 +106,7 @@ impl Assemble for Assembler {
             let (layout, _) = Layout::read(plan, store, newest, -1)?;
             let (mut history, time) = (History::new(&layout), as_of.unwrap_or(newest));
             history.read(&layout, head)?;
-            let has_expired = |f: &Placed| history.covers(f.horizon, newest) && !history.covers(f.horizon, time);
+            let has_expired = |f: &PlacedFeature| history.covers(f.horizon, newest) && !history.covers(f.horizon, time);
             if layout.features.iter().any(has_expired) {
                 return Ok(Err(EXPIRED));
             }

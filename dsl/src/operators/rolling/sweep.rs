@@ -80,7 +80,7 @@ impl Sweep {
                 break;
             }
             if key.first() == Some(&INDEX) {
-                idle.refile(&key, &mut rows, context)?;
+                idle.reschedule(&key, &mut rows, context)?;
             } else if slot_of_value(&key).is_some_and(|slot| catalog.inputs.get(slot) == Some(&None)) {
                 self.store.put(&key, None, -1, context)?;
             }

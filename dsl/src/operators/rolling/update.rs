@@ -134,7 +134,7 @@ impl Update {
             self.catalog = None;
         }
         if history.newest < 0 {
-            idle.file(&self.key, time, context)?;
+            idle.schedule(&self.key, time, context)?;
         }
         history.newest = history.newest.max(time);
         history.age(
