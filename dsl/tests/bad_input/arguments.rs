@@ -35,7 +35,7 @@ fn a_schedule_without_interval_is_an_error() -> TestResult {
     Ok(())
 }
 
-/// Returns the error of the first record, and the number of output records if the handler continues.
+/// Returns the error for the first record, and checks that nothing is written if the handler continues.
 fn refused(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     build(&builder);

@@ -12,7 +12,7 @@ fn violations(make: Make) -> Vec<Violation> {
     builder.build().err().map(|e| e.violations).unwrap_or_default()
 }
 
-/// Checks an error's category, the resource that it names, and a part of its message.
+/// A description, the expected category, the resource that the error names, a part of its message, and the topology.
 type Case = (&'static str, ViolationKind, &'static str, &'static str, Make);
 
 fn check_all(cases: &[Case]) {

@@ -25,7 +25,7 @@ pub(super) struct Case {
     pub(super) before: &'static [(&'static str, &'static str, i64)],
     /// Topic, value and timestamp of the failing record.
     pub(super) bad: (&'static str, &'static str, i64),
-    /// Functions that cannot return an error can only panic.
+    /// Whether the function can return an error. If not, it is tested only with a panic.
     pub(super) fallible: bool,
     pub(super) make: Make,
 }
@@ -200,7 +200,7 @@ impl FixedKeyProcessor<String, String, String> for Touchy {
     }
 }
 
-/// Fails once time has reached 10.
+/// A processor whose punctuation fails at stream time 10.
 struct Ticking(Way);
 impl Processor<String, String, String, String> for Ticking {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
@@ -381,7 +381,7 @@ fn hopping() -> TimeWindows {
     TimeWindows::of(millis(20)).advance_by(millis(5)).grace(millis(100))
 }
 
-/// Fails at time 10.
+/// A window definition that panics for the timestamp 10.
 #[derive(Clone, Copy)]
 struct TouchyWindows;
 impl Windows for TouchyWindows {
@@ -468,7 +468,7 @@ fn failure_in_an_aggregation_names_it() -> TestResult {
     ])
 }
 
-/// Fails on the first call.
+/// An initializer that panics on the first call of each run.
 pub(super) fn touchy_initial() -> String {
     use std::cell::Cell;
     thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });

@@ -42,7 +42,7 @@ fn check(way: Way, value: &str) -> Result<(), String> {
     }
 }
 
-/// The variant for functions that cannot return an error.
+/// Like `check`, for functions that cannot return an error.
 fn check_or_panic(value: &str) {
     assert!(!value.contains("bad"), "it is bad");
 }

@@ -22,7 +22,7 @@ fn agree(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::e
     Ok(actual)
 }
 
-/// As in Kafka Streams, a count sends zero as the old value of a new row. The interpreter did not.
+/// As in Kafka Streams, a count sends zero as the old value of a new row.
 #[test]
 fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
     let plan = Plan {
@@ -49,7 +49,7 @@ fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
     Ok(())
 }
 
-/// A record with a null value advanced the time of its side's store, which expired rows that should have matched.
+/// A record with a null value must not advance the time of its side's store, which would expire rows that should match.
 #[test]
 fn null_value_does_not_advance_join_time() -> TestResult {
     let plan = Plan {
@@ -74,7 +74,7 @@ fn null_value_does_not_advance_join_time() -> TestResult {
     Ok(())
 }
 
-/// `build` borrowed the builder twice where a stream with windows had no serde of its own, and panicked.
+/// `build` must not borrow the builder twice if a windowed stream has no serde of its own.
 #[test]
 fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
     let plan = Plan {
@@ -98,7 +98,7 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
     Ok(())
 }
 
-/// Punctuations that were due at the same time ran in creation order. In Kafka Streams, a heap determines the order.
+/// Punctuations that are due at the same time run in heap order, as in Kafka Streams, rather than in creation order.
 #[test]
 fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
     let counting = |from| Step::Process {

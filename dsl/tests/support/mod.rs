@@ -1,4 +1,4 @@
-//! Helpers that the test programs of the DSL share.
+//! Helpers that the DSL's test binaries share.
 #![allow(
     dead_code,
     clippy::unwrap_used,

@@ -51,7 +51,7 @@ impl Service {
         stream.map_values_async(move |call| service.clone().call(call), options)
     }
 
-    /// Returns the new output.
+    /// Lets the calls with these values complete, and returns the new output.
     fn allow(&self, driver: &TopologyTestDriver, values: &[i64]) -> Vec<i64> {
         let mut state = self.0.lock().unwrap();
         state.allowed.extend(values);
@@ -98,7 +98,7 @@ fn manual(pipeline: impl FnOnce(Stream) -> Stream) -> TopologyTestDriver {
         .unwrap()
 }
 
-/// The value is also the timestamp.
+/// Pipes keys and values. Each record's timestamp is the absolute value of its value.
 fn pipe(driver: &TopologyTestDriver, records: &[(i64, i64)]) {
     records
         .iter()

@@ -5,7 +5,7 @@ use millstream_dsl::prelude::*;
 
 use crate::support::topology;
 
-/// The ID is optional; zero stands for none.
+/// A value of zero represents a record without an ID.
 #[test]
 fn records_without_an_id_pass_deduplication() {
     let topology = topology(|builder| {
@@ -20,7 +20,7 @@ fn records_without_an_id_pass_deduplication() {
     assert_eq!(ids.unwrap(), [7, 0, 0]);
 }
 
-/// Neither a null key nor a key that differs between duplicates changes what one partition yields.
+/// The output of one partition is unaffected by a null key, or by duplicates with different keys.
 #[test]
 fn the_repartition_changes_no_result_within_a_partition() {
     for event_time in [EventTime::default(), EventTime::ordered()] {

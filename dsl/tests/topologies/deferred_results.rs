@@ -34,7 +34,7 @@ fn assert_dead_letter(driver: &TopologyTestDriver, timestamp: i64) {
     );
 }
 
-/// The result of one card fails. A valid record of another card makes it due.
+/// Checks the dead letter for a failing result of one card, which a valid record of another card makes due.
 fn assert_own_dead_letter(timestamp: i64, results: fn(&KStream<String, i64>) -> KStream<String, i64>) {
     let driver = driver_with_dead_letters(&topology(|builder| {
         validated(&results(&builder.stream("in"))).to("out")
@@ -101,7 +101,7 @@ fn the_dead_letter_of_an_expired_row_names_its_key() {
     });
 }
 
-/// A timer that fails is gone, so its dead letter is the only trace.
+/// A timer that fails is deleted, so its dead letter is the only record of it.
 #[test]
 fn the_dead_letter_of_a_timer_names_its_key() {
     let driver = driver_with_dead_letters(&topology(|builder| {

@@ -233,7 +233,7 @@ fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestR
     Ok(())
 }
 
-/// A cluster that rejects the first record.
+/// A collector that fails to send the first record.
 #[derive(Default)]
 struct LosesOne(Cell<bool>);
 impl Collector for LosesOne {

@@ -15,7 +15,8 @@ impl Random {
         options[self.below(options.len() as i64) as usize]
     }
 
-    /// Keys that are prefixes of each other, with the byte that ends a key in a row.
+    /// Returns one of several keys that are prefixes of each other. One contains the byte that terminates a key in a
+    /// row.
     pub(crate) fn key(&mut self) -> String {
         self.pick(&["a", "a", "a", "a", "a\0", "ab", ""]).to_owned()
     }

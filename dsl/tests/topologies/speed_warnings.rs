@@ -6,7 +6,7 @@ use millstream_dsl::prelude::*;
 type Stream = KStream<String, i64>;
 type Operator = fn(&StreamsBuilder, &Stream);
 
-/// All but the joins are called `affected`.
+/// The operators whose results depend on record order. All but the joins are named `affected`.
 const SENSITIVE: [Operator; 8] = [
     |_, input| {
         drop(

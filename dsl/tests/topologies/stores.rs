@@ -142,7 +142,7 @@ fn session_store_lookups_and_scans() -> TestResult {
     Ok(())
 }
 
-/// A rejected deletion used to return the newest row, although that row remained.
+/// A rejected deletion must not return the newest row, because that row remains.
 #[test]
 fn deletion_older_than_the_history_returns_no_row() -> TestResult {
     let found = looked_up(Store::versioned("versions", millis(10)), |ctx| {

@@ -68,7 +68,7 @@ fn named(table: &KTable<Windowed<String>, i64>) -> Stream {
         .map(|w, n| (format!("{}@{}-{}", w.key, w.window.start, w.window.end), n.unwrap_or(0)))
 }
 
-/// Tumbling, session, hopping and sliding windows.
+/// Counts in tumbling, session, hopping or sliding windows, as selected by `kind`.
 fn count(
     kind: u64,
     grouped: &KGroupedStream<String, i64>,
@@ -89,7 +89,7 @@ fn count(
 
 const OPERATORS: u64 = 12;
 
-/// Every operator that waits for time to pass.
+/// Adds one of the operators that wait for time to pass, as selected by `kind`.
 fn waiting(kind: u64, builder: &StreamsBuilder, a: &Stream, b: &Stream) -> Stream {
     let windows = JoinWindows::of(millis(30)).after(millis(90)).grace(millis(25));
     let counts = |emit| count(kind % 4, &a.merge(b).group_by_key(), emit, Materialized::new());
@@ -237,7 +237,7 @@ fn a_failing_joiner_costs_only_its_own_result() {
     );
 }
 
-/// Each record has its own key, so it must show either in the results or among the late records.
+/// Each record has its own key, so it must appear either in the results or among the late records.
 #[test]
 fn each_record_is_either_in_a_result_or_late() {
     for seed in 0..70 {

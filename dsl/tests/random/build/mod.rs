@@ -27,7 +27,7 @@ struct Made {
     streams: Vec<Stream>,
     tables: Vec<MadeTable>,
     globals: Vec<GlobalKTable<Text, String>>,
-    /// Counters for the names of stores and repartition topics.
+    /// The counter for the names of stores and repartition topics.
     names: usize,
 }
 

@@ -8,7 +8,7 @@ use super::{
 
 type Windows = KTable<Windowed<Text>, String>;
 
-/// Whether a value deletes the row.
+/// Appends a value to the aggregate. The value `2` deletes the row.
 fn add(all: String, value: &Text) -> Result<Option<String>, BoxError> {
     Ok((text(value) != "2").then(|| all + text(value)))
 }

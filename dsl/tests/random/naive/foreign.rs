@@ -24,7 +24,7 @@ pub(super) struct ForeignJoin {
 /// A message in the subscription or response topic.
 #[derive(Clone, Debug)]
 pub(super) enum Notice {
-    /// The value that the row had when it subscribed.
+    /// A subscription request. `row` is the value that the row had when it subscribed.
     Subscription {
         instruction: Instruction,
         key: Text,

@@ -54,7 +54,7 @@ impl PendingStream {
     pub(super) fn push(&mut self, node: usize, rekeyed: bool) {
         self.streams.push(Stream { node, rekeyed });
     }
-    /// A topic and the node that reads it.
+    /// Adds a topic and the node that reads it, and returns both indexes.
     pub(super) fn topic(&mut self) -> (usize, usize) {
         let source = self.node(&[], Operation::Pass);
         self.world.topics.push(Topic {
@@ -211,7 +211,7 @@ impl PendingStream {
         [self.distributed(from), self.distributed(with)]
     }
 
-    /// The last node receives all results.
+    /// Adds a windowed aggregation of `inputs`. The last node that it adds receives all results.
     fn windowed(&mut self, inputs: &[(usize, Input)], windows: Windows) {
         self.world.windows.push(windows);
         let windows = self.world.windows.len() - 1;

@@ -12,7 +12,7 @@ pub(super) struct Waiting {
     grace: i64,
     /// The highest timestamp among them.
     now: i64,
-    /// By time, then key, then arrival.
+    /// The buffered records, ordered by time, then key, then arrival.
     records: BTreeMap<(i64, Text, usize), Message>,
     count: usize,
 }
@@ -25,7 +25,7 @@ impl Waiting {
             count: 0,
         }
     }
-    /// The records that are due to be joined.
+    /// Buffers a record, and returns the records that are due to be joined.
     fn pass(&mut self, m: &Message) -> Vec<Message> {
         if m.time < self.now - self.grace {
             return vec![m.clone()];

@@ -129,7 +129,8 @@ struct Topic {
     /// The node that receives its records.
     source: usize,
     waiting: VecDeque<Message>,
-    /// Its records are processed immediately and do not advance stream time.
+    /// Whether this is the topic of a global table, whose records are processed immediately and do not advance stream
+    /// time.
     global: bool,
 }
 

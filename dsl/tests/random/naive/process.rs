@@ -18,7 +18,7 @@ impl Counting {
     }
 }
 
-/// The punctuations that emit the counts. They use the same kind of queue as the heads of topics.
+/// The punctuations that emit the counts. They are ordered by the same kind of heap as the topics.
 #[derive(Default)]
 pub(super) struct Schedules {
     due: Heads,
@@ -38,7 +38,7 @@ impl Schedules {
         }
         Some((first, self.due.pop()?))
     }
-    /// Missed punctuations are skipped, and later ones stay aligned to the interval.
+    /// Schedules the next run. Missed punctuations are skipped, and later ones stay aligned to the interval.
     fn again(&mut self, was_due: i64, now: i64, processor: usize) {
         let every = self.every[&processor];
         let mut next = was_due + every;

@@ -1,7 +1,7 @@
-//! Selects the topic with the earliest head, or the punctuation that is due first. Ties are broken as in
+//! Selects the topic whose next record is earliest, or the punctuation that is due first. Ties are broken as in
 //! `java.util.PriorityQueue`.
 
-/// A binary heap of numbers by time.
+/// A binary min-heap of topic or processor indexes, ordered by time.
 #[derive(Default)]
 pub(super) struct Heads(Vec<(i64, usize)>);
 

@@ -99,7 +99,7 @@ impl Windows {
         self.add_right_window(exists(time + 1), later, arrival, added);
     }
 
-    /// Before one size has passed, all records share the window that starts at zero.
+    /// Adds a record whose timestamp is below the window size. Such records share the window that starts at zero.
     fn add_early(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let rows = self.rows_between(0, arrival);

@@ -12,7 +12,7 @@ pub(super) struct Buffer {
     wait: i64,
     most: Option<u64>,
     now: i64,
-    /// By the time of the first update of the key, then by key.
+    /// The buffered updates, ordered by window end or by the time of the key's first update, then by key.
     waiting: BTreeMap<(i64, Vec<u8>), Update>,
 }
 

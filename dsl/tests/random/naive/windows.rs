@@ -110,7 +110,7 @@ impl Windows {
             .filter(|(place, _)| place.key == *key && self.shows(place));
         rows.map(|(place, row)| (place.clone(), row.clone())).collect()
     }
-    /// Rows are kept in segments of at least a minute.
+    /// Returns whether the row's segment is still retained. A segment covers at least a minute.
     fn keeps(&self, place: &Place) -> bool {
         let segment = (self.retention() / 2).max(60_000);
         let at = if place.session { place.end } else { place.start };

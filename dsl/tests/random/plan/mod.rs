@@ -274,6 +274,6 @@ pub(crate) struct Event {
     pub time: i64,
     /// Value of its header `h`.
     pub header: Text,
-    /// The wall-clock time that passes before it.
+    /// How far the wall clock advances before this record.
     pub advance: i64,
 }

@@ -7,7 +7,7 @@ use super::{Changelogs, Random, pipe_one, row_count};
 
 type Context<'a, 'b> = FixedKeyContext<'a, 'b, String, String>;
 
-/// The last digit of a value selects the operation. Two handles take turns.
+/// Applies the store operation that the last digit of a value selects. It uses two handles to the same list store.
 struct Operations(Vec<ListStore<String, Option<i64>>>);
 
 fn element(n: i64) -> Option<i64> {

@@ -11,7 +11,7 @@ use super::{
 
 type Query<N> = Queryable<i64, Vec<(String, N)>>;
 
-/// The last three digits of a value are its group.
+/// Builds a ranking in which the last three digits of a value are its group, and the other digits its score.
 fn ranking<N: Numeric>(n: usize, score: fn(i64) -> N) -> (Topology, Query<N::Number>) {
     let builder = StreamsBuilder::new();
     let table = builder.table::<String, i64>("in");
@@ -119,7 +119,8 @@ fn nan_is_rejected_and_removes_the_old_score() {
     assert_eq!(driver.dropped_records(), 1);
 }
 
-/// Deletes the leader under at-least-once processing. Only the changelog of the ranks gets that before a crash.
+/// Deletes the top row under at-least-once processing, and crashes when only the ranks' changelog has the deletion.
+/// Returns the top key after the restart.
 fn leader_after_a_lost_list() -> String {
     let (topology, query) = ranking(1, |n| n);
     let (runner, mut changelogs) = (Runner::new(&topology).unwrap(), Changelogs::default());
