@@ -74,7 +74,7 @@ fn filter_map_values_and_sink_allocate_nothing() -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
-fn the_counter_counts() -> Result<(), Box<dyn Error>> {
+fn the_allocation_counter_detects_allocations() -> Result<(), Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     builder.stream::<i64, i64>("in").map_values(|v| v.to_string()).to("out");
     let (allocations, sent) = allocations_per_thousand(&builder.build()?)?;

@@ -3,12 +3,12 @@ use millstream_dsl::{engine::ProcessErrorKind, testing::Runner, topology::Violat
 
 use super::*;
 
-struct Beats(std::time::Duration);
-impl Processor<String, String, String, String> for Beats {
+struct SchedulesEvery(std::time::Duration);
+impl Processor<String, String, String, String> for SchedulesEvery {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         for kind in [PunctuationType::StreamTime, PunctuationType::WallClock] {
-            let refused = ctx.schedule(self.0, kind).map_err(|error| error.kind());
-            assert_eq!(refused.err(), Some(ProcessErrorKind::InvalidArgument));
+            let rejected = ctx.schedule(self.0, kind).map_err(|error| error.kind());
+            assert_eq!(rejected.err(), Some(ProcessErrorKind::InvalidArgument));
         }
         ctx.schedule(self.0, PunctuationType::StreamTime)?;
         Ok(())
@@ -28,7 +28,9 @@ fn a_schedule_without_interval_is_an_error() -> TestResult {
         let builder = StreamsBuilder::new();
         let processing = Processing::new().named("beats");
         let input = builder.stream::<String, String>("in");
-        input.process_with(move || Beats(interval), processing).to("out");
+        input
+            .process_with(move || SchedulesEvery(interval), processing)
+            .to("out");
         let error = Runner::new(&builder.build()?).err().ok_or("it started")?.to_string();
         assert!(error.contains("beats") && error.contains("millisecond"), "{error}");
     }
@@ -36,7 +38,7 @@ fn a_schedule_without_interval_is_an_error() -> TestResult {
 }
 
 /// Returns the error for the first record, and checks that nothing is written if the handler continues.
-fn refused(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
+fn rejected(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
     let builder = StreamsBuilder::new();
     build(&builder);
     let topology = builder.build()?;
@@ -48,8 +50,8 @@ fn refused(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Erro
 }
 
 #[test]
-fn a_record_without_topic_is_an_error() -> TestResult {
-    let error = refused(|builder| {
+fn an_empty_dynamic_topic_name_is_an_error() -> TestResult {
+    let error = rejected(|builder| {
         let produced = Produced::options().named("fan-out");
         builder
             .stream::<String, String>("in")
@@ -63,7 +65,7 @@ fn a_record_without_topic_is_an_error() -> TestResult {
 
 #[test]
 fn sliding_windows_without_length_are_an_error_of_the_first_record() -> TestResult {
-    let error = refused(|builder| {
+    let error = rejected(|builder| {
         let groups = builder.stream::<String, String>("in").group_by_key();
         let counts = groups.windowed_by(SlidingWindows::of(millis(0))).count();
         counts

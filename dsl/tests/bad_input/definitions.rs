@@ -25,7 +25,7 @@ fn check_all(cases: &[Case]) {
 
 use ViolationKind::{Argument, State, Topology as Shape};
 
-const EVER: std::time::Duration = std::time::Duration::MAX;
+const FOREVER: std::time::Duration = std::time::Duration::MAX;
 
 fn count(s: &KStream<String, String>, windows: TimeWindows) {
     let _ = s.group_by_key().windowed_by(windows).count_with("store");
@@ -58,10 +58,10 @@ fn invalid_window_sizes_are_rejected() {
             count(s, TimeWindows::of(millis(5)).advance_by(millis(6)));
         }),
         ("too long", Argument, "store", "longer than", |_, s| {
-            count(s, TimeWindows::of(EVER))
+            count(s, TimeWindows::of(FOREVER))
         }),
         ("too long a grace", Argument, "store", "longer than", |_, s| {
-            count(s, TimeWindows::of(millis(1)).grace(EVER));
+            count(s, TimeWindows::of(millis(1)).grace(FOREVER));
         }),
         ("size and grace together", Argument, "store", "longer than", |_, s| {
             let half = millis(1 << 62);
@@ -71,18 +71,18 @@ fn invalid_window_sizes_are_rejected() {
 }
 
 #[test]
-fn windows_that_never_end_or_begin_too_early() {
+fn windows_that_overflow_or_start_before_the_epoch_are_rejected() {
     check_all(&[
         ("sliding", Argument, "store", "longer than", |_, s| {
             let _ = s
                 .group_by_key()
-                .windowed_by(SlidingWindows::of(EVER))
+                .windowed_by(SlidingWindows::of(FOREVER))
                 .count_with("store");
         }),
         ("sessions", Argument, "store", "longer than", |_, s| {
             let _ = s
                 .group_by_key()
-                .windowed_by(SessionWindows::of(EVER))
+                .windowed_by(SessionWindows::of(FOREVER))
                 .count_with("store");
         }),
         ("a join", Argument, "it-merge", "longer than", |b, s| {
@@ -90,7 +90,7 @@ fn windows_that_never_end_or_begin_too_early() {
             s.try_join_stream_with(
                 &b.stream("other"),
                 both,
-                JoinWindows::of(EVER),
+                JoinWindows::of(FOREVER),
                 StreamJoined::named("it"),
             )
             .to("out");

@@ -14,7 +14,7 @@ use super::*;
 
 type Stream = KStream<String, String>;
 /// Builds a topology from the stream `in` to the topic `out`.
-type Make = fn(&StreamsBuilder, &Stream, Way);
+type Make = fn(&StreamsBuilder, &Stream, FailureMode);
 
 /// An operator, and the input that reaches its function.
 pub(super) struct Case {
@@ -50,7 +50,7 @@ pub(super) const fn infallible(what: &'static str, make: Make) -> Case {
     }
 }
 
-fn run(case: &Case, way: Way) -> TestResult {
+fn run(case: &Case, way: FailureMode) -> TestResult {
     let what = format!("{} {way:?}", case.what);
     let builder = StreamsBuilder::new();
     (case.make)(&builder, &builder.stream("in"), way);
@@ -95,7 +95,7 @@ pub(super) fn run_all(cases: &[Case]) -> TestResult {
     Ok(())
 }
 
-pub(super) fn check_key(way: Way, value: &str) -> Result<String, String> {
+pub(super) fn check_key(way: FailureMode, value: &str) -> Result<String, String> {
     check(way, value).map(|()| text(value))
 }
 
@@ -178,8 +178,8 @@ impl Case {
 }
 
 #[derive(Clone, Copy)]
-struct Touchy(Way);
-impl Processor<String, String, String, String> for Touchy {
+struct FailingProcessor(FailureMode);
+impl Processor<String, String, String, String> for FailingProcessor {
     fn process(
         &mut self,
         ctx: &ProcessorContext<'_, String, String>,
@@ -189,7 +189,7 @@ impl Processor<String, String, String, String> for Touchy {
         Ok(ctx.forward(record)?)
     }
 }
-impl FixedKeyProcessor<String, String, String> for Touchy {
+impl FixedKeyProcessor<String, String, String> for FailingProcessor {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, String>,
@@ -201,8 +201,8 @@ impl FixedKeyProcessor<String, String, String> for Touchy {
 }
 
 /// A processor whose punctuation fails at stream time 10.
-struct Ticking(Way);
-impl Processor<String, String, String, String> for Ticking {
+struct FailingPunctuation(FailureMode);
+impl Processor<String, String, String, String> for FailingPunctuation {
     fn init(&mut self, ctx: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         ctx.schedule(millis(10), PunctuationType::StreamTime)?;
         Ok(())
@@ -226,15 +226,15 @@ impl Processor<String, String, String, String> for Ticking {
 fn failure_in_a_processor_names_it() -> TestResult {
     run_all(&[
         case("process", |_, s, way| {
-            s.process_with(move || Touchy(way), Processing::new().named("it"))
+            s.process_with(move || FailingProcessor(way), Processing::new().named("it"))
                 .to("out");
         }),
         case("process_values", |_, s, way| {
-            s.process_values_with(move || Touchy(way), Processing::new().named("it"))
+            s.process_values_with(move || FailingProcessor(way), Processing::new().named("it"))
                 .to("out");
         }),
         case("punctuate", |_, s, way| {
-            s.process_with(move || Ticking(way), Processing::new().named("it"))
+            s.process_with(move || FailingPunctuation(way), Processing::new().named("it"))
                 .to("out");
         })
         .after(&[("in", "first", 0)]),
@@ -242,8 +242,8 @@ fn failure_in_a_processor_names_it() -> TestResult {
 }
 
 /// A processor whose `init` or `close` fails.
-struct Edges(Option<Way>, Option<Way>);
-impl Processor<String, String, String, String> for Edges {
+struct FailingInitOrClose(Option<FailureMode>, Option<FailureMode>);
+impl Processor<String, String, String, String> for FailingInitOrClose {
     fn init(&mut self, _: &ProcessorContext<'_, String, String>) -> Result<(), BoxError> {
         Ok(self.0.map_or(Ok(()), |way| check(way, "bad"))?)
     }
@@ -267,7 +267,7 @@ fn failure_in_init_or_close_names_the_processor() -> TestResult {
             let processing = Processing::new().named("it");
             builder
                 .stream::<String, String>("in")
-                .process_with(move || Edges(start, stop), processing)
+                .process_with(move || FailingInitOrClose(start, stop), processing)
                 .to("out");
             builder.build()
         };
@@ -280,8 +280,8 @@ fn failure_in_init_or_close_names_the_processor() -> TestResult {
     Ok(())
 }
 
-struct TouchyPartitioner;
-impl Partitioner<String, String> for TouchyPartitioner {
+struct PanickingPartitioner;
+impl Partitioner<String, String> for PanickingPartitioner {
     fn partitions(&self, _: &str, _: &String, value: &String, _: i32) -> Option<Vec<i32>> {
         check_or_panic(value);
         None
@@ -301,10 +301,10 @@ fn failure_in_a_source_or_sink_names_it() -> TestResult {
         }),
         infallible("a partitioner", |_, s, _| {
             s.filter(|_, _| true)
-                .to(Produced::topic("out").partitioner(TouchyPartitioner).named("it"));
+                .to(Produced::topic("out").partitioner(PanickingPartitioner).named("it"));
         }),
         infallible("the partitioner of a repartition topic", |_, s, _| {
-            s.repartition_with(Repartitioned::named("r").partitioner(TouchyPartitioner))
+            s.repartition_with(Repartitioned::named("r").partitioner(PanickingPartitioner))
                 .to("out");
         })
         .at("r-repartition-sink"),
@@ -315,7 +315,7 @@ fn failure_in_a_source_or_sink_names_it() -> TestResult {
 fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
     let builder = StreamsBuilder::new();
     let stream = builder.stream::<String, String>("in");
-    stream.to(Produced::topic("out").partitioner(TouchyPartitioner).named("it"));
+    stream.to(Produced::topic("out").partitioner(PanickingPartitioner).named("it"));
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
     let error = stopped("a partitioner", runner.pipe("in", text("k"), text("bad")))?;
     assert_eq!((&*error.node, &*error.message), ("it", "it is bad"));
@@ -328,7 +328,7 @@ fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
     let words = builder
         .stream::<String, String>("in")
         .flat_map_values(|line| line.split(' ').map(text).collect::<Vec<_>>());
-    words.to(Produced::topic("out").partitioner(TouchyPartitioner));
+    words.to(Produced::topic("out").partitioner(PanickingPartitioner));
     words.to("second");
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
     runner.pipe("in", text("k"), text("one bad two"))?;
@@ -368,10 +368,12 @@ fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
 fn grouped(stream: &Stream) -> KGroupedStream<String, String> {
     stream.group_by_key()
 }
-fn reduced<'a>(way: Way) -> impl Fn(String, &String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn reduced<'a>(way: FailureMode) -> impl Fn(String, &String) -> Result<Option<String>, String> + Send + Sync + 'a {
     move |all, v| check(way, v).map(|()| Some(all + v))
 }
-fn merged<'a>(way: Way) -> impl Fn(&String, String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn merged<'a>(
+    way: FailureMode,
+) -> impl Fn(&String, String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
     move |_, one, two| check(way, &(one.clone() + &two)).map(|()| Some(one + &two))
 }
 fn named<V: 'static>() -> Materialized<String, V> {
@@ -383,8 +385,8 @@ fn hopping() -> TimeWindows {
 
 /// A window definition that panics for the timestamp 10.
 #[derive(Clone, Copy)]
-struct TouchyWindows;
-impl Windows for TouchyWindows {
+struct PanickingWindows;
+impl Windows for PanickingWindows {
     fn each<E>(&self, timestamp: i64, mut f: impl FnMut(Window) -> Result<(), E>) -> Result<(), E> {
         assert!(timestamp != 10, "it is bad");
         f(Window {
@@ -452,24 +454,24 @@ fn failure_in_an_aggregation_names_it() -> TestResult {
         .after(before),
         infallible("windows of the user", |_, s, way| {
             let _ = grouped(s)
-                .windowed_by(TouchyWindows)
+                .windowed_by(PanickingWindows)
                 .try_aggregate_with(String::new, folded(way), named());
         })
         .after(before),
         infallible("an initializer", |_, s, way| {
-            let _ = grouped(s).try_aggregate_with(touchy_initial, folded(way), named());
+            let _ = grouped(s).try_aggregate_with(panicking_initializer, folded(way), named());
         }),
         infallible("an initializer in windows", |_, s, way| {
             let windows = TimeWindows::of(millis(1));
             let _ = grouped(s)
                 .windowed_by(windows)
-                .try_aggregate_with(touchy_initial, folded(way), named());
+                .try_aggregate_with(panicking_initializer, folded(way), named());
         }),
     ])
 }
 
 /// An initializer that panics on the first call of each run.
-pub(super) fn touchy_initial() -> String {
+pub(super) fn panicking_initializer() -> String {
     use std::cell::Cell;
     thread_local!(static CALLS: Cell<u32> = const { Cell::new(0) });
     // Each case runs twice: one run stops at the first record, and the other continues with a second.
@@ -508,16 +510,16 @@ fn failure_in_a_cogroup_names_it() -> TestResult {
     ])
 }
 
-fn joined<'a>(way: Way) -> impl Fn(&String, &String, &String) -> Result<String, String> + Send + Sync + 'a {
+fn joined<'a>(way: FailureMode) -> impl Fn(&String, &String, &String) -> Result<String, String> + Send + Sync + 'a {
     move |_, one, two| check(way, one).and(check(way, two)).map(|()| one.clone() + two)
 }
 fn left_joined<'a>(
-    way: Way,
+    way: FailureMode,
 ) -> impl Fn(&String, &String, Option<&String>) -> Result<String, String> + Send + Sync + 'a {
     move |_, one, two| check(way, one).map(|()| one.clone() + two.map_or("", String::as_str))
 }
 fn outer_joined<'a>(
-    way: Way,
+    way: FailureMode,
 ) -> impl Fn(&String, Option<&String>, Option<&String>) -> Result<String, String> + Send + Sync + 'a {
     move |_, one, two| {
         let all = [one, two].map(|v| v.map_or("", String::as_str)).concat();

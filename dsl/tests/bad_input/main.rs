@@ -24,14 +24,14 @@ fn continuing() -> Handlers {
 
 /// The way in which a user function fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum FailureMode {
     Error,
     Panic,
 }
-use Way::{Error as Failing, Panic as Panicking};
+use FailureMode::{Error as Failing, Panic as Panicking};
 
 /// Fails for values that contain `bad`. User functions call this first.
-fn check(way: Way, value: &str) -> Result<(), String> {
+fn check(way: FailureMode, value: &str) -> Result<(), String> {
     match way {
         Failing if value.contains("bad") => Err(text("it is bad")),
         Failing => Ok(()),
@@ -48,7 +48,9 @@ fn check_or_panic(value: &str) {
 }
 
 /// An aggregator that fails for bad values.
-fn folded<'a>(way: Way) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
+fn folded<'a>(
+    way: FailureMode,
+) -> impl Fn(&String, &String, String) -> Result<Option<String>, String> + Send + Sync + 'a {
     move |_, v, all| check(way, v).map(|()| Some(all + v))
 }
 

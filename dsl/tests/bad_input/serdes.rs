@@ -8,8 +8,8 @@ use super::*;
 
 /// Fails to serialize `bad` and to deserialize `sad`.
 #[derive(Clone, Copy)]
-struct Picky;
-impl Serde<String> for Picky {
+struct FailingSerde;
+impl Serde<String> for FailingSerde {
     fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         if value.contains("bad") {
             return Err(SerdeError::new("it cannot be written"));
@@ -68,16 +68,18 @@ fn check_value(what: &str, node: &str, value: &str, make: Make) -> TestResult {
 
 fn named<V>() -> Materialized<String, V>
 where
-    Picky: Serde<V>,
+    FailingSerde: Serde<V>,
     V: 'static,
 {
-    Materialized::named("store").operator("it").with(StringSerde, Picky)
+    Materialized::named("store")
+        .operator("it")
+        .with(StringSerde, FailingSerde)
 }
 
 #[test]
 fn serde_failure_at_a_repartition_topic() -> TestResult {
     let through: Make = |_, s| {
-        s.repartition_with(Repartitioned::named("r").with(StringSerde, Picky))
+        s.repartition_with(Repartitioned::named("r").with(StringSerde, FailingSerde))
             .to("out")
     };
     check_value("written", "r-repartition-sink", "bad", through)?;
@@ -123,7 +125,7 @@ fn serde_failure_in_a_table_store() -> TestResult {
 fn serde_failure_in_a_stream_join_store() -> TestResult {
     let join: Make = |b, s| {
         let other = b.stream::<String, String>("other");
-        let joined = StreamJoined::named("it").with(StringSerde, Picky, Picky);
+        let joined = StreamJoined::named("it").with(StringSerde, FailingSerde, FailingSerde);
         let both = |_: &String, one: &String, two: &String| Ok::<_, BoxError>(one.clone() + two);
         s.try_join_stream_with(&other, both, JoinWindows::of(seconds(1)), joined)
             .to("out");
@@ -138,7 +140,7 @@ fn serde_failure_in_a_grace_buffer() -> TestResult {
             "rows",
             Materialized::<String, String>::named("rows").versioned(hours(1)),
         );
-        let waiting = Joined::named("it").with(StringSerde, Picky).grace(millis(0));
+        let waiting = Joined::named("it").with(StringSerde, FailingSerde).grace(millis(0));
         s.join_with(&rows, |_, v, row| v.clone() + row, waiting).to("out");
     };
     check_value("written", "it", "bad", join)?;
@@ -164,7 +166,7 @@ fn serde_failure_in_a_processor_store() -> TestResult {
         }
     }
     let process: Make = |_, s| {
-        let store = Store::<String, String>::key_value("store").with(StringSerde, Picky);
+        let store = Store::<String, String>::key_value("store").with(StringSerde, FailingSerde);
         let _: KStream<String, String> = s.process_with(|| Keep(None), Processing::new().named("it").with_store(store));
     };
     check_value("written", "it", "bad", process)?;

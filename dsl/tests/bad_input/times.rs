@@ -99,7 +99,7 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
     out(&together
         .windowed_by(session_windows()[pick(4)])
         .aggregate(|| 0, |_, a, b| a + b));
-    let keeping = Processing::new()
+    let stores = Processing::new()
         .with_store(Store::<String, String>::window(
             "windows",
             history,
@@ -108,7 +108,7 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
         ))
         .with_store(Store::<String, String>::session("sessions", history))
         .with_store(Store::<String, String>::versioned("versions", history));
-    one.process_values_with(|| Keeping, keeping).to("out");
+    one.process_values_with(|| StoreUser, stores).to("out");
     rows.group_by(|k, v| (v.clone(), k.clone()))
         .count()
         .to_stream()
@@ -117,8 +117,8 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
 }
 
 /// Writes and reads stores around the time of each record.
-struct Keeping;
-impl FixedKeyProcessor<String, String, String> for Keeping {
+struct StoreUser;
+impl FixedKeyProcessor<String, String, String> for StoreUser {
     fn process(
         &mut self,
         ctx: &FixedKeyContext<'_, '_, String, String>,

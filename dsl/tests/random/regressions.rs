@@ -1,7 +1,7 @@
 //! Shrunk failures that random topologies have found.
 use super::{
     build, naive,
-    plan::{Cut, Emit, Event, Fold, Key, Kind, Plan, Step},
+    plan::{Emit, Event, Fold, Key, Kind, Plan, Step, WindowKind},
 };
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
@@ -16,7 +16,7 @@ fn event(topic: usize, key: &str, value: Option<&str>, time: i64) -> Event {
     }
 }
 
-fn agree(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::error::Error>> {
+fn assert_matches_reference(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::error::Error>> {
     let actual = build::run(plan, events)?;
     assert_eq!(naive::run(plan, events), actual);
     Ok(actual)
@@ -40,7 +40,7 @@ fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
         ],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("a"), 0)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("a"), 0)])?;
     let groups = [
         (Some("0".to_owned()), None, 0, None),
         (Some("1".to_owned()), Some("+1".to_owned()), 0, None),
@@ -70,7 +70,7 @@ fn null_value_does_not_advance_join_time() -> TestResult {
         event(1, "a", Some("y"), 5),
     ];
     let joined = [(Some("a".to_owned()), Some("x+y".to_owned()), 5, None)];
-    assert_eq!(agree(&plan, &events)?.outputs["of-stream-2"], joined);
+    assert_eq!(assert_matches_reference(&plan, &events)?.outputs["of-stream-2"], joined);
     Ok(())
 }
 
@@ -84,14 +84,14 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
             Step::CogroupWindowed {
                 from: 1,
                 with: 0,
-                cut: Cut::Aligned { size: 5, advance: 5 },
+                cut: WindowKind::Aligned { size: 5, advance: 5 },
                 grace: 0,
                 emit: Emit::Update,
             },
         ],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("x"), 1)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("x"), 1)])?;
     let together = outcome.outputs["of-stream-2"].last().cloned();
     let expected = (Some("a@0/5".to_owned()), Some("&xxa".to_owned()), 1, None);
     assert_eq!(together, Some(expected));
@@ -111,7 +111,7 @@ fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
         steps: vec![counting(0), counting(1), counting(0)],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("x"), 0), event(0, "a", Some("x"), 5)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("x"), 0), event(0, "a", Some("x"), 5)])?;
     let output: Vec<_> = outcome.outputs["of-stream-2"]
         .iter()
         .filter_map(|o| o.1.clone())

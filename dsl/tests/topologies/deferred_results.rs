@@ -86,7 +86,7 @@ fn the_dead_letter_of_an_unmatched_record_names_its_key() {
 }
 
 #[test]
-fn a_joiner_that_fails_on_an_unmatched_record_does_not_cost_the_next_record() {
+fn a_joiner_failure_on_an_unmatched_record_does_not_drop_the_next_record() {
     assert_own_dead_letter(3, |input| {
         let joiner = |n: &i64, _: Option<&i64>| if *n < 0 { panic!("negative") } else { *n };
         input.left_join_stream(&input.filter(|_, _| false), joiner, JoinWindows::of(minutes(1)))

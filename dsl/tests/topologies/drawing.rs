@@ -50,7 +50,7 @@ fn mermaid_draws_a_repartition_topic_once_between_its_subtopologies() -> TestRes
 }
 
 #[test]
-fn mermaid_escapes_what_a_pattern_may_hold() -> TestResult {
+fn mermaid_escapes_special_characters_in_a_topic_pattern() -> TestResult {
     let builder = StreamsBuilder::new();
     builder.stream(Consumed::<String, String>::pattern("a\"#b")).to("out");
     assert!(builder.build()?.describe_mermaid().contains("([\"a#quot;#35;b\"])"));

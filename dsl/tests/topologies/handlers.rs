@@ -185,8 +185,8 @@ fn negative_timestamps_fail_or_are_skipped() -> TestResult {
 }
 
 /// Checks the raw record that the handler receives.
-struct Watch(Option<(&'static [u8], &'static [u8])>);
-impl ProcessingHandler for Watch {
+struct CheckingHandler(Option<(&'static [u8], &'static [u8])>);
+impl ProcessingHandler for CheckingHandler {
     fn on_processing_error(
         &self,
         context: &millstream_dsl::engine::ErrorContext<'_>,
@@ -203,7 +203,7 @@ fn a_handler_sees_where_the_record_came_from() -> TestResult {
     let builder = StreamsBuilder::new();
     input::<String>(&builder).try_map_values(fail_if_bad).to("out");
     let handlers = Handlers {
-        processing: Arc::new(Watch(Some((b"k", b"bad")))),
+        processing: Arc::new(CheckingHandler(Some((b"k", b"bad")))),
         keep_source_bytes: true,
         ..Handlers::default()
     };
@@ -215,7 +215,7 @@ fn a_handler_sees_where_the_record_came_from() -> TestResult {
 }
 
 #[test]
-fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestResult {
+fn a_handler_without_source_bytes_does_not_see_those_of_another_record() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers
@@ -223,7 +223,7 @@ fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestR
         .to("out");
     let handlers = Handlers {
         deserialization: Arc::new(LogAndContinue),
-        processing: Arc::new(Watch(None)),
+        processing: Arc::new(CheckingHandler(None)),
         ..Handlers::default()
     };
     let runner = Runner::with(&builder.build()?, handlers, 0)?;
@@ -235,8 +235,8 @@ fn a_handler_that_wants_no_bytes_is_not_shown_those_of_another_record() -> TestR
 
 /// A collector that fails to send the first record.
 #[derive(Default)]
-struct LosesOne(Cell<bool>);
-impl Collector for LosesOne {
+struct FailsFirstSend(Cell<bool>);
+impl Collector for FailsFirstSend {
     fn send(&self, _: OutgoingRecord<'_>) -> Result<(), CollectorError> {
         if self.0.replace(true) {
             return Ok(());
@@ -249,8 +249,8 @@ impl Collector for LosesOne {
 }
 #[test]
 fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
-    struct Refuses;
-    impl Serde<String> for Refuses {
+    struct FailingSerde;
+    impl Serde<String> for FailingSerde {
         fn serialize(&self, _: &String, _: &mut Vec<u8>) -> Result<(), SerdeError> {
             Err(SerdeError::new("refused"))
         }
@@ -260,7 +260,7 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
     }
     let builder = StreamsBuilder::new();
     let words = builder.stream::<String, String>("in").filter(|_, _| true);
-    words.to(Produced::topic("out").value_serde(Refuses));
+    words.to(Produced::topic("out").value_serde(FailingSerde));
     let database = StateEngine::in_memory().open_task("0_0", &[])?;
     let graph = builder.build()?.build_task(
         0,
@@ -268,7 +268,7 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
             application_id: "app".into(),
             task_id: "0_0".into(),
             partition: 0,
-            collector: Rc::new(LosesOne::default()),
+            collector: Rc::new(FailsFirstSend::default()),
             state: TaskState::new(database, Rc::new(NoChangelog), 0),
             handlers: Arc::new(with_dead_letters("dlq")),
             wall_clock_ms: 0,
@@ -291,8 +291,8 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
 
 #[test]
 fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
-    struct Touchy;
-    impl Serde<String> for Touchy {
+    struct PanickingSerde;
+    impl Serde<String> for PanickingSerde {
         fn serialize(&self, value: &String, out: &mut Vec<u8>) -> Result<(), millstream_dsl::serde::SerdeError> {
             assert!(!value.contains("unwritable"), "touched");
             out.extend_from_slice(value.as_bytes());
@@ -304,10 +304,10 @@ fn a_panic_in_a_serde_is_an_error_that_handlers_see() -> TestResult {
         }
     }
     let builder = StreamsBuilder::new();
-    let consumed = Consumed::topic("in").with(StringSerde, Touchy);
+    let consumed = Consumed::topic("in").with(StringSerde, PanickingSerde);
     builder
         .stream::<String, String>(consumed)
-        .to(Produced::topic("out").with(StringSerde, Touchy));
+        .to(Produced::topic("out").with(StringSerde, PanickingSerde));
     let topology = builder.build()?;
     for poison in ["unreadable", "unwritable"] {
         let error = Runner::new(&topology)?
@@ -365,8 +365,8 @@ fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResul
 
 /// A serde whose registry is unavailable.
 #[derive(Clone)]
-struct AwaySerde;
-impl Serde<i64> for AwaySerde {
+struct UnavailableSerde;
+impl Serde<i64> for UnavailableSerde {
     fn serialize(&self, _: &i64, _: &mut Vec<u8>) -> Result<(), SerdeError> {
         Err(SerdeError::unavailable("the registry does not answer"))
     }
@@ -378,17 +378,17 @@ impl Serde<i64> for AwaySerde {
 #[test]
 fn unavailable_serde_never_skips_a_record() -> TestResult {
     let read = StreamsBuilder::new();
-    read.stream(Consumed::topic("in").with(StringSerde, AwaySerde))
+    read.stream(Consumed::topic("in").with(StringSerde, UnavailableSerde))
         .to("out");
     let write = StreamsBuilder::new();
     write
         .stream::<String, i64>("in")
         .map_values(|n| n + 1)
-        .to(Produced::topic("out").with(StringSerde, AwaySerde));
+        .to(Produced::topic("out").with(StringSerde, UnavailableSerde));
     let keep = StreamsBuilder::new();
     keep.stream::<String, i64>("in")
         .group_by_key()
-        .reduce_with(|a, b| a + b, Materialized::new().with(StringSerde, AwaySerde))
+        .reduce_with(|a, b| a + b, Materialized::new().with(StringSerde, UnavailableSerde))
         .to_stream()
         .to("out");
     for builder in [read, write, keep] {

@@ -5,7 +5,7 @@ use millstream_dsl::prelude::*;
 use crate::support::TestResult;
 
 #[test]
-fn given_names_still_use_up_the_counter() -> TestResult {
+fn explicit_names_still_consume_an_index() -> TestResult {
     let builder = StreamsBuilder::new();
     let source = builder.stream(Consumed::<String, String>::topic("in").named("my-source"));
     let mapped = source

@@ -45,7 +45,7 @@ fn a_record_whose_time_is_in_its_value_is_decoded_once() -> TestResult {
 }
 
 #[test]
-fn a_full_cache_makes_room_in_the_middle_of_a_record() -> TestResult {
+fn a_full_cache_is_flushed_in_the_middle_of_a_record() -> TestResult {
     let counts = |cache_bytes| -> Result<Vec<i64>, Box<dyn std::error::Error>> {
         let builder = StreamsBuilder::new();
         let words = builder.stream::<String, String>("lines");

@@ -35,7 +35,7 @@ fn order(customer: u32, cents: i64) -> Order {
 }
 
 #[test]
-fn streams_groupings_and_joins_use_it() -> TestResult {
+fn streams_groupings_and_joins_use_the_default_serde() -> TestResult {
     let builder = StreamsBuilder::new();
     let orders = builder.stream::<String, Order>("orders");
     let customers = builder.table::<CustomerId, Customer>("customers");
@@ -73,7 +73,7 @@ fn order_sum(sum: &Order, order: &Order) -> Order {
 }
 
 #[test]
-fn windows_stores_and_values_that_may_be_null_use_it() -> TestResult {
+fn windows_stores_and_nullable_values_use_the_default_serde() -> TestResult {
     struct Last;
     impl Processor<CustomerId, Option<Order>, CustomerId, Option<Order>> for Last {
         fn process(
@@ -111,13 +111,13 @@ fn windows_stores_and_values_that_may_be_null_use_it() -> TestResult {
 }
 
 #[test]
-fn a_type_may_be_named_after_its_use_and_another_serde_chosen() -> TestResult {
+fn a_serde_can_be_registered_or_overridden_after_the_type_is_used() -> TestResult {
     let builder = StreamsBuilder::new();
     let numbers = builder.stream::<String, i64>("in");
     numbers.map_values(|cents| order(1, *cents)).to("orders");
     numbers.map_values(|_| CustomerId(7)).to("customers");
-    let refused = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
-    assert!(refused.contains("use_serde_of::<"), "{refused}");
+    let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
+    assert!(rejected.contains("use_serde_of::<"), "{rejected}");
     builder.use_serde_of::<Order>();
     builder.default_serde::<CustomerId>(OneByte);
     let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -96,7 +96,7 @@ fn store_handle_must_match_the_row_format() -> TestResult {
     opened::<Windows>(Store::timestamped_window("store", second, second, false))?;
     opened::<WindowsAndHeaders>(Store::window_with_headers("store", second, second, true))?;
     opened::<KeyValueStore<String, i64>>(Store::timestamped_key_value("store"))?;
-    let refused = [
+    let rejected = [
         (
             opened::<Windows>(Store::window("store", second, second, false)),
             "its rows have no timestamps",
@@ -122,7 +122,7 @@ fn store_handle_must_match_the_row_format() -> TestResult {
             "it is no session store",
         ),
     ];
-    for (opened, why) in refused {
+    for (opened, why) in rejected {
         let error = opened.err().map(|error| error.to_string()).unwrap_or_default();
         assert!(error.contains("store store: ") && error.contains(why), "{error}");
     }

@@ -80,7 +80,7 @@ fn an_unordered_repartition_names_the_operator_its_line_and_the_setting() {
 }
 
 #[test]
-fn a_foreign_key_join_is_a_cause_also_with_ordering() {
+fn a_foreign_key_join_causes_a_warning_even_with_ordering() {
     for operator in SENSITIVE {
         for event_time in [EventTime::default(), EventTime::ordered()] {
             let found = warnings(event_time, joined_by_foreign_key, &[operator]);
@@ -121,7 +121,7 @@ fn results_that_do_not_depend_on_speed_give_no_warning() {
 }
 
 #[test]
-fn records_that_bypass_an_async_call_into_its_store_are_a_cause() {
+fn records_that_bypass_an_async_call_into_its_store_cause_a_warning() {
     let uses: [fn(&Stream, &Stream); 3] = [
         |called, other| drop(called.merge(other).group_by_key().count()),
         |called, other| drop(other.join(&called.to_table(), |n, _| *n)),

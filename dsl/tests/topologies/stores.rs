@@ -10,7 +10,7 @@ fn all<T>(rows: impl Iterator<Item = Result<T, StoreFailure>>) -> Result<Vec<T>,
 }
 
 /// Runs `look` once on a processor's store, and returns its result as text.
-fn looked_up<F>(store: Store<String, i64>, look: F) -> Result<Vec<String>, Box<dyn Error>>
+fn run_lookups<F>(store: Store<String, i64>, look: F) -> Result<Vec<String>, Box<dyn Error>>
 where
     F: Fn(&FixedKeyContext<'_, '_, String, String>) -> Result<Vec<String>, BoxError> + Send + Sync + Copy + 'static,
 {
@@ -41,7 +41,7 @@ where
 
 #[test]
 fn key_value_store_lookups_and_scans() -> TestResult {
-    let found = looked_up(Store::key_value("rows"), |ctx| {
+    let found = run_lookups(Store::key_value("rows"), |ctx| {
         let rows = ctx.store::<KeyValueStore<String, i64>>("rows")?;
         let (a, ab, b, c) = (text("a"), text("ab"), text("b"), text("c"));
         rows.put_all([(&c, &4), (&a, &1), (&b, &3), (&ab, &2)])?;
@@ -70,7 +70,7 @@ fn key_value_store_lookups_and_scans() -> TestResult {
 
 #[test]
 fn window_store_lookups_and_scans() -> TestResult {
-    let found = looked_up(Store::window("windows", hours(1), millis(10), false), |ctx| {
+    let found = run_lookups(Store::window("windows", hours(1), millis(10), false), |ctx| {
         let windows = ctx.store::<WindowStore<String, i64>>("windows")?;
         let (a, b) = (text("a"), text("b"));
         for (key, start, value) in [(&b, 10, 1), (&a, 20, 2), (&a, 10, 3), (&b, 30, 4)] {
@@ -101,7 +101,7 @@ fn window_store_lookups_and_scans() -> TestResult {
 
 #[test]
 fn session_store_lookups_and_scans() -> TestResult {
-    let found = looked_up(Store::session("sessions", hours(1)), |ctx| {
+    let found = run_lookups(Store::session("sessions", hours(1)), |ctx| {
         let sessions = ctx.store::<SessionStore<String, i64>>("sessions")?;
         let (a, b) = (text("a"), text("b"));
         let window = |start, end| Window { start, end };
@@ -145,7 +145,7 @@ fn session_store_lookups_and_scans() -> TestResult {
 /// A rejected deletion must not return the newest row, because that row remains.
 #[test]
 fn deletion_older_than_the_history_returns_no_row() -> TestResult {
-    let found = looked_up(Store::versioned("versions", millis(10)), |ctx| {
+    let found = run_lookups(Store::versioned("versions", millis(10)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let (a, b) = (text("a"), text("b"));
         versions.put(&a, Some(&1), 20)?;
@@ -161,7 +161,7 @@ fn deletion_older_than_the_history_returns_no_row() -> TestResult {
 
 #[test]
 fn versioned_store_lookups() -> TestResult {
-    let found = looked_up(Store::versioned("versions", hours(1)), |ctx| {
+    let found = run_lookups(Store::versioned("versions", hours(1)), |ctx| {
         let versions = ctx.store::<VersionedKeyValueStore<String, i64>>("versions")?;
         let key = text("a");
         let mut puts = vec![versions.put(&key, Some(&1), 10)?];

@@ -42,7 +42,7 @@ fn pipe(driver: &TopologyTestDriver, events: &[Event]) {
     }
 }
 
-fn fed(topology: &Topology, events: &[Event]) -> TopologyTestDriver {
+fn driver_after(topology: &Topology, events: &[Event]) -> TopologyTestDriver {
     let driver = TopologyTestDriver::new(topology).unwrap();
     pipe(&driver, events);
     driver
@@ -126,7 +126,7 @@ fn advancing_time_equals_a_record_of_an_unused_key() {
             builder.event_time(idle());
             waiting(seed % OPERATORS, builder, &a, &b)
         });
-        let (advanced, piped, mut results) = (fed(&topology, &[]), fed(&topology, &[]), 0);
+        let (advanced, piped, mut results) = (driver_after(&topology, &[]), driver_after(&topology, &[]), 0);
         for (n, part) in events(seed, 3).chunks(5).enumerate() {
             let time = part[0].2;
             advanced.advance_stream_time(time).unwrap();
@@ -161,7 +161,7 @@ fn final_results_are_the_last_updates_whatever_the_store_the_cache_and_the_emit_
             .unwrap();
         pipe(&driver, &events);
         driver.finish().unwrap();
-        let updates = read(&fed(&counting(EmitStrategy::OnWindowUpdate), &events), "out");
+        let updates = read(&driver_after(&counting(EmitStrategy::OnWindowUpdate), &events), "out");
         assert_eq!(sorted(read(&driver, "out")), latest(updates), "seed {seed}");
     }
 }
@@ -174,15 +174,21 @@ fn an_outer_join_emits_exactly_the_pairs_and_the_unmatched_records() {
             builder.event_time(if seed % 2 == 0 { idle() } else { EventTime::default() });
             waiting(9, builder, &a, &b)
         });
-        let driver = fed(&topology, &events);
-        let meet = |l: &Event, r: &Event| (l.0, r.0) == ("a", "b") && l.1 == r.1 && (-30..=90).contains(&(r.2 - l.2));
+        let driver = driver_after(&topology, &events);
+        let is_match =
+            |l: &Event, r: &Event| (l.0, r.0) == ("a", "b") && l.1 == r.1 && (-30..=90).contains(&(r.2 - l.2));
         let now = events.iter().map(|e| e.2).max().unwrap() + 40;
         driver.advance_stream_time(now).unwrap();
         let mut expected = Rows::new();
         for e in &events {
-            expected.extend(events.iter().filter(|r| meet(e, r)).map(|r| (e.1.clone(), e.2 + r.2)));
+            expected.extend(
+                events
+                    .iter()
+                    .filter(|r| is_match(e, r))
+                    .map(|r| (e.1.clone(), e.2 + r.2)),
+            );
             let (ahead, absent) = if e.0 == "a" { (90, 1) } else { (30, 2) };
-            if e.2 + ahead + 25 < now && !events.iter().any(|o| meet(e, o) || meet(o, e)) {
+            if e.2 + ahead + 25 < now && !events.iter().any(|o| is_match(e, o) || is_match(o, e)) {
                 expected.push((e.1.clone(), e.2 + absent));
             }
         }
@@ -203,7 +209,7 @@ fn advancing_time_does_not_close_a_window_on_results_that_are_held_upstream() {
             )
         });
         let events = [("a", "k".to_owned(), 1_000)];
-        let (stepped, finished) = (fed(&topology, &events), fed(&topology, &events));
+        let (stepped, finished) = (driver_after(&topology, &events), driver_after(&topology, &events));
         (1_000..1_300).for_each(|time| stepped.advance_stream_time(time).unwrap());
         finished.finish().unwrap();
         let results = read(&stepped, "out");
@@ -218,7 +224,7 @@ fn the_wall_clock_of_the_driver_closes_idle_windows() {
         builder.event_time(idle());
         waiting(0, builder, &a, &b)
     });
-    let driver = fed(&topology, &[("a", "k".to_owned(), 0)]);
+    let driver = driver_after(&topology, &[("a", "k".to_owned(), 0)]);
     for (by, results) in [(1_099, 0), (1, 1)] {
         driver.advance_wall_clock(millis(by)).unwrap();
         assert_eq!(read(&driver, "out").len(), results);
@@ -226,7 +232,7 @@ fn the_wall_clock_of_the_driver_closes_idle_windows() {
 }
 
 #[test]
-fn a_failing_joiner_costs_only_its_own_result() {
+fn a_failing_joiner_drops_only_its_own_result() {
     let topology = topology(|_, a, b| a.left_join_stream(&b, |l, _| 10 / l, JoinWindows::of(millis(10))));
     let driver = driver_with(&topology, continuing());
     pipe(&driver, &[0, 1].map(|time| ("a", "k".to_owned(), time)));
@@ -269,7 +275,7 @@ fn each_record_is_either_in_a_result_or_late() {
         let events: Vec<Event> = events
             .map(|(n, (topic, _, time))| (topic, format!("<{n}>"), time))
             .collect();
-        let driver = fed(&topology, &events);
+        let driver = driver_after(&topology, &events);
         driver.finish().unwrap();
         let (results, late) = (read(&driver, "out"), read(&driver, "late"));
         let missing = events
@@ -303,7 +309,7 @@ fn counted_plus_late_equals_input() {
                     .count_with(store),
             })
         });
-        let driver = fed(&topology, &events(seed, 15));
+        let driver = driver_after(&topology, &events(seed, 15));
         driver.finish().unwrap();
         let counted: i64 = read(&driver, "out").iter().map(|(_, n)| n).sum();
         let all = usize::try_from(counted).unwrap() + read(&driver, "late").len();

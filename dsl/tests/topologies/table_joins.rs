@@ -35,8 +35,8 @@ fn global_table_has_no_task_and_does_not_advance_stream_time() -> TestResult {
 fn a_global_table_cannot_have_history() {
     let builder = StreamsBuilder::new();
     let _ = builder.global_table_with("table", Materialized::<String, String>::named("t").versioned(hours(1)));
-    let refused = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
-    assert!(refused.contains("cannot be versioned"), "{refused}");
+    let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
+    assert!(rejected.contains("cannot be versioned"), "{rejected}");
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn with_history(builder: &StreamsBuilder, topic: &'static str) -> millstream_dsl
 }
 
 #[test]
-fn history_shows_through_filters_and_mappings() -> TestResult {
+fn versioned_lookups_work_through_filters_and_mappings() -> TestResult {
     let builder = StreamsBuilder::new();
     let table = with_history(&builder, "table")
         .filter(|_, v| v != "hidden")
@@ -188,7 +188,7 @@ fn history_shows_through_filters_and_mappings() -> TestResult {
 }
 
 #[test]
-fn history_of_the_left_side_makes_no_subscription() -> TestResult {
+fn out_of_order_updates_of_versioned_tables_change_no_join_result() -> TestResult {
     let builder = StreamsBuilder::new();
     let left = with_history(&builder, "left");
     let right = with_history(&builder, "right");
@@ -214,14 +214,14 @@ fn a_table_with_history_needs_a_name_and_is_not_suppressed() {
         .table_with("table", Materialized::<String, String>::new().versioned(hours(1)))
         .to_stream()
         .to("out");
-    let refused = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
-    assert!(refused.contains("needs a name"), "{refused}");
+    let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
+    assert!(rejected.contains("needs a name"), "{rejected}");
     let builder = StreamsBuilder::new();
     with_history(&builder, "table")
         .filter(|_, _| true)
         .suppress(Suppressed::until_time_limit(millis(10), BufferConfig::unbounded()))
         .to_stream()
         .to("out");
-    let refused = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
-    assert!(refused.contains("cannot be suppressed"), "{refused}");
+    let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
+    assert!(rejected.contains("cannot be suppressed"), "{rejected}");
 }

@@ -205,14 +205,14 @@ fn a_hot_key_keeps_one_index_entry() {
 
 #[test]
 fn a_closed_task_releases_its_processors() {
-    let witness = Arc::new(());
-    let held = witness.clone();
+    let tracked = Arc::new(());
+    let held = tracked.clone();
     drop(start(&topology(|stream| {
         stream.process_keyed("t", move |_: &mut i64, _, out| {
             out.emit(Arc::strong_count(&held) as i64)
         })
     })));
-    assert_eq!(Arc::strong_count(&witness), 1);
+    assert_eq!(Arc::strong_count(&tracked), 1);
 }
 
 struct Remind;

@@ -87,8 +87,8 @@ impl Processor<String, i64, String, i64> for Ticking {
 }
 
 /// Records punctuations. Skips the one at 10 and panics at 30.
-struct Noting(Rc<RefCell<Vec<i64>>>);
-impl Around for Noting {
+struct PunctuationRecorder(Rc<RefCell<Vec<i64>>>);
+impl Around for PunctuationRecorder {
     fn around(
         &self,
         _: &TaskContext,
@@ -121,7 +121,7 @@ fn punctuations_are_seen_and_can_be_skipped() -> TestResult {
     }
     let builder = StreamsBuilder::new();
     builder.wrap_processors(|operator: &Arc<str>, _: &str| {
-        let around = || Rc::new(Noting(SEEN.with(Rc::clone))) as Rc<dyn Around>;
+        let around = || Rc::new(PunctuationRecorder(SEEN.with(Rc::clone))) as Rc<dyn Around>;
         (&**operator == "ticking").then(around)
     });
     let ticking = Processing::new().named("ticking");

@@ -3,14 +3,14 @@ use millstream_dsl::prelude::*;
 
 use super::{
     super::plan::{Kind, Step, Text, foreign_key, joined, text},
-    Made, MadeTable, span,
+    Built, BuiltTable, span,
 };
 
 fn with_row(value: &Text, row: Option<&String>) -> Text {
     Some(joined(Some(text(value)), row.map(String::as_str)))
 }
 
-impl Made {
+impl Built {
     pub(super) fn join(&mut self, step: &Step) {
         match *step {
             Step::JoinStream {
@@ -37,7 +37,7 @@ impl Made {
                 left,
                 grace,
             } => {
-                let Some(table) = self.made_table(table) else { return };
+                let Some(table) = self.built_table(table) else { return };
                 self.join_table(from, &table, left, grace);
             }
             Step::JoinGlobal { from, global, by, left } => {
@@ -58,7 +58,7 @@ impl Made {
         }
     }
 
-    fn join_table(&mut self, from: usize, made: &MadeTable, left: bool, grace: Option<i64>) {
+    fn join_table(&mut self, from: usize, made: &BuiltTable, left: bool, grace: Option<i64>) {
         let table = &made.table;
         let grace = grace.filter(|_| made.history);
         let stream = match grace {

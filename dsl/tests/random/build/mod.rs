@@ -17,15 +17,15 @@ type Table = KTable<Text, String>;
 
 /// A table, and whether it is versioned. A versioned table cannot be suppressed.
 #[derive(Clone)]
-struct MadeTable {
+struct BuiltTable {
     table: Table,
     history: bool,
 }
 
 #[derive(Default)]
-struct Made {
+struct Built {
     streams: Vec<Stream>,
-    tables: Vec<MadeTable>,
+    tables: Vec<BuiltTable>,
     globals: Vec<GlobalKTable<Text, String>>,
     /// The counter for the names of stores and repartition topics.
     names: usize,
@@ -35,19 +35,19 @@ fn span(ms: i64) -> std::time::Duration {
     millis(u64::try_from(ms).unwrap_or(0))
 }
 
-impl Made {
+impl Built {
     fn stream(&self, index: usize) -> Stream {
         self.streams[index % self.streams.len()].clone()
     }
-    fn made_table(&self, index: usize) -> Option<MadeTable> {
+    fn built_table(&self, index: usize) -> Option<BuiltTable> {
         let count = self.tables.len();
         (count > 0).then(|| self.tables[index % count].clone())
     }
     fn table(&self, index: usize) -> Option<Table> {
-        self.made_table(index).map(|made| made.table)
+        self.built_table(index).map(|made| made.table)
     }
     fn push_table(&mut self, table: Table, history: bool) {
-        self.tables.push(MadeTable { table, history });
+        self.tables.push(BuiltTable { table, history });
     }
     fn name(&mut self, kind: &str) -> String {
         self.names += 1;
@@ -137,7 +137,7 @@ impl Made {
     fn table_step(&mut self, step: &Step) {
         match *step {
             Step::TableFilter { from, letter, stored } => {
-                let Some(MadeTable { table, history }) = self.made_table(from) else {
+                let Some(BuiltTable { table, history }) = self.built_table(from) else {
                     return;
                 };
                 let predicate = move |_: &Text, v: &String| v.contains(letter);
@@ -149,7 +149,7 @@ impl Made {
                 self.push_table(made, history && !stored);
             }
             Step::TableMapValues { from, by, stored } => {
-                let Some(MadeTable { table, history }) = self.made_table(from) else {
+                let Some(BuiltTable { table, history }) = self.built_table(from) else {
                     return;
                 };
                 let made = if stored {
@@ -171,7 +171,7 @@ impl Made {
                 self.push_table(made, false);
             }
             Step::Suppress { from, wait, most } => {
-                let Some(MadeTable { table, history: false }) = self.made_table(from) else {
+                let Some(BuiltTable { table, history: false }) = self.built_table(from) else {
                     return;
                 };
                 let made = table.suppress(match most {
@@ -199,7 +199,7 @@ fn grouped(stream: &Stream, by: Option<Key>) -> KGroupedStream<Text, Text> {
 /// Builds the topology of a plan. Each stream and table is written to its own topic.
 pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
-    let mut made = Made::default();
+    let mut made = Built::default();
     for index in 0..plan.streams {
         made.streams
             .push(builder.stream(Consumed::topic(format!("stream-{index}"))));
@@ -207,7 +207,7 @@ pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
     for (index, rows) in plan.tables.iter().enumerate() {
         let topic = Consumed::topic(format!("table-{index}"));
         let table = match *rows {
-            Rows::Asked => builder.table(topic),
+            Rows::OnDemand => builder.table(topic),
             Rows::Stored => builder.table_with(topic, made.store()),
             Rows::History(ms) => builder.table_with(topic, made.store().versioned(span(ms))),
         };

@@ -2,8 +2,8 @@
 use millstream_dsl::prelude::*;
 
 use super::{
-    super::plan::{Cut, Emit, Step, Text, text, windowed},
-    Made, span,
+    super::plan::{Emit, Step, Text, WindowKind, text, windowed},
+    Built, span,
 };
 
 type Windows = KTable<Windowed<Text>, String>;
@@ -13,7 +13,7 @@ fn add(all: String, value: &Text) -> Result<Option<String>, BoxError> {
     Ok((text(value) != "2").then(|| all + text(value)))
 }
 
-impl Made {
+impl Built {
     /// Returns two streams to cogroup. They are named, because both may need a repartition topic.
     pub(super) fn cogrouped(&mut self, from: usize, with: usize) -> CogroupedKStream<Text, String> {
         let (one, two) = (self.name("group"), self.name("group"));
@@ -46,7 +46,7 @@ impl Made {
         self.streams.push(made);
     }
 
-    fn windowed(&self, from: usize, cut: Cut, grace: i64, emit: Emit) -> Windows {
+    fn windowed(&self, from: usize, cut: WindowKind, grace: i64, emit: Emit) -> Windows {
         let grouped = self.stream(from).group_by_key();
         let strategy = match emit {
             Emit::Close if cut.closes() => EmitStrategy::OnWindowClose,
@@ -55,46 +55,46 @@ impl Made {
         let add = |_: &Text, v: &Text, all| add(all, v);
         let store = Materialized::new;
         match cut {
-            Cut::Aligned { size, advance } => {
+            WindowKind::Aligned { size, advance } => {
                 let windows = TimeWindows::of(span(size)).advance_by(span(advance)).grace(span(grace));
                 let windowed = grouped.windowed_by(windows).emit(strategy);
                 windowed.try_aggregate_with(String::new, add, store())
             }
-            Cut::Sliding { size } => {
+            WindowKind::Sliding { size } => {
                 let windows = SlidingWindows::of(span(size)).grace(span(grace));
                 let windowed = grouped.windowed_by(windows).emit(strategy);
                 windowed.try_aggregate_with(String::new, add, store())
             }
-            Cut::Session { gap } => {
+            WindowKind::Session { gap } => {
                 let windows = SessionWindows::of(span(gap)).grace(span(grace));
                 let windowed = grouped.windowed_by(windows).emit(strategy);
                 let merge = |_: &Text, one: String, two: String| Ok(Some(one + "&" + &two));
                 windowed.try_aggregate_with(String::new, add, merge, store())
             }
-            Cut::Unlimited { start } => {
+            WindowKind::Unlimited { start } => {
                 let windowed = grouped.windowed_by(UnlimitedWindows::of().start_on(start));
                 windowed.try_aggregate_with(String::new, add, store())
             }
         }
     }
 
-    fn cogrouped_windowed(&mut self, from: usize, with: usize, cut: Cut, grace: i64) -> Windows {
+    fn cogrouped_windowed(&mut self, from: usize, with: usize, cut: WindowKind, grace: i64) -> Windows {
         let grouped = self.cogrouped(from, with);
         match cut {
-            Cut::Aligned { size, advance } => {
+            WindowKind::Aligned { size, advance } => {
                 let windows = TimeWindows::of(span(size)).advance_by(span(advance)).grace(span(grace));
                 grouped.windowed_by(windows).aggregate(String::new)
             }
-            Cut::Sliding { size } => {
+            WindowKind::Sliding { size } => {
                 let windows = SlidingWindows::of(span(size)).grace(span(grace));
                 grouped.windowed_by(windows).aggregate(String::new)
             }
-            Cut::Session { gap } => {
+            WindowKind::Session { gap } => {
                 let windows = SessionWindows::of(span(gap)).grace(span(grace));
                 let merge = |_: &Text, one: String, two: String| one + "&" + &two;
                 grouped.windowed_by(windows).aggregate(String::new, merge)
             }
-            Cut::Unlimited { start } => {
+            WindowKind::Unlimited { start } => {
                 let windows = UnlimitedWindows::of().start_on(start);
                 grouped.windowed_by(windows).aggregate(String::new)
             }

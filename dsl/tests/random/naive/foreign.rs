@@ -197,8 +197,8 @@ impl World {
             }
             return;
         }
-        let there = foreign.is_some() || (outer && current.is_some());
-        let new = there.then(|| joined(current.as_deref(), foreign.map(String::as_str)));
+        let has_result = foreign.is_some() || (outer && current.is_some());
+        let new = has_result.then(|| joined(current.as_deref(), foreign.map(String::as_str)));
         let node = self.tables[result].node;
         let update = Message {
             notice: None,

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::{
-    super::plan::{Cut, Emit, Fold, Plan, Rows, Step},
+    super::plan::{Emit, Fold, Plan, Rows, Step, WindowKind},
     Node, Operation, Topic, World,
     process::Counting,
     suppress::Buffer,
@@ -19,7 +19,7 @@ pub(super) struct Stream {
 }
 
 #[derive(Default)]
-pub(super) struct PendingStream {
+pub(super) struct GraphBuilder {
     pub(super) world: World,
     streams: Vec<Stream>,
     tables: Vec<usize>,
@@ -29,7 +29,7 @@ pub(super) struct PendingStream {
     pub(super) joins_null_keys: Vec<usize>,
 }
 
-impl PendingStream {
+impl GraphBuilder {
     pub(super) fn node(&mut self, parents: &[usize], operation: Operation) -> usize {
         self.world.nodes.push(Node {
             operation,
@@ -75,14 +75,14 @@ impl PendingStream {
         );
         source
     }
-    fn distributed(&mut self, from: Stream) -> usize {
+    fn partitioned(&mut self, from: Stream) -> usize {
         if from.rekeyed {
             self.repartition(from.node)
         } else {
             from.node
         }
     }
-    pub(super) fn distributed_for_join(&mut self, from: Stream) -> usize {
+    pub(super) fn partitioned_for_join(&mut self, from: Stream) -> usize {
         if !from.rekeyed {
             return from.node;
         }
@@ -155,7 +155,7 @@ impl PendingStream {
     fn stateful(&mut self, step: &Step) {
         match *step {
             Step::ToTable { from, stored } => {
-                let parent = self.distributed(self.stream(from));
+                let parent = self.partitioned(self.stream(from));
                 self.add_table(Some(parent), Origin::Source, rows(stored), Operation::Table);
             }
             Step::Aggregate { from, by, fold } => {
@@ -167,13 +167,13 @@ impl PendingStream {
                     from.node = self.node(&[from.node], Operation::SelectKey(by));
                     from.rekeyed = true;
                 }
-                let parent = self.distributed(from);
+                let parent = self.partitioned(from);
                 let input = Input::Only;
                 let operation = |table| Operation::Aggregate { table, fold, input };
                 self.add_table(Some(parent), Origin::Aggregate, Rows::Stored, operation);
             }
             Step::Cogroup { from, with } => {
-                let parents = self.distributed_both(from, with);
+                let parents = self.partitioned_both(from, with);
                 let inputs = parents.map(|parent| self.node(&[parent], Operation::Pass));
                 let fold = Fold::Text;
                 let table = self.add_table(None, Origin::Aggregate, Rows::Stored, |_| Operation::Pass);
@@ -186,10 +186,10 @@ impl PendingStream {
                 }
             }
             Step::Windowed { from, cut, grace, emit } => {
-                let parent = self.distributed(self.stream(from));
+                let parent = self.partitioned(self.stream(from));
                 let on_close = emit == Emit::Close && cut.closes();
                 self.windowed(&[(parent, Input::Only)], Windows::new(cut, grace, on_close));
-                self.shown(cut, grace, emit);
+                self.windows_to_stream(cut, grace, emit);
             }
             Step::CogroupWindowed {
                 from,
@@ -198,17 +198,17 @@ impl PendingStream {
                 grace,
                 emit,
             } => {
-                let [one, two] = self.distributed_both(from, with);
+                let [one, two] = self.partitioned_both(from, with);
                 let inputs = [(one, Input::First), (two, Input::Second)];
                 self.windowed(&inputs, Windows::new(cut, grace, false));
-                self.shown(cut, grace, emit);
+                self.windows_to_stream(cut, grace, emit);
             }
             _ => self.join(step),
         }
     }
-    fn distributed_both(&mut self, from: usize, with: usize) -> [usize; 2] {
+    fn partitioned_both(&mut self, from: usize, with: usize) -> [usize; 2] {
         let (from, with) = (self.stream(from), self.stream(with));
-        [self.distributed(from), self.distributed(with)]
+        [self.partitioned(from), self.partitioned(with)]
     }
 
     /// Adds a windowed aggregation of `inputs`. The last node that it adds receives all results.
@@ -224,14 +224,14 @@ impl PendingStream {
         self.node(&nodes, Operation::Pass);
     }
     /// Converts windowed results to a stream.
-    fn shown(&mut self, cut: Cut, grace: i64, emit: Emit) {
+    fn windows_to_stream(&mut self, cut: WindowKind, grace: i64, emit: Emit) {
         let mut last = self.world.nodes.len() - 1;
         if emit == Emit::Suppressed && cut.closes() {
-            let gap = if let Cut::Session { gap } = cut { gap } else { 0 };
+            let gap = if let WindowKind::Session { gap } = cut { gap } else { 0 };
             self.world.buffers.push(Buffer::new(true, grace + gap, None));
             last = self.node(&[last], Operation::Suppress(self.world.buffers.len() - 1));
         }
-        let node = self.node(&[last], Operation::Leave);
+        let node = self.node(&[last], Operation::TableToStream);
         self.push(node, true);
     }
 
@@ -245,7 +245,7 @@ impl PendingStream {
         match *step {
             Step::TableFilter { from, letter, stored } => {
                 let Some(of) = self.table(from) else { return };
-                let tells = self.world.want_old(of, false);
+                let sends_old = self.world.enable_old_values(of, false);
                 let parent = self.world.tables[of].node;
                 let table = self.add_table(
                     Some(parent),
@@ -253,7 +253,7 @@ impl PendingStream {
                     rows(stored),
                     Operation::Table,
                 );
-                self.world.tables[table].sends_old_values = tells;
+                self.world.tables[table].sends_old_values = sends_old;
             }
             Step::TableMapValues { from, by, stored } => {
                 let Some(of) = self.table(from) else { return };
@@ -262,7 +262,7 @@ impl PendingStream {
             }
             Step::TableGroup { from, by } => {
                 let Some(of) = self.table(from) else { return };
-                self.world.want_old(of, true);
+                self.world.enable_old_values(of, true);
                 let (topic, source) = self.topic();
                 let parent = self.world.tables[of].node;
                 self.node(&[parent], Operation::Group { by, topic, of });
@@ -271,17 +271,17 @@ impl PendingStream {
             Step::Suppress { from, wait, most } => {
                 let of = self.table(from).filter(|of| !self.world.has_history(*of));
                 let Some(of) = of else { return };
-                self.world.want_old(of, true);
+                self.world.enable_old_values(of, true);
                 let buffer = self.world.buffers.len();
                 self.world.buffers.push(Buffer::new(false, wait, most));
                 let parent = self.world.tables[of].node;
                 let origin = Origin::Suppressed { of, buffer };
-                self.add_table(Some(parent), origin, Rows::Asked, |_| Operation::Suppress(buffer));
+                self.add_table(Some(parent), origin, Rows::OnDemand, |_| Operation::Suppress(buffer));
             }
             Step::ToStream { from } => {
                 let Some(of) = self.table(from) else { return };
                 let parent = self.world.tables[of].node;
-                let node = self.node(&[parent], Operation::Leave);
+                let node = self.node(&[parent], Operation::TableToStream);
                 self.push(node, false);
             }
             _ => unreachable!("not a step of a table: {step:?}"),
@@ -298,7 +298,7 @@ impl PendingStream {
         }
         seen.push(node);
         let this = &self.world.nodes[node];
-        let behind: Vec<usize> = match &this.operation {
+        let downstream: Vec<usize> = match &this.operation {
             Operation::Send { topic, .. } | Operation::Group { topic, .. } => vec![self.world.topics[*topic].source],
             Operation::Split { first, rest, .. } => vec![*first, *rest],
             Operation::JoinStream { join, .. } => vec![self.world.joins[*join].out],
@@ -310,47 +310,47 @@ impl PendingStream {
             Operation::Respond(join) => vec![self.world.tables[self.world.foreign[*join].result].node],
             _ => Vec::new(),
         };
-        let mut behind = behind.iter().chain(&this.children);
-        behind.any(|next| self.leads_to_null_keys(*next, seen))
+        let mut downstream = downstream.iter().chain(&this.children);
+        downstream.any(|next| self.leads_to_null_keys(*next, seen))
     }
 }
 
 pub(super) fn rows(stored: bool) -> Rows {
-    if stored { Rows::Stored } else { Rows::Asked }
+    if stored { Rows::Stored } else { Rows::OnDemand }
 }
 
 pub(super) fn world(plan: &Plan) -> World {
-    let mut making = PendingStream::default();
-    making.world.stream_time = -1;
+    let mut builder = GraphBuilder::default();
+    builder.world.stream_time = -1;
     for _ in 0..plan.streams {
-        let (_, source) = making.topic();
-        making.push(source, false);
+        let (_, source) = builder.topic();
+        builder.push(source, false);
     }
     for kept in &plan.tables {
-        let (_, source) = making.topic();
-        making.add_table(Some(source), Origin::Source, *kept, Operation::Table);
+        let (_, source) = builder.topic();
+        builder.add_table(Some(source), Origin::Source, *kept, Operation::Table);
     }
     for global in 0..plan.globals {
-        let (topic, source) = making.topic();
-        making.world.topics[topic].global = true;
-        making.world.nodes[source].operation = Operation::Global(global);
-        making.world.globals.push(BTreeMap::new());
+        let (topic, source) = builder.topic();
+        builder.world.topics[topic].global = true;
+        builder.world.nodes[source].operation = Operation::Global(global);
+        builder.world.globals.push(BTreeMap::new());
     }
     for step in &plan.steps {
-        making.step(step);
+        builder.step(step);
     }
-    for (index, stream) in making.streams.clone().into_iter().enumerate() {
-        making.node(&[stream.node], Operation::Write(format!("of-stream-{index}")));
+    for (index, stream) in builder.streams.clone().into_iter().enumerate() {
+        builder.node(&[stream.node], Operation::Write(format!("of-stream-{index}")));
     }
-    for (index, table) in making.tables.clone().into_iter().enumerate() {
-        let parent = making.world.tables[table].node;
-        making.node(&[parent], Operation::Write(format!("of-table-{index}")));
+    for (index, table) in builder.tables.clone().into_iter().enumerate() {
+        let parent = builder.world.tables[table].node;
+        builder.node(&[parent], Operation::Write(format!("of-table-{index}")));
     }
-    for node in 0..making.world.nodes.len() {
-        let keeps = making.leads_to_null_keys(node, &mut Vec::new());
-        if let Operation::Send { keep_null_keys, .. } = &mut making.world.nodes[node].operation {
+    for node in 0..builder.world.nodes.len() {
+        let keeps = builder.leads_to_null_keys(node, &mut Vec::new());
+        if let Operation::Send { keep_null_keys, .. } = &mut builder.world.nodes[node].operation {
             *keep_null_keys = keeps;
         }
     }
-    making.world
+    builder.world
 }

@@ -5,13 +5,13 @@ use super::{
     super::plan::{Kind, Rows, Step},
     Operation,
     foreign::ForeignJoin,
-    graph::{PendingStream, rows},
+    graph::{GraphBuilder, rows},
     join::Join,
     lookup::Waiting,
     table::Origin,
 };
 
-impl PendingStream {
+impl GraphBuilder {
     pub(super) fn join(&mut self, step: &Step) {
         match *step {
             Step::JoinStream {
@@ -22,8 +22,8 @@ impl PendingStream {
                 after,
                 grace,
             } => {
-                let left = self.distributed_for_join(self.stream(from));
-                let right = self.distributed_for_join(self.stream(with));
+                let left = self.partitioned_for_join(self.stream(from));
+                let right = self.partitioned_for_join(self.stream(with));
                 let out = self.node(&[], Operation::Pass);
                 let join = self.world.joins.len();
                 self.world.joins.push(Join::new(kind, before, after, grace, out));
@@ -68,8 +68,8 @@ impl PendingStream {
         if left && grace.is_some() {
             from.node = self.node(&[from.node], Operation::OnlyKeys);
         }
-        let parent = self.distributed_for_join(from);
-        self.world.want_rows(table);
+        let parent = self.partitioned_for_join(from);
+        self.world.enable_lookups(table);
         let waiting = grace.map(|grace| {
             self.world.waiting.push(Waiting::new(grace));
             self.world.waiting.len() - 1
@@ -93,13 +93,13 @@ impl PendingStream {
                     return;
                 };
                 if kind != Kind::Inner {
-                    self.world.want_old(left, true);
+                    self.world.enable_old_values(left, true);
                 }
                 if kind == Kind::Outer {
-                    self.world.want_old(right, true);
+                    self.world.enable_old_values(right, true);
                 }
-                self.world.want_rows(left);
-                self.world.want_rows(right);
+                self.world.enable_lookups(left);
+                self.world.enable_lookups(right);
                 let origin = Origin::Join { left, right, kind };
                 let table = self.add_table(None, origin, rows(stored), |_| Operation::Pass);
                 for (side, is_left) in [(left, true), (right, false)] {
@@ -123,10 +123,10 @@ impl PendingStream {
     }
 
     fn join_foreign(&mut self, left: usize, right: usize, outer: bool, kept: Rows) {
-        self.world.want_old(right, true);
-        self.world.want_old(left, true);
-        self.world.want_rows(left);
-        self.world.want_rows(right);
+        self.world.enable_old_values(right, true);
+        self.world.enable_old_values(left, true);
+        self.world.enable_lookups(left);
+        self.world.enable_lookups(right);
         let join = self.world.foreign.len();
         let ((registration, subscription_node), (response, response_node)) = (self.topic(), self.topic());
         let parent = self.world.tables[left].node;

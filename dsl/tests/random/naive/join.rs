@@ -129,14 +129,14 @@ impl Join {
         let (from, to) = ((m.time - behind).max(0), (m.time + ahead).max(0));
         let side = &self.sides[usize::from(left)];
         let oldest = side.latest - self.retention();
-        let mut partners: Vec<_> = side
+        let mut matches: Vec<_> = side
             .kept
             .iter()
             .filter(|(key, _, time)| *key == m.key && (from..=to).contains(time) && *time > oldest)
             .cloned()
             .collect();
-        partners.sort_by_key(|(.., time)| *time);
-        for (key, value, time) in &partners {
+        matches.sort_by_key(|(.., time)| *time);
+        for (key, value, time) in &matches {
             self.waiting.retain(|w| !(w.0 == *time && w.1 != left && w.2 == *key));
             let result = Self::result(left, &m.new, Some(value));
             results.push(Message {
@@ -145,7 +145,7 @@ impl Join {
                 ..m.clone()
             });
         }
-        if partners.is_empty() && self.outer(left) {
+        if matches.is_empty() && self.outer(left) {
             if to >= self.now {
                 self.first_due = self.first_due.min(m.time);
                 self.waiting.push((m.time, left, m.key.clone(), m.new.clone()));

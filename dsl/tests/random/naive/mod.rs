@@ -17,7 +17,7 @@ use super::{
     Outcome, Output,
     plan::{Event, Fold, Key, Mapping, Plan, Text, passes},
 };
-use queue::Heads;
+use queue::TimeHeap;
 use windows::Input;
 
 /// A stream record or a table update.
@@ -50,7 +50,7 @@ impl Message {
 enum Operation {
     Pass,
     /// Converts a table to a stream.
-    Leave,
+    TableToStream,
     Filter {
         letter: char,
         keep: bool,
@@ -138,7 +138,7 @@ struct Topic {
 struct World {
     nodes: Vec<Node>,
     topics: Vec<Topic>,
-    heads: Heads,
+    heads: TimeHeap,
     tables: Vec<table::Table>,
     globals: Vec<BTreeMap<Text, String>>,
     joins: Vec<join::Join>,
@@ -175,7 +175,7 @@ impl World {
         let (key, value) = (&m.key, &m.new);
         match self.nodes[node].operation.clone() {
             Operation::Pass => self.forward(node, m),
-            Operation::Leave => self.forward(
+            Operation::TableToStream => self.forward(
                 node,
                 &Message {
                     old: None,
@@ -237,7 +237,7 @@ impl World {
         waiting.push_back(record);
     }
     /// Makes the records written to repartition topics readable.
-    fn hand_over(&mut self) {
+    fn deliver_sent(&mut self) {
         for (topic, record) in std::mem::take(&mut self.sent) {
             self.arrive(topic, record);
         }
@@ -254,7 +254,7 @@ impl World {
             self.stream_time = self.stream_time.max(record.time);
             self.receive(self.topics[topic].source, &record);
             self.punctuate_stream();
-            self.hand_over();
+            self.deliver_sent();
         }
     }
 }
@@ -266,7 +266,7 @@ pub(crate) fn run(plan: &Plan, events: &[Event]) -> Outcome {
         if event.advance > 0 {
             world.wall_clock += event.advance;
             world.punctuate_wall();
-            world.hand_over();
+            world.deliver_sent();
             world.drain();
         }
         let topic = event.topic % plan.sources();

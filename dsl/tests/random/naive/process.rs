@@ -1,7 +1,7 @@
 //! Counting processors and their punctuations.
 use std::collections::BTreeMap;
 
-use super::{super::plan::text, Message, World, queue::Heads};
+use super::{super::plan::text, Message, World, queue::TimeHeap};
 
 /// A processor with its store.
 pub(super) struct Counting {
@@ -21,7 +21,7 @@ impl Counting {
 /// The punctuations that emit the counts. They are ordered by the same kind of heap as the topics.
 #[derive(Default)]
 pub(super) struct Schedules {
-    due: Heads,
+    due: TimeHeap,
     /// Interval of each processor.
     every: BTreeMap<usize, i64>,
 }
@@ -39,7 +39,7 @@ impl Schedules {
         Some((first, self.due.pop()?))
     }
     /// Schedules the next run. Missed punctuations are skipped, and later ones stay aligned to the interval.
-    fn again(&mut self, was_due: i64, now: i64, processor: usize) {
+    fn reschedule(&mut self, was_due: i64, now: i64, processor: usize) {
         let every = self.every[&processor];
         let mut next = was_due + every;
         while next <= now {
@@ -78,14 +78,14 @@ impl World {
         let now = self.stream_time;
         while let Some((was_due, processor)) = self.stream_schedules.pop(now) {
             self.emit_counts(processor, now);
-            self.stream_schedules.again(was_due, now, processor);
+            self.stream_schedules.reschedule(was_due, now, processor);
         }
     }
     pub(super) fn punctuate_wall(&mut self) {
         let now = self.wall_clock;
         while let Some((was_due, processor)) = self.wall_schedules.pop(now) {
             self.emit_counts(processor, now);
-            self.wall_schedules.again(was_due, now, processor);
+            self.wall_schedules.reschedule(was_due, now, processor);
         }
     }
 }

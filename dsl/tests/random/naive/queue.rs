@@ -3,9 +3,9 @@
 
 /// A binary min-heap of topic or processor indexes, ordered by time.
 #[derive(Default)]
-pub(super) struct Heads(Vec<(i64, usize)>);
+pub(super) struct TimeHeap(Vec<(i64, usize)>);
 
-impl Heads {
+impl TimeHeap {
     pub(super) fn push(&mut self, time: i64, topic: usize) {
         self.0.push((time, topic));
         let mut child = self.0.len() - 1;

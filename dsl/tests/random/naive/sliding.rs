@@ -30,7 +30,7 @@ impl Windows {
 
     /// Returns the starts of the key's windows, from `from` up to the window that starts just after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
-        let rows = self.seen(&arrival.m.key).into_iter();
+        let rows = self.retained_rows(&arrival.m.key).into_iter();
         let rows = rows.map(|(place, row)| (place.start, row));
         rows.filter(|(start, _)| (from.max(0)..=arrival.m.time + 1).contains(start))
             .collect()

@@ -62,7 +62,7 @@ impl Buffer {
         self.waiting.insert(slot, Update { message, prior });
     }
     /// Returns the next update to emit, if any.
-    fn leaving(&self) -> Option<(i64, Vec<u8>)> {
+    fn next_to_emit(&self) -> Option<(i64, Vec<u8>)> {
         let (slot, _) = self.waiting.first_key_value()?;
         let is_due = slot.0 <= self.now - self.wait;
         let are_too_many = self.most.is_some_and(|most| self.waiting.len() as u64 > most);
@@ -79,7 +79,7 @@ impl World {
         let this = &mut self.buffers[buffer];
         this.now = this.now.max(m.time);
         this.put(m);
-        while let Some(slot) = self.buffers[buffer].leaving() {
+        while let Some(slot) = self.buffers[buffer].next_to_emit() {
             let this = &self.buffers[buffer];
             let message = this.waiting[&slot].message.clone();
             // A window is not emitted before it closes, so it needs no tombstone.

@@ -90,19 +90,19 @@ type Row = Option<(String, i64)>;
 
 impl World {
     /// Enables old values. An unmaterialized source table is materialized only if that is forced.
-    pub(super) fn want_old(&mut self, table: usize, insist: bool) -> bool {
+    pub(super) fn enable_old_values(&mut self, table: usize, force: bool) -> bool {
         let (origin, stored) = (self.tables[table].origin, self.tables[table].stored);
         let has_old_values = match origin {
             Origin::Aggregate => true,
             Origin::Source => {
-                self.tables[table].stored |= insist;
-                insist || stored
+                self.tables[table].stored |= force;
+                force || stored
             }
-            Origin::Filter { of, .. } | Origin::Map { of, .. } => stored || self.want_old(of, insist),
-            Origin::Suppressed { of, .. } => self.want_old(of, insist),
+            Origin::Filter { of, .. } | Origin::Map { of, .. } => stored || self.enable_old_values(of, force),
+            Origin::Suppressed { of, .. } => self.enable_old_values(of, force),
             Origin::Join { left, right, .. } => {
-                self.want_old(left, true);
-                self.want_old(right, true);
+                self.enable_old_values(left, true);
+                self.enable_old_values(right, true);
                 true
             }
         };
@@ -110,14 +110,16 @@ impl World {
         self.tables[table].sends_old_values
     }
     /// Prepares the table for lookups.
-    pub(super) fn want_rows(&mut self, table: usize) {
+    pub(super) fn enable_lookups(&mut self, table: usize) {
         match self.tables[table].origin {
             _ if self.tables[table].stored => {}
             Origin::Source | Origin::Aggregate => self.tables[table].stored = true,
-            Origin::Filter { of, .. } | Origin::Map { of, .. } | Origin::Suppressed { of, .. } => self.want_rows(of),
+            Origin::Filter { of, .. } | Origin::Map { of, .. } | Origin::Suppressed { of, .. } => {
+                self.enable_lookups(of)
+            }
             Origin::Join { left, right, .. } => {
-                self.want_rows(left);
-                self.want_rows(right);
+                self.enable_lookups(left);
+                self.enable_lookups(right);
             }
         }
     }
@@ -132,12 +134,12 @@ impl World {
         }
     }
     pub(super) fn row_as_of(&self, table: usize, key: &Text, time: i64) -> Row {
-        self.look(table, key, Some(time))
+        self.lookup(table, key, Some(time))
     }
     pub(super) fn row(&self, table: usize, key: &Text) -> Row {
-        self.look(table, key, None)
+        self.lookup(table, key, None)
     }
-    fn look(&self, table: usize, key: &Text, time: Option<i64>) -> Row {
+    fn lookup(&self, table: usize, key: &Text, time: Option<i64>) -> Row {
         let this = &self.tables[table];
         match this.origin {
             _ if this.stored => match (&this.history, time) {
@@ -146,8 +148,10 @@ impl World {
                 (Some(history), Some(time)) => history.as_of(key, time),
             },
             Origin::Source | Origin::Aggregate => None,
-            Origin::Filter { of, letter } => self.look(of, key, time).filter(|(value, _)| value.contains(letter)),
-            Origin::Map { of, by } => self.look(of, key, time).and_then(|(v, time)| Some((by.row(&v)?, time))),
+            Origin::Filter { of, letter } => self.lookup(of, key, time).filter(|(value, _)| value.contains(letter)),
+            Origin::Map { of, by } => self
+                .lookup(of, key, time)
+                .and_then(|(v, time)| Some((by.row(&v)?, time))),
             // While an update is buffered, readers see the previous value, whose timestamp is unknown.
             Origin::Suppressed { of, buffer } => match self.buffers[buffer].prior(key) {
                 Prior::Row(row) => row.map(|value| (value, -1)),
@@ -155,14 +159,14 @@ impl World {
             },
             Origin::Join { left, right, kind } => {
                 let (left, right) = (self.row(left, key), self.row(right, key));
-                let there = match kind {
+                let has_result = match kind {
                     Kind::Inner => left.is_some() && right.is_some(),
                     Kind::Left => left.is_some(),
                     Kind::Outer => left.is_some() || right.is_some(),
                 };
                 let value = |row: &Row| row.as_ref().map(|(v, _)| v.clone());
                 let time = left.iter().chain(&right).map(|(_, time)| *time).max()?;
-                there.then(|| (joined(value(&left).as_deref(), value(&right).as_deref()), time))
+                has_result.then(|| (joined(value(&left).as_deref(), value(&right).as_deref()), time))
             }
         }
     }
@@ -179,7 +183,7 @@ impl World {
 
     /// Handles an update at the node of a table.
     pub(super) fn update(&mut self, node: usize, table: usize, m: &Message) {
-        let (origin, stored, tells) = {
+        let (origin, stored, sends_old) = {
             let t = &self.tables[table];
             (t.origin, t.stored, t.sends_old_values)
         };
@@ -206,12 +210,12 @@ impl World {
         if stored && !given {
             old = self.row(table, &m.key).map(|(value, _)| value);
         }
-        if !tells {
+        if !sends_old {
             old = None;
         }
         // A tombstone for a row that is known to be absent is dropped, except in a versioned table.
         let filters = matches!(origin, Origin::Filter { of, .. } if !self.has_history(of));
-        if filters && tells && new.is_none() && old.is_none() {
+        if filters && sends_old && new.is_none() && old.is_none() {
             return;
         }
         let mut outdated = m.outdated && origin_is_view;
@@ -351,9 +355,9 @@ impl World {
             return;
         }
         let result = |own: &Text| -> Text {
-            let there = own.is_some() || (!own_needed && other.is_some());
+            let has_result = own.is_some() || (!own_needed && other.is_some());
             let other = other.as_ref().map(|(v, _)| v.as_str());
-            there.then(|| {
+            has_result.then(|| {
                 if from_left {
                     joined(own.as_deref(), other)
                 } else {
@@ -385,13 +389,13 @@ impl World {
         });
         self.tables.push(Table {
             origin,
-            stored: kept != Rows::Asked || matches!(origin, Origin::Aggregate),
+            stored: kept != Rows::OnDemand || matches!(origin, Origin::Aggregate),
             sends_old_values: false,
             node: self.nodes.len() - 1,
             rows: BTreeMap::new(),
             history: match kept {
                 Rows::History(ms) => Some(History::new(ms)),
-                Rows::Asked | Rows::Stored => None,
+                Rows::OnDemand | Rows::Stored => None,
             },
         });
         self.tables.len() - 1

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    super::plan::{Cut, Text, text, windowed},
+    super::plan::{Text, WindowKind, text, windowed},
     Message, World,
 };
 
@@ -50,7 +50,7 @@ impl Input {
 /// The store of a windowed aggregation.
 #[derive(Debug)]
 pub(super) struct Windows {
-    cut: Cut,
+    cut: WindowKind,
     grace: i64,
     on_close: bool,
     rows: BTreeMap<Place, (String, i64)>,
@@ -68,7 +68,7 @@ pub(super) struct Added {
 }
 
 impl Windows {
-    pub(super) fn new(cut: Cut, grace: i64, on_close: bool) -> Self {
+    pub(super) fn new(cut: WindowKind, grace: i64, on_close: bool) -> Self {
         Self {
             cut,
             grace,
@@ -83,35 +83,35 @@ impl Windows {
             key: key.clone(),
             start,
             end,
-            session: matches!(self.cut, Cut::Session { .. }),
+            session: matches!(self.cut, WindowKind::Session { .. }),
         }
     }
     /// Returns the default retention.
     fn retention(&self) -> i64 {
         match self.cut {
-            Cut::Aligned { size, .. } => size + self.grace,
-            Cut::Sliding { size } => 2 * size + self.grace,
-            Cut::Session { gap } => gap + self.grace,
-            Cut::Unlimited { .. } => i64::MAX,
+            WindowKind::Aligned { size, .. } => size + self.grace,
+            WindowKind::Sliding { size } => 2 * size + self.grace,
+            WindowKind::Session { gap } => gap + self.grace,
+            WindowKind::Unlimited { .. } => i64::MAX,
         }
     }
     /// Returns whether a row is within the retention.
-    fn shows(&self, place: &Place) -> bool {
+    fn is_retained(&self, place: &Place) -> bool {
         let at = if place.session { place.end } else { place.start };
         // With emit on close, the store is ordered by time and retains rows one millisecond longer.
         let oldest = if self.on_close && !place.session { 0 } else { 1 };
         at >= self.latest.saturating_sub(self.retention()) + oldest
     }
     /// Returns the retained rows of a key, earliest first.
-    pub(super) fn seen(&self, key: &Text) -> Vec<(Place, (String, i64))> {
+    pub(super) fn retained_rows(&self, key: &Text) -> Vec<(Place, (String, i64))> {
         let rows = self
             .rows
             .iter()
-            .filter(|(place, _)| place.key == *key && self.shows(place));
+            .filter(|(place, _)| place.key == *key && self.is_retained(place));
         rows.map(|(place, row)| (place.clone(), row.clone())).collect()
     }
     /// Returns whether the row's segment is still retained. A segment covers at least a minute.
-    fn keeps(&self, place: &Place) -> bool {
+    fn has_live_segment(&self, place: &Place) -> bool {
         let segment = (self.retention() / 2).max(60_000);
         let at = if place.session { place.end } else { place.start };
         at / segment >= (self.latest.saturating_sub(self.retention())).max(0) / segment
@@ -123,7 +123,7 @@ impl Windows {
             Some(row) => self.rows.insert(place.clone(), row),
             None => self.rows.remove(place),
         };
-        self.keeps(place)
+        self.has_live_segment(place)
     }
 
     /// Adds the record to the window's aggregate.
@@ -168,7 +168,7 @@ impl Windows {
                 continue;
             }
             let place = self.place(&m.key, start, end);
-            let base = self.rows.get(&place).filter(|_| self.shows(&place)).cloned();
+            let base = self.rows.get(&place).filter(|_| self.is_retained(&place)).cloned();
             self.fold(place, base, input, m, &mut added);
         }
         added
@@ -177,7 +177,11 @@ impl Windows {
     fn add_to_session(&mut self, gap: i64, closed: i64, input: Input, m: &Message) -> Added {
         let mut added = Added::default();
         let near = |place: &Place| place.end >= m.time - gap && place.start <= m.time + gap;
-        let mut near: Vec<_> = self.seen(&m.key).into_iter().filter(|(place, _)| near(place)).collect();
+        let mut near: Vec<_> = self
+            .retained_rows(&m.key)
+            .into_iter()
+            .filter(|(place, _)| near(place))
+            .collect();
         near.sort_by_key(|(place, _)| (place.end, place.start));
         let start = near.iter().map(|(place, _)| place.start).fold(m.time, i64::min);
         let end = near.iter().map(|(place, _)| place.end).fold(m.time, i64::max);
@@ -189,7 +193,7 @@ impl Windows {
             .iter()
             .fold(String::new(), |all, (_, (value, _))| all + "&" + value);
         // Session results have no headers.
-        let bare = Message {
+        let without_headers = Message {
             header: None,
             ..m.clone()
         };
@@ -197,12 +201,15 @@ impl Windows {
             for (place, _) in near {
                 self.set(&place, None);
                 let end = place.end;
-                self.emit(place, None, end, &bare, &mut added);
+                self.emit(place, None, end, &without_headers, &mut added);
             }
         }
         let place = self.place(&m.key, start, end);
         let base = Some((all, end));
-        let at_end = Message { time: end, ..bare };
+        let at_end = Message {
+            time: end,
+            ..without_headers
+        };
         self.fold(place, base, input, &at_end, &mut added);
         added
     }
@@ -214,20 +221,20 @@ impl Windows {
         }
         let last = self.emitted;
         let (from, to) = match self.cut {
-            Cut::Aligned { size, .. } => (last.map_or(0, |last| (last - size).max(0) + 1), closed - size),
-            Cut::Sliding { size } => (last.map_or(0, |last| (last - size).max(0)), closed - size - 1),
-            Cut::Session { .. } => (last.unwrap_or(0).max(0), closed - 1),
-            Cut::Unlimited { .. } => return Vec::new(),
+            WindowKind::Aligned { size, .. } => (last.map_or(0, |last| (last - size).max(0) + 1), closed - size),
+            WindowKind::Sliding { size } => (last.map_or(0, |last| (last - size).max(0)), closed - size - 1),
+            WindowKind::Session { .. } => (last.unwrap_or(0).max(0), closed - 1),
+            WindowKind::Unlimited { .. } => return Vec::new(),
         };
-        if to < 0 || (to < from && matches!(self.cut, Cut::Session { .. })) {
+        if to < 0 || (to < from && matches!(self.cut, WindowKind::Session { .. })) {
             return Vec::new();
         }
         let same = |one: i64, two: i64| starts(self.cut, one) == starts(self.cut, two);
-        if matches!(self.cut, Cut::Aligned { .. }) && last.is_some() && same(to, from - 1) {
+        if matches!(self.cut, WindowKind::Aligned { .. }) && last.is_some() && same(to, from - 1) {
             return Vec::new();
         }
         self.emitted = Some(closed);
-        let is_session = matches!(self.cut, Cut::Session { .. });
+        let is_session = matches!(self.cut, WindowKind::Session { .. });
         let in_range = |place: &Place| (from..=to).contains(if is_session { &place.end } else { &place.start });
         let mut rows: Vec<_> = self.rows.iter().filter(|(p, _)| in_range(p)).collect();
         rows.sort_by(|(a, _), (b, _)| {
@@ -243,14 +250,14 @@ impl Windows {
 }
 
 /// Finds the windows of a timestamp by trying every possible start, to stay independent of the operator's formula.
-fn starts(cut: Cut, time: i64) -> Vec<(i64, i64)> {
+fn starts(cut: WindowKind, time: i64) -> Vec<(i64, i64)> {
     match cut {
-        Cut::Aligned { size, advance } => {
+        WindowKind::Aligned { size, advance } => {
             let starts = (time - size + 1).max(0)..=time;
             let starts = starts.filter(|start| start % advance == 0);
             starts.map(|start| (start, start + size)).collect()
         }
-        Cut::Unlimited { start } if time >= start => vec![(start, i64::MAX)],
+        WindowKind::Unlimited { start } if time >= start => vec![(start, i64::MAX)],
         _ => Vec::new(),
     }
 }
@@ -258,7 +265,7 @@ fn starts(cut: Cut, time: i64) -> Vec<(i64, i64)> {
 impl World {
     pub(super) fn add_to_windows(&mut self, node: usize, windows: usize, clock: usize, input: Input, m: &Message) {
         let windows = &mut self.windows[windows];
-        let is_sliding = matches!(windows.cut, Cut::Sliding { .. });
+        let is_sliding = matches!(windows.cut, WindowKind::Sliding { .. });
         if m.key.is_none() || (is_sliding && m.new.is_none()) {
             self.dropped += 1;
             return;
@@ -266,24 +273,24 @@ impl World {
         let now = &mut self.clocks[clock];
         *now = (*now).max(m.time);
         let closed = *now - windows.grace;
-        let mut looks_for_closed = true;
+        let mut checks_closed = true;
         let (added, closed) = match windows.cut {
-            Cut::Aligned { .. } => (
+            WindowKind::Aligned { .. } => (
                 windows.add_aligned(starts(windows.cut, m.time), closed, input, m),
                 closed,
             ),
-            Cut::Unlimited { .. } => (
+            WindowKind::Unlimited { .. } => (
                 windows.add_aligned(starts(windows.cut, m.time), i64::MIN, input, m),
                 closed,
             ),
-            Cut::Session { gap } => (windows.add_to_session(gap, closed - gap, input, m), closed - gap),
-            Cut::Sliding { size } => {
-                looks_for_closed = m.time >= size && m.time + size >= closed;
+            WindowKind::Session { gap } => (windows.add_to_session(gap, closed - gap, input, m), closed - gap),
+            WindowKind::Sliding { size } => {
+                checks_closed = m.time >= size && m.time + size >= closed;
                 (windows.add_sliding(size, closed, input, m), closed)
             }
         };
         let mut results = added.results;
-        if windows.on_close && looks_for_closed {
+        if windows.on_close && checks_closed {
             results.extend(windows.closing(closed, m));
         }
         self.dropped += added.dropped;

@@ -1,10 +1,10 @@
 //! Generates random plans and events.
 use proptest::{option, prelude::*};
 
-use super::{Cut, Emit, Event, Fold, Key, Kind, Mapping, Plan, Rows, Step};
+use super::{Emit, Event, Fold, Key, Kind, Mapping, Plan, Rows, Step, WindowKind};
 
 /// An index into the streams, tables or global tables.
-const PLACES: std::ops::Range<usize> = 0..8;
+const INDEXES: std::ops::Range<usize> = 0..8;
 
 fn letters() -> impl Strategy<Value = char> {
     prop_oneof![Just('a'), Just('b'), Just('+')]
@@ -24,13 +24,14 @@ fn folds() -> impl Strategy<Value = Fold> {
 fn graces() -> impl Strategy<Value = i64> {
     prop_oneof![Just(0i64), Just(5), Just(20)]
 }
-fn cuts() -> impl Strategy<Value = Cut> {
+fn cuts() -> impl Strategy<Value = WindowKind> {
     let size = prop_oneof![Just(5i64), Just(10)];
     prop_oneof![
-        (size.clone(), prop_oneof![Just(2i64), Just(5)]).prop_map(|(size, advance)| Cut::Aligned { size, advance }),
-        size.prop_map(|size| Cut::Sliding { size }),
-        prop_oneof![Just(0i64), Just(3), Just(10)].prop_map(|gap| Cut::Session { gap }),
-        prop_oneof![Just(0i64), Just(20)].prop_map(|start| Cut::Unlimited { start }),
+        (size.clone(), prop_oneof![Just(2i64), Just(5)])
+            .prop_map(|(size, advance)| WindowKind::Aligned { size, advance }),
+        size.prop_map(|size| WindowKind::Sliding { size }),
+        prop_oneof![Just(0i64), Just(3), Just(10)].prop_map(|gap| WindowKind::Session { gap }),
+        prop_oneof![Just(0i64), Just(20)].prop_map(|start| WindowKind::Unlimited { start }),
     ]
 }
 fn emits() -> impl Strategy<Value = Emit> {
@@ -39,37 +40,37 @@ fn emits() -> impl Strategy<Value = Emit> {
 
 fn stateless_steps() -> impl Strategy<Value = Step> {
     prop_oneof![
-        (PLACES, letters(), any::<bool>()).prop_map(|(from, letter, keep)| Step::Filter { from, letter, keep }),
-        (PLACES, mappings()).prop_map(|(from, by)| Step::MapValues { from, by }),
-        PLACES.prop_map(|from| Step::FlatMapValues { from }),
-        (PLACES, keys()).prop_map(|(from, by)| Step::SelectKey { from, by }),
-        (PLACES, keys()).prop_map(|(from, by)| Step::FlatMap { from, by }),
-        (PLACES, PLACES).prop_map(|(from, with)| Step::Merge { from, with }),
-        (PLACES, letters()).prop_map(|(from, letter)| Step::Split { from, letter }),
-        PLACES.prop_map(|from| Step::Repartition { from }),
+        (INDEXES, letters(), any::<bool>()).prop_map(|(from, letter, keep)| Step::Filter { from, letter, keep }),
+        (INDEXES, mappings()).prop_map(|(from, by)| Step::MapValues { from, by }),
+        INDEXES.prop_map(|from| Step::FlatMapValues { from }),
+        (INDEXES, keys()).prop_map(|(from, by)| Step::SelectKey { from, by }),
+        (INDEXES, keys()).prop_map(|(from, by)| Step::FlatMap { from, by }),
+        (INDEXES, INDEXES).prop_map(|(from, with)| Step::Merge { from, with }),
+        (INDEXES, letters()).prop_map(|(from, letter)| Step::Split { from, letter }),
+        INDEXES.prop_map(|from| Step::Repartition { from }),
     ]
 }
 
 fn stateful_steps() -> impl Strategy<Value = Step> {
     let every = prop_oneof![Just(5i64), Just(20)];
     prop_oneof![
-        (PLACES, every, any::<bool>()).prop_map(|(from, every, wall)| Step::Process { from, every, wall }),
-        PLACES.prop_map(|from| Step::ProcessValues { from }),
-        (PLACES, any::<bool>()).prop_map(|(from, stored)| Step::ToTable { from, stored }),
-        (PLACES, option::of(keys()), folds()).prop_map(|(from, by, fold)| Step::Aggregate { from, by, fold }),
-        (PLACES, PLACES).prop_map(|(from, with)| Step::Cogroup { from, with }),
+        (INDEXES, every, any::<bool>()).prop_map(|(from, every, wall)| Step::Process { from, every, wall }),
+        INDEXES.prop_map(|from| Step::ProcessValues { from }),
+        (INDEXES, any::<bool>()).prop_map(|(from, stored)| Step::ToTable { from, stored }),
+        (INDEXES, option::of(keys()), folds()).prop_map(|(from, by, fold)| Step::Aggregate { from, by, fold }),
+        (INDEXES, INDEXES).prop_map(|(from, with)| Step::Cogroup { from, with }),
     ]
 }
 
 fn windowed_steps() -> impl Strategy<Value = Step> {
     prop_oneof![
-        4 => (PLACES, cuts(), graces(), emits()).prop_map(|(from, cut, grace, emit)| Step::Windowed {
+        4 => (INDEXES, cuts(), graces(), emits()).prop_map(|(from, cut, grace, emit)| Step::Windowed {
             from,
             cut,
             grace,
             emit
         }),
-        1 => (PLACES, PLACES, cuts(), graces(), emits()).prop_map(|(from, with, cut, grace, emit)| {
+        1 => (INDEXES, INDEXES, cuts(), graces(), emits()).prop_map(|(from, with, cut, grace, emit)| {
             Step::CogroupWindowed {
                 from,
                 with,
@@ -89,7 +90,7 @@ fn join_steps() -> impl Strategy<Value = Step> {
     );
     let (stored, left) = (any::<bool>(), any::<bool>());
     prop_oneof![
-        (PLACES, PLACES, kinds(), sides).prop_map(|(from, with, kind, (before, after, grace))| {
+        (INDEXES, INDEXES, kinds(), sides).prop_map(|(from, with, kind, (before, after, grace))| {
             Step::JoinStream {
                 from,
                 with,
@@ -99,20 +100,25 @@ fn join_steps() -> impl Strategy<Value = Step> {
                 grace,
             }
         }),
-        (PLACES, PLACES, left, option::of(graces())).prop_map(|(from, table, left, grace)| Step::JoinTable {
+        (INDEXES, INDEXES, left, option::of(graces())).prop_map(|(from, table, left, grace)| Step::JoinTable {
             from,
             table,
             left,
             grace
         }),
-        (PLACES, PLACES, keys(), left).prop_map(|(from, global, by, left)| Step::JoinGlobal { from, global, by, left }),
-        (PLACES, PLACES, kinds(), stored).prop_map(|(from, with, kind, stored)| Step::TableJoin {
+        (INDEXES, INDEXES, keys(), left).prop_map(|(from, global, by, left)| Step::JoinGlobal {
+            from,
+            global,
+            by,
+            left
+        }),
+        (INDEXES, INDEXES, kinds(), stored).prop_map(|(from, with, kind, stored)| Step::TableJoin {
             from,
             with,
             kind,
             stored
         }),
-        (PLACES, PLACES, left, stored).prop_map(|(from, with, left, stored)| Step::ForeignJoin {
+        (INDEXES, INDEXES, left, stored).prop_map(|(from, with, left, stored)| Step::ForeignJoin {
             from,
             with,
             left,
@@ -125,17 +131,17 @@ fn table_steps() -> impl Strategy<Value = Step> {
     let stored = any::<bool>();
     let most = option::of(1..3u64);
     prop_oneof![
-        (PLACES, letters(), stored).prop_map(|(from, letter, stored)| Step::TableFilter { from, letter, stored }),
-        (PLACES, mappings(), stored).prop_map(|(from, by, stored)| Step::TableMapValues { from, by, stored }),
-        (PLACES, keys()).prop_map(|(from, by)| Step::TableGroup { from, by }),
-        (PLACES, graces(), most).prop_map(|(from, wait, most)| Step::Suppress { from, wait, most }),
-        PLACES.prop_map(|from| Step::ToStream { from }),
+        (INDEXES, letters(), stored).prop_map(|(from, letter, stored)| Step::TableFilter { from, letter, stored }),
+        (INDEXES, mappings(), stored).prop_map(|(from, by, stored)| Step::TableMapValues { from, by, stored }),
+        (INDEXES, keys()).prop_map(|(from, by)| Step::TableGroup { from, by }),
+        (INDEXES, graces(), most).prop_map(|(from, wait, most)| Step::Suppress { from, wait, most }),
+        INDEXES.prop_map(|from| Step::ToStream { from }),
     ]
 }
 
 fn rows() -> impl Strategy<Value = Rows> {
     prop_oneof![
-        Just(Rows::Asked),
+        Just(Rows::OnDemand),
         Just(Rows::Stored),
         prop_oneof![Just(20i64), Just(200)].prop_map(Rows::History),
     ]

@@ -29,7 +29,7 @@ impl Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rows {
     /// Materialized only if a downstream step needs it.
-    Asked,
+    OnDemand,
     /// Explicitly materialized.
     Stored,
     /// Versioned, with this history retention in milliseconds.
@@ -114,13 +114,13 @@ pub(crate) enum Fold {
 
 /// Windows, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum WindowKind {
     Aligned { size: i64, advance: i64 },
     Sliding { size: i64 },
     Session { gap: i64 },
     Unlimited { start: i64 },
 }
-impl Cut {
+impl WindowKind {
     pub(crate) fn closes(self) -> bool {
         !matches!(self, Self::Unlimited { .. })
     }
@@ -194,7 +194,7 @@ pub(crate) enum Step {
     },
     Windowed {
         from: usize,
-        cut: Cut,
+        cut: WindowKind,
         grace: i64,
         emit: Emit,
     },
@@ -202,7 +202,7 @@ pub(crate) enum Step {
     CogroupWindowed {
         from: usize,
         with: usize,
-        cut: Cut,
+        cut: WindowKind,
         grace: i64,
         emit: Emit,
     },
