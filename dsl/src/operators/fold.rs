@@ -63,8 +63,8 @@ impl<K, V, A> Fold<K, V, A> {
         let initial = self.initial.as_ref().map(|initial| cx.call(node, || initial()));
         initial.transpose()
     }
-    /// Returns the old value for a key's first update: `None` with event-time settings, else the initial value as in Kafka
-    /// Streams.
+    /// Returns the old value for the first update of a key: `None` with event-time settings, and otherwise the initial
+    /// value, as in Kafka Streams.
     pub(crate) fn old_of_first(
         &self,
         cx: &TaskContext,

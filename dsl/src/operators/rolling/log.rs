@@ -21,8 +21,8 @@ const LONG_LOG_PAGES: u64 = 32;
 const MAX_TRIMMED_PAGES: usize = 4;
 
 pub(super) trait Visitor {
-    /// Returns whether a summary can replace the entries from `oldest` to `newest`. `max_time` is the highest time in the
-    /// log up to those entries.
+    /// Returns whether a summary can replace the entries from `oldest` to `newest`. `max_time` is the highest time in
+    /// the log up to those entries.
     fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool;
     fn summary(&mut self, oldest: i64, cells: &[u8]) -> Result<()>;
     fn entries(&mut self, rows: &mut Rows, entries: &[u8]) -> Result<()>;
