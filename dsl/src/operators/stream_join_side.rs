@@ -22,7 +22,7 @@ use crate::{
     window::JoinWindows,
 };
 
-use super::stream_join_outer::{JoinSide, JoinTime, Waiting, WaitingRow, count, in_key_order, split_row, values};
+use super::stream_join_outer::{JoinSide, JoinTime, WaitingRow, WaitingStore, count, in_key_order, split_row, values};
 
 /// Joins a key, this side's value and the other side's value. At least one value is present.
 pub(crate) type Joiner<K, V, VO, VR> = Arc<dyn Fn(&K, Option<&V>, Option<&VO>) -> Result<VR, BoxError> + Send + Sync>;
@@ -33,7 +33,7 @@ pub(crate) struct SidePlan<K, V, VO, VR> {
     /// Whether this side emits unmatched records.
     pub(crate) outer: bool,
     pub(crate) other_is_outer: bool,
-    /// As seen from this side.
+    /// The join windows, as seen from this side.
     pub(crate) windows: JoinWindows,
     pub(crate) key: SharedSerde<K>,
     pub(crate) reuse_key_bytes: KeyReuse,
@@ -64,7 +64,7 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     };
     timing.of(factory(move |scope| {
         let waiting = match &plan.waiting_store {
-            Some(name) => Some(Waiting {
+            Some(name) => Some(WaitingStore {
                 node: scope.name().clone(),
                 store: getter::key_value(scope, name)?,
             }),
@@ -89,12 +89,12 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
 }
 
 /// The initial and the maximum number of waiting rows per read.
-const ROWS: (usize, usize) = (16, 1_024);
+const ROWS_PER_READ: (usize, usize) = (16, 1_024);
 
 struct Buffers<K, V, VO> {
     key: Vec<u8>,
-    met: (Vec<u8>, Vec<u8>),
-    partners: WindowList,
+    waiting_row: (Vec<u8>, Vec<u8>),
+    matches: WindowList,
     waiting: RowList,
     /// The last deserialized values, kept to reuse their allocations.
     read: Read<K, V, VO>,
@@ -110,8 +110,8 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
     fn default() -> Self {
         Self {
             key: Vec::new(),
-            met: Default::default(),
-            partners: WindowList::default(),
+            waiting_row: Default::default(),
+            matches: WindowList::default(),
             waiting: RowList::default(),
             read: Read {
                 key: None,
@@ -127,10 +127,10 @@ struct Side<K, V, VO, VR> {
     plan: Arc<SidePlan<K, V, VO, VR>>,
     left: Rc<WindowStore>,
     other: Rc<WindowStore>,
-    waiting: Option<Waiting>,
+    waiting: Option<WaitingStore>,
     time: Rc<JoinTime>,
     children: Children<K, VR>,
-    /// Taken while they are in use.
+    /// Scratch buffers. The cell is empty while they are in use.
     buffers: Cell<Option<Box<Buffers<K, V, VO>>>>,
 }
 
@@ -158,49 +158,49 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_unmatched(cx, record, buffers)?;
         let Buffers {
             key: key_buffer,
-            met,
-            partners,
+            waiting_row,
+            matches,
             read,
             ..
         } = buffers;
         let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
         let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
-        let from = self.first_partner_time(record.timestamp);
+        let from = self.earliest_match_time(record.timestamp);
         let to = record.timestamp.saturating_add(plan.windows.after_ms).max(0);
-        let mut alone = true;
+        let mut is_unmatched = true;
         self.other
-            .fetch_into(key, from, to, partners)
+            .fetch_into(key, from, to, matches)
             .map_err(|e| faults::store(&self.node, e))?;
         let waiting = self.waiting.as_ref();
         let waiting = waiting.map(|waiting| (waiting, cx.update_context(record.timestamp, record.headers)));
-        for (time, value) in partners.iter() {
-            alone = false;
+        for (time, value) in matches.iter() {
+            is_unmatched = false;
             if let Some((waiting, context)) = &waiting {
-                waiting.met((time, plan.side.other(), key), context, met)?;
+                waiting.remove_matched((time, plan.side.other(), key), context, waiting_row)?;
             }
             read_into(&*plan.other_value, Some(value), &mut read.other)
                 .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
             self.forward(cx, record, read.other.as_ref(), record.timestamp.max(time))?;
         }
-        if !(alone && plan.outer) {
+        if !(is_unmatched && plan.outer) {
             return Ok(());
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
-        // Kafka Streams leaves the grace period out here.
+        // Kafka Streams ignores the grace period here.
         let waits_until = if cx.time.exact.get() { open_until } else { to };
         match &waiting {
             // A matching record can still arrive.
             Some((waiting, context)) if waits_until >= self.time.clock.now() => {
                 self.time.open_until.set(self.time.open_until.get().min(open_until));
                 let value = (record.value, &*plan.value);
-                Ok(waiting.add(&self.time, (plan.side, key), value, context, met)?)
+                Ok(waiting.add(&self.time, (plan.side, key), value, context, waiting_row)?)
             }
             _ => self.forward(cx, record, None, record.timestamp),
         }
     }
 
     #[inline]
-    fn first_partner_time(&self, timestamp: i64) -> i64 {
+    fn earliest_match_time(&self, timestamp: i64) -> i64 {
         let (windows, grace, now) = (&self.plan.windows, &self.time.grace, self.time.clock.now());
         let from = timestamp.saturating_sub(windows.before_ms).max(0);
         if !(self.plan.other_is_outer && grace.is_ahead(now)) {
@@ -224,7 +224,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             .forward(cx, record.with_value(&result).with_timestamp(timestamp))
     }
 
-    /// Returns whether a record at `time` can still match one that is `ahead` later.
+    /// Returns whether a record at `time` can still be matched by one that is up to `ahead` milliseconds later.
     ///
     /// The sum wraps as in Kafka Streams: if no record is known (`i64::MAX`), the store is still scanned, and that scan
     /// counts towards the throttle.
@@ -243,11 +243,11 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             return Ok(());
         };
         if cx.time.prompt.get() {
-            // The results of this record would make the rest late downstream.
+            // Emit the unmatched records first, or this record's results would make them late downstream.
             let (cannot_stop, mut has_time) = (self.time.clock.feeds_time.get(), cx.inline_budget());
             return self.emit_closed(cx, record.headers, buffers, &mut || cannot_stop || has_time());
         }
-        // What follows chooses the moment as Kafka Streams does. The time hook emits what that leaves behind.
+        // The rest emits at the same moments as Kafka Streams. The time hook emits any records that remain.
         if record.timestamp < self.time.clock.now()
             || self.is_open(self.time.earliest.get(), self.plan.windows.after_ms)
         {
@@ -266,12 +266,12 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         self.emit_rows(cx, record, waiting, buffers)
     }
 
-    /// Scans the waiting rows until it has reached one on each side that can still be matched.
+    /// Emits waiting rows in time order, until it has found one on each side that can still be matched.
     fn emit_rows(
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, V>,
-        waiting: &Waiting,
+        waiting: &WaitingStore,
         buffers: &mut Buffers<K, V, VO>,
     ) -> ProcessResult {
         let Buffers {
@@ -282,7 +282,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         } = buffers;
         let windows = &self.plan.windows;
         let context = cx.update_context(record.timestamp, record.headers);
-        // How long a row of each side waits, as the left side sees the window.
+        // How long after its timestamp a row of each side can still be matched.
         let (left_ahead, right_ahead) = match self.plan.side {
             JoinSide::Left => (windows.after_ms, windows.before_ms),
             JoinSide::Right => (windows.before_ms, windows.after_ms),
@@ -291,7 +291,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let (mut rows_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
         from.extend_from_slice(&self.time.rows_from.get().to_be_bytes());
-        let (mut rows, most) = ROWS;
+        let (mut rows, most) = ROWS_PER_READ;
         'all: loop {
             waiting.list(from, rows, list)?;
             let mut last = None;
@@ -355,14 +355,15 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 .saturating_add(plan.windows.grace_ms)
         };
         let mut open_until = i64::MAX;
-        // First the times at which both sides have closed, then those at which only the shorter window has.
+        // The first pass covers the times at which both sides have closed, the second those at which only the shorter
+        // window has.
         for (cursor, ahead) in [
             (&time.rows_from, own.max(other)),
             (&time.short_rows_from, own.or(other).min(other.or(own))),
         ] {
             let mut from = cursor.get().max(time.rows_from.get()).to_be_bytes().to_vec();
             'pass: loop {
-                waiting.list(&from, ROWS.0, &mut buffers.waiting)?;
+                waiting.list(&from, ROWS_PER_READ.0, &mut buffers.waiting)?;
                 from.clear();
                 for (row_key, row) in buffers.waiting.iter() {
                     let place =
@@ -409,14 +410,14 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let Some(key) = key else { return Ok(()) };
         for value in values(row).map_err(fault)? {
             let value = Some(value.map_err(fault)?);
-            let alone = if place.side == plan.side {
+            let sides = if place.side == plan.side {
                 read_into(&*plan.value, value, own).map_err(fault)?;
                 (own.as_ref(), None)
             } else {
                 read_into(&*plan.other_value, value, other).map_err(|e| faults::row::<VO>(&self.node, store, e))?;
                 (None, other.as_ref())
             };
-            let result = cx.try_call(&self.node, || (plan.joiner)(key, alone.0, alone.1));
+            let result = cx.try_call(&self.node, || (plan.joiner)(key, sides.0, sides.1));
             let sent = result.and_then(|result| {
                 let unmatched = Record {
                     key: &*key,
@@ -463,7 +464,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> TimedOperator for Side<K,
 }
 
 /// Stores one stream's records for the other side, after they have looked up their own matches.
-struct Remember<K, V> {
+struct StoreRecords<K, V> {
     node: Arc<str>,
     key: SharedSerde<K>,
     reuse_key_bytes: KeyReuse,
@@ -477,12 +478,12 @@ struct Remember<K, V> {
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
 
-pub(crate) fn remember_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
+pub(crate) fn store_records_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     plan: Arc<SidePlan<K, V, VO, VR>>,
     store: Arc<str>,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port(Remember {
+        Ok(port(StoreRecords {
             node: scope.name().clone(),
             key: plan.key.clone(),
             reuse_key_bytes: plan.reuse_key_bytes,
@@ -497,7 +498,7 @@ pub(crate) fn remember_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>
     })
 }
 
-impl<K, V> Remember<K, V> {
+impl<K, V> StoreRecords<K, V> {
     fn put(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<(), Box<ProcessError>> {
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
@@ -516,7 +517,7 @@ impl<K, V> Remember<K, V> {
     }
 }
 
-impl<K, V> Receiver<K, V> for Remember<K, V> {
+impl<K, V> Receiver<K, V> for StoreRecords<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if let Some(late) = &self.late
             && record.timestamp.saturating_add(self.open_ms) < self.time.grace.closed(self.time.clock.now())

@@ -19,7 +19,7 @@ pub(crate) type Step<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A
 pub(crate) struct TableFold<K, V, A> {
     pub(crate) add: Step<K, V, A>,
     pub(crate) subtract: Step<K, V, A>,
-    /// A first value without a result may be the result itself (`reduce`), in which case its bytes are stored.
+    /// Set for `reduce`, where the first value of a group becomes its result without a call of `add`.
     pub(crate) first: Option<fn(&V) -> &A>,
 }
 impl<K, V, A> Clone for TableFold<K, V, A> {
@@ -86,7 +86,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
         let stored = self.rows.get(key, value_buffer)?;
         let read = |bytes: &[u8]| stored.map(|_| self.rows.decode(bytes)).transpose();
         let mut result = read(value_buffer)?;
-        let shown = if self.output.send_old && !self.rows.store.is_cached() {
+        let forwarded_old = if self.output.send_old && !self.rows.store.is_cached() {
             read(value_buffer)?
         } else {
             None
@@ -118,7 +118,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
         Ok(Updated {
             key,
             new: outcome,
-            old: shown,
+            old: forwarded_old,
             timestamp,
             placed,
         })

@@ -1,7 +1,7 @@
 //! Shrunk failures that random topologies have found.
 use super::{
     build, naive,
-    plan::{Cut, Emit, Event, Fold, Key, Kind, Plan, Step},
+    plan::{Emit, Event, Fold, Key, Kind, Plan, Step, WindowKind},
 };
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
@@ -16,13 +16,13 @@ fn event(topic: usize, key: &str, value: Option<&str>, time: i64) -> Event {
     }
 }
 
-fn agree(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::error::Error>> {
+fn assert_matches_reference(plan: &Plan, events: &[Event]) -> Result<super::Outcome, Box<dyn std::error::Error>> {
     let actual = build::run(plan, events)?;
     assert_eq!(naive::run(plan, events), actual);
     Ok(actual)
 }
 
-/// As in Kafka Streams, a count sends zero as the old value of a new row. The interpreter did not.
+/// As in Kafka Streams, a count sends zero as the old value of a new row.
 #[test]
 fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
     let plan = Plan {
@@ -40,7 +40,7 @@ fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
         ],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("a"), 0)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("a"), 0)])?;
     let groups = [
         (Some("0".to_owned()), None, 0, None),
         (Some("1".to_owned()), Some("+1".to_owned()), 0, None),
@@ -49,7 +49,7 @@ fn new_count_subtracts_its_initial_value_when_regrouped() -> TestResult {
     Ok(())
 }
 
-/// A record with a null value advanced the time of its side's store, which expired rows that should have matched.
+/// A record with a null value must not advance the time of its side's store, which would expire rows that should match.
 #[test]
 fn null_value_does_not_advance_join_time() -> TestResult {
     let plan = Plan {
@@ -70,11 +70,11 @@ fn null_value_does_not_advance_join_time() -> TestResult {
         event(1, "a", Some("y"), 5),
     ];
     let joined = [(Some("a".to_owned()), Some("x+y".to_owned()), 5, None)];
-    assert_eq!(agree(&plan, &events)?.outputs["of-stream-2"], joined);
+    assert_eq!(assert_matches_reference(&plan, &events)?.outputs["of-stream-2"], joined);
     Ok(())
 }
 
-/// `build` borrowed the builder twice where a stream with windows had no serde of its own, and panicked.
+/// `build` must not borrow the builder twice if a windowed stream has no serde of its own.
 #[test]
 fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
     let plan = Plan {
@@ -84,21 +84,21 @@ fn a_windowed_cogroup_of_a_mapped_stream_can_be_built() -> TestResult {
             Step::CogroupWindowed {
                 from: 1,
                 with: 0,
-                cut: Cut::Aligned { size: 5, advance: 5 },
+                cut: WindowKind::Aligned { size: 5, advance: 5 },
                 grace: 0,
                 emit: Emit::Update,
             },
         ],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("x"), 1)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("x"), 1)])?;
     let together = outcome.outputs["of-stream-2"].last().cloned();
     let expected = (Some("a@0/5".to_owned()), Some("&xxa".to_owned()), 1, None);
     assert_eq!(together, Some(expected));
     Ok(())
 }
 
-/// Punctuations that were due at the same time ran in creation order. In Kafka Streams, a heap determines the order.
+/// Punctuations that are due at the same time run in heap order, as in Kafka Streams, rather than in creation order.
 #[test]
 fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
     let counting = |from| Step::Process {
@@ -111,7 +111,7 @@ fn equal_schedules_run_in_the_order_of_a_heap() -> TestResult {
         steps: vec![counting(0), counting(1), counting(0)],
         ..Plan::default()
     };
-    let outcome = agree(&plan, &[event(0, "a", Some("x"), 0), event(0, "a", Some("x"), 5)])?;
+    let outcome = assert_matches_reference(&plan, &[event(0, "a", Some("x"), 0), event(0, "a", Some("x"), 5)])?;
     let output: Vec<_> = outcome.outputs["of-stream-2"]
         .iter()
         .filter_map(|o| o.1.clone())

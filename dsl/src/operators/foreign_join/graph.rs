@@ -103,7 +103,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         };
         self.write_subscribe(writer);
         writer.copartition(&with(foreign, &names.registration_source));
-        // Rows behind such a route can move, which outdates the partitions in their subscriptions.
+        // Rows that are partitioned by a key route can move to other partitions, which outdates those in their
+        // subscriptions.
         let route = writer.common_route(primary_sources);
         let route = route.filter(|_| self.joined.partitioner.is_none());
         let of_responses = route.clone().map(|route| (names.response_source.clone(), route));
@@ -193,8 +194,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         });
         writer.add_processor(&names.keep, std::slice::from_ref(&names.registration_source), keep);
         let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
-        let names_key = !self.value.has_unique_encoding();
-        let named_key = names_key.then(|| self.foreign_key.clone());
+        let includes_foreign_key = !self.value.has_unique_encoding();
+        let foreign_key_serde = includes_foreign_key.then(|| self.foreign_key.clone());
         let route = route.map(|route| (route, primary.clone()));
         let first_route = route.clone();
         let respond_now = factory(move |scope| {
@@ -203,7 +204,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 foreign: getter(scope)?,
                 value: value.clone(),
                 children: scope.children()?,
-                named_key: named_key.clone(),
+                foreign_key_serde: foreign_key_serde.clone(),
                 router: Router::open(scope, first_route.as_ref()),
                 response: RefCell::default(),
             }))
@@ -216,7 +217,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         );
         let versioned = self.foreign_versioned;
         let respond_all = factory(move |scope| {
-            // It has no subscriptions yet when it is new, but the table must have its rows.
+            // A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
             scope.set_table_role(TableRole::Consumer {
                 id: format!("{store}/foreign").into(),
                 is_new: false,
@@ -224,7 +225,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             Ok(table_port(RespondAll {
                 node: scope.name().clone(),
                 versioned,
-                names_key,
+                includes_foreign_key,
                 router: Router::open(scope, route.as_ref()),
                 store: key_value(scope, &store)?,
                 key: key.clone(),
@@ -409,7 +410,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
     }
 
-    /// Returns `None` if a table has no view, which its own node reports.
+    /// Returns `None` if a table has no view. The node of that table reports the error.
     #[expect(clippy::type_complexity, reason = "what the caller has, unnamed")]
     #[track_caller]
     fn parts<KO: 'static, VO: 'static, VR: 'static>(

@@ -30,7 +30,7 @@ impl Windows {
 
     /// Returns the starts of the key's windows, from `from` up to the window that starts just after the record.
     fn rows_between(&self, from: i64, arrival: &Arrival<'_>) -> Vec<(i64, Row)> {
-        let rows = self.seen(&arrival.m.key).into_iter();
+        let rows = self.retained_rows(&arrival.m.key).into_iter();
         let rows = rows.map(|(place, row)| (place.start, row));
         rows.filter(|(start, _)| (from.max(0)..=arrival.m.time + 1).contains(start))
             .collect()
@@ -99,7 +99,7 @@ impl Windows {
         self.add_right_window(exists(time + 1), later, arrival, added);
     }
 
-    /// Before one size has passed, all records share the window that starts at zero.
+    /// Adds a record whose timestamp is below the window size. Such records share the window that starts at zero.
     fn add_early(&mut self, arrival: &Arrival<'_>, added: &mut Added) {
         let time = arrival.m.time;
         let rows = self.rows_between(0, arrival);
