@@ -189,7 +189,7 @@ fn decoders_of_the_process_identity_take_any_bytes() {
     let file = directory.path().join("kafka-streams-process-metadata");
     decode_everything("process-identity", |bytes| {
         std::fs::write(&file, bytes).unwrap();
-        // Either an ID or an error that names the file.
+        // The result is either an ID or an error that names the file.
         if let Err(error) = directory.process_id() {
             assert!(error.to_string().contains("kafka-streams-process-metadata"));
         }

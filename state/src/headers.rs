@@ -41,7 +41,7 @@ pub trait UpdateContext {
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         None
     }
-    /// Returns the partition and offset if [`origin`](Self::origin) would return them with this same topic.
+    /// Returns the partition and offset if [`origin`](Self::origin) returns them with `topic`, compared by pointer.
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let (of, partition, offset) = self.origin()?;
         Rc::ptr_eq(&of, topic).then_some((partition, offset))

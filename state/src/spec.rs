@@ -42,7 +42,8 @@ pub enum StoreKind {
         /// Segment length of Kafka Streams' format.
         segment_interval_ms: i64,
     },
-    /// Key-value in memory holding at most `max_entries`; the least recently used is evicted (with a tombstone in the changelog).
+    /// An in-memory key-value store of at most `max_entries` rows, which evicts the least recently used one. Unless the
+    /// store is timestamped, an eviction writes a tombstone to the changelog.
     Lru {
         /// Rows have timestamps, as in tables. Kafka Streams logs no tombstone when such a store evicts a row.
         timestamped: bool,
@@ -72,24 +73,24 @@ impl StoreKind {
 /// The storage backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreBackend {
-    /// In RocksDB (in memory where the feature or the directory is missing).
+    /// In RocksDB, or in memory if the `rocksdb` feature is off or the engine has no state directory.
     Persistent,
-    /// In this process; restored from the changelog at every start.
+    /// In memory, restored from the changelog at every start.
     InMemory,
 }
 
 /// Selects the changes that are logged with their record's headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LoggedHeaders {
-    /// None, as the timestamped stores of Kafka Streams.
+    /// No changes, as in the timestamped stores of Kafka Streams.
     #[default]
     Never,
-    /// Deletions, as Kafka Streams' header-aware tables do.
+    /// Only deletions, as in Kafka Streams' header-aware tables.
     OfDeletions,
-    /// All, as the plain stores of Kafka Streams do.
+    /// All changes, as in the plain stores of Kafka Streams.
     Always,
-    /// Stored headers and those of deletions, as in Kafka Streams' stores with headers. Written values start with
-    /// [its headers](crate::keep_headers).
+    /// Puts are logged with the headers stored in the row, and deletions with those of the record, as in Kafka Streams'
+    /// stores with headers. Each written value starts with [its headers](crate::keep_headers).
     Kept,
 }
 
@@ -122,8 +123,9 @@ impl StoreSpec {
     }
 }
 
-/// Receives what stores write to their changelogs. Implemented by the task. `timestamp` `None`: the broker assigns the
-/// time (suppress buffers).
+/// Receives the changelog writes of stores. The task implements it. If `timestamp` is `None`, as for suppression
+/// buffers,
+/// the broker assigns the time.
 pub trait ChangeLogger {
     /// Logs one change, copying any data that it retains.
     ///

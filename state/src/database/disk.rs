@@ -128,7 +128,7 @@ impl MemoryDisk {
         self.lock().writes_to_fail = count;
     }
 
-    /// Reports a backlog of compactions to the next `checks` tasks that ask.
+    /// Makes the next `checks` backlog checks report a compaction backlog, except for tasks whose name ends in `1`.
     #[doc(hidden)]
     pub fn fall_behind(&self, checks: u32) {
         self.lock().checks_behind = checks;
@@ -230,7 +230,7 @@ impl Database for DiskDatabase {
         let mut inner = self.disk.lock();
         let left = inner.checks_behind;
         inner.checks_behind = left.saturating_sub(1);
-        // Not for every task, so that some continue while others are paused.
+        // Only some tasks report the backlog, so that the others continue while these are paused.
         left > 0 && !self.task.ends_with('1')
     }
 

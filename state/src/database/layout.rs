@@ -15,10 +15,10 @@ const LOG: u32 = 3;
 /// The properties that determine a store's row encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
-    /// Also determines the changelog format.
+    /// The kind of store, which also determines the changelog format.
     kind: String,
     format: u32,
-    /// Affects only the local arrangement of rows.
+    /// The options that affect only how rows are stored locally, such as the segment interval.
     filing: String,
 }
 

@@ -1,4 +1,8 @@
 //! Storage backends for committed rows.
+//!
+//! A *family* holds the rows of one store, like a RocksDB column family. A *mark* is a family's checkpoint, and a
+//! *note*
+//! is a named metadata entry of the task.
 #[cfg(test)]
 pub(crate) mod counting;
 pub(crate) mod disk;
@@ -30,7 +34,8 @@ pub(crate) struct Mark {
     pub(crate) observed: i64,
 }
 
-/// The absence of a checkpoint. Differs from that of an unlogged store whose windows all start at 0.
+/// The default means that there is no checkpoint. It differs from the checkpoint of an unlogged store whose windows all
+/// start at 0.
 impl Default for Mark {
     fn default() -> Self {
         Self {
@@ -58,7 +63,7 @@ pub(crate) trait BatchWriter {
 
 /// Takes the key and the value of a row, or `None` for its deletion.
 pub(crate) type RowSink<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>) -> Result<()>;
-/// Lends distinct rows in key order.
+/// A function that passes distinct rows to a sink, in key order.
 pub(crate) type SortedRows<'a> = &'a mut dyn FnMut(RowSink<'_>) -> Result<()>;
 
 /// Creates a read-only handle to the same rows.
@@ -68,8 +73,8 @@ pub(crate) type MakeReader = Arc<dyn Fn() -> Box<dyn Database + Sync> + Send + S
 pub(crate) trait Database: Send {
     /// Replaces `out` with the row's value. Returns whether the row exists.
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool>;
-    /// Reads rows in one batch, where that is cheaper, and passes `found` the index of a key with its value. Keys may be left
-    /// out, also after an error: [`get`](Self::get) reports that.
+    /// Reads rows in one batch, if that is cheaper, and calls `found` with each key's index and value. Keys may be
+    /// skipped, for example after an error, which a later [`get`](Self::get) reports.
     fn get_many(&self, _family: usize, _keys: &[&[u8]], _found: &mut dyn FnMut(usize, Option<&[u8]>)) {}
     /// Returns whether [`get_many`](Self::get_many) is implemented.
     fn reads_batches(&self) -> bool {
@@ -95,7 +100,7 @@ pub(crate) trait Database: Send {
     fn disk_bytes(&self, _family: usize) -> Result<u64> {
         Ok(0)
     }
-    /// Returns whether further writes should wait for flushes or compactions. Cheap enough for every round.
+    /// Returns whether writes should wait for flushes or compactions. It is cheap enough for every processing round.
     fn is_behind(&self) -> bool {
         false
     }

@@ -36,7 +36,7 @@ const NOTE: &[u8] = b"\0note ";
 const MARK_BYTES: usize = 17;
 /// The smallest load that is ingested as a file. Smaller ones are written as a normal batch.
 const FILE_BYTES: usize = 1 << 20;
-/// Larger loads are no faster.
+/// The size limit of a bulk load. Larger loads are no faster.
 const MAX_LOAD_BYTES: usize = 128 << 20;
 
 pub(crate) struct RocksDatabase {
@@ -45,7 +45,7 @@ pub(crate) struct RocksDatabase {
     path: PathBuf,
     families: Vec<String>,
     marks: Vec<Mark>,
-    /// Indexed by family.
+    /// The options of each family.
     family_options: Vec<Options>,
     /// The memtable accounting. Only the writer has it.
     account: Option<Arc<Account>>,
@@ -455,8 +455,8 @@ impl Database for RocksDatabase {
         Ok(())
     }
 
-    /// Ingests the rows as a file, bypassing the memtable and the log. Files of different times need no early
-    /// compaction.
+    /// Ingests large loads as an SST file, bypassing the memtable and the write-ahead log. Files that cover different
+    /// time ranges need no early compaction.
     fn load(&mut self, family: usize, rows: SortedRows<'_>, bytes: usize, mark: Mark) -> Result<()> {
         let is_file = bytes >= FILE_BYTES;
         if is_file {
@@ -471,7 +471,7 @@ impl Database for RocksDatabase {
         })
     }
 
-    /// A bulk load needs no memtable, so it may use their memory.
+    /// A bulk load bypasses the memtables, so it may use their share of the memory budget.
     fn load_bytes(&self) -> usize {
         let memory = self.account.as_ref().map_or(0, |account| account.share());
         (memory / self.families.len().max(1)).min(MAX_LOAD_BYTES)

@@ -20,7 +20,7 @@ struct Batch {
 
 #[derive(Default)]
 struct Family {
-    /// In key order, once the batch is complete.
+    /// The rows, in key order once the batch is complete.
     rows: Vec<Row>,
     /// The rows of the database below this key are deleted.
     deleted_below: Vec<u8>,
@@ -31,7 +31,7 @@ struct Family {
 struct Row {
     start: usize,
     key_end: usize,
-    /// `None`: a deletion.
+    /// `None` for a deletion.
     value_end: Option<usize>,
 }
 
@@ -146,7 +146,7 @@ impl Staged {
         self.batch.bytes.len() + rows * size_of::<Row>()
     }
 
-    /// Returns what the task reads, without the indirection if nothing is staged.
+    /// Returns the task's view of the rows, which is the base database if nothing is staged.
     pub(crate) fn readable(&self) -> &dyn Database {
         if self.batch.families.is_empty() {
             &*self.base

@@ -176,7 +176,7 @@ impl Directory {
         Ok(self.path.join(task))
     }
 
-    /// When a file of the task was last written, in milliseconds since the epoch.
+    /// Returns when a file of the task was last written, in milliseconds since the epoch.
     pub(crate) fn last_written_ms(&self, task: &str) -> Option<i64> {
         let files = fs::read_dir(self.path.join(task))
             .ok()?
@@ -256,7 +256,7 @@ mod tests {
         );
     }
 
-    /// As `cp -a` does.
+    /// Copies the files of a directory.
     fn copy(from: &Path, to: &Path) {
         create_private_dir(to).unwrap();
         for file in fs::read_dir(from).unwrap().map(|file| file.unwrap()) {

@@ -26,7 +26,7 @@ struct Inner {
     open: OpenTasks,
 }
 
-/// Names of tasks, and whether their rows are on disk.
+/// The names of the open tasks, each with whether its rows are on disk.
 type OpenTasks = Arc<Mutex<HashMap<String, bool>>>;
 
 /// Ensures that a task is open at most once.
@@ -145,13 +145,13 @@ impl StateEngine {
             .map_or_else(|| Ok(Vec::new()), Directory::tasks)
     }
 
-    /// Call this before opening the task, which writes to its files.
+    /// Returns when the task's files were last written. Call this before opening the task, which writes to them.
     pub(crate) fn last_written_ms(&self, task: &str) -> Option<i64> {
         let directory = self.inner.directory.as_ref();
         directory.and_then(|directory| directory.last_written_ms(task))
     }
 
-    /// Returns `None` if nothing is stored on disk.
+    /// Opens the on-disk database of a task. Returns `None` if its stores are not kept on disk.
     pub(crate) fn on_disk(&self, name: &str, specs: &[StoreSpec]) -> Result<Option<Box<dyn Database>>> {
         if !self.keeps(specs) {
             return Ok(None);

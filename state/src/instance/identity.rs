@@ -56,7 +56,7 @@ impl Home {
         differ(&self.identity_made_ns, &made_ns(identity)) || differ(&self.host, &host())
     }
 
-    /// Records the current process ID file.
+    /// Records the creation time of the process ID file and the current host name.
     pub(crate) fn settle(&mut self, identity: &Path) -> Result<()> {
         let seen = (made_ns(identity), host());
         if seen != (self.identity_made_ns, self.host.clone()) {
@@ -80,7 +80,7 @@ impl Home {
     }
 }
 
-/// An unknown value does not count as a difference.
+/// Returns whether both values are known and differ.
 fn differ<T: PartialEq>(before: &Option<T>, now: &Option<T>) -> bool {
     before.is_some() && now.is_some() && before != now
 }
@@ -96,7 +96,7 @@ fn host() -> Option<String> {
     None
 }
 
-/// Not every file system records creation times.
+/// Returns the file's creation time in nanoseconds since the epoch, if the file system records it.
 fn made_ns(file: &Path) -> Option<u64> {
     let made = fs::metadata(file).and_then(|metadata| metadata.created()).ok()?;
     u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()

@@ -215,7 +215,7 @@ impl HeldRows for Appended {
     }
 }
 
-/// These stores have no retention, so nothing expires.
+/// Time-ordered stores have no retention period, so `expired` is ignored.
 impl HeldRows for TimeOrderedRows {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
         self.put(key, value);

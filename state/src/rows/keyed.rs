@@ -85,8 +85,8 @@ impl<T> Keyed<T> {
         self.positions.insert_unique(hash, position, hash_at);
     }
 
-    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
-    /// that was mostly unused.
+    /// Retains the entries that `keep` accepts. The map is likely to grow back, so the allocation shrinks only if it
+    /// was mostly unused.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut T) -> bool) {
         let before = self.values.len();
         self.values.retain_mut(|(key, value)| keep(key, value));

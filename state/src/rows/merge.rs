@@ -16,7 +16,7 @@ pub(crate) struct Base {
 }
 
 impl Base {
-    /// A page of at most this many rows.
+    /// Wraps the result of a read that was limited to `max_rows` rows.
     pub(crate) fn of(rows: Vec<RawRow>, max_rows: usize) -> Self {
         let last = rows.last().filter(|_| rows.len() == max_rows);
         let passed = last.map(|(key, _)| key.clone());
@@ -26,9 +26,9 @@ impl Base {
 
 /// The inputs of a merged range read.
 pub(crate) struct Sources<B, N, F, D> {
-    /// About a page of the database.
+    /// Reads about one page of a range from the database.
     pub(crate) database: B,
-    /// Rows in memory in the wanted direction, deleted ones too.
+    /// Iterates over the in-memory rows of a range in scan direction, including deleted ones.
     pub(crate) newer: N,
     /// Converts an in-memory row to a scan result, or `None` if it is deleted.
     pub(crate) found: F,

@@ -67,7 +67,7 @@ impl Segments {
         id.saturating_add(1).saturating_mul(self.interval_ms).saturating_sub(1)
     }
 
-    /// `segment(8) ++ key`
+    /// Returns `segment(8) ++ key` for the segment that contains `time`.
     pub(crate) fn row_key(&self, key: &[u8], time: i64) -> Vec<u8> {
         [&self.id(time).to_be_bytes()[..], key].concat()
     }

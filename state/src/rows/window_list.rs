@@ -26,7 +26,7 @@ impl ListedRow<'_> {
 struct Row {
     times: [i64; 2],
     timestamp: i64,
-    /// Where its value ends.
+    /// The end offset of the row's value in `WindowList::bytes`.
     end: usize,
 }
 

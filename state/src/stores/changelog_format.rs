@@ -1,4 +1,4 @@
-//! What a copy of a changelog must know about the records of each kind of store.
+//! The changelog format of each kind of store, for code that copies or inspects changelog records.
 use super::{rekey::Rekeying, rewind, versioned::rekey::MOVED};
 use crate::{ChangelogRecord, StoreKind, format::suffix_bytes, rows::segments::Segments};
 
@@ -26,14 +26,15 @@ impl ChangelogFormat<'_> {
             .map(|(key, _)| key)
     }
 
-    /// Numbers the `count`th record of a partition. A store continues from its end offset, so it would reuse a higher number.
+    /// Sets the sequence number of a key to `count`, its position in the partition. A store resumes numbering at the
+    /// changelog's end offset, so it would reuse any higher number.
     pub fn renumber(self, logged: &mut [u8], count: u64) {
         if let Some(start) = self.without_sequence(logged).map(<[u8]>::len) {
             logged[start..].copy_from_slice(&(count as i32 & i32::MAX).to_be_bytes());
         }
     }
 
-    /// Makes restoration keep a version that follows the much newer ones of another partition.
+    /// Marks a versioned record as moved, so that restoration keeps it even after much newer ones of another partition.
     pub fn mark_as_moved(self, record: &ChangelogRecord<'_>) {
         if let (StoreKind::Versioned { .. }, Some(headers)) = (self.0, record.headers)
             && headers.last(MOVED).is_none()
@@ -42,7 +43,7 @@ impl ChangelogFormat<'_> {
         }
     }
 
-    /// Whether a record sets the time of its store back.
+    /// Returns whether the record is a marker that rewinds its store's observed time.
     pub fn is_rewind_marker(record: &ChangelogRecord<'_>) -> bool {
         rewind::is_marker(record)
     }

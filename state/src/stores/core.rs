@@ -26,7 +26,7 @@ use crate::{
 pub struct CachedUpdate<'a> {
     /// Key as in the changelog.
     pub key: &'a [u8],
-    /// The newest value with its timestamp; `None`: deleted.
+    /// The newest value with its timestamp, or `None` for a deletion.
     pub new: Option<(&'a [u8], i64)>,
     /// The value before the first cached update, with its timestamp.
     pub old: Option<(&'a [u8], i64)>,
@@ -355,7 +355,7 @@ impl Core {
         observed
     }
 
-    /// Sets the time back. Nothing may have expired since the store was opened.
+    /// Rewinds the observed time. Requires that no row has expired since the store was opened.
     pub(crate) fn set_observed(&self, time: i64) -> Result<()> {
         self.observed.set(time);
         match &self.specialized {
@@ -375,7 +375,7 @@ impl Core {
         is_table
     }
 
-    /// After [`expect`](Self::expect), for rows that will be read: reads those that are not in memory. `keys` lends the row keys.
+    /// Reads from disk the rows that the last [`expect`](Self::expect) missed. `keys` must yield the same row keys.
     #[inline]
     pub(crate) fn prefetch(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         if self.watch.is_none() && self.table.borrow().expects_reads() {
@@ -408,7 +408,7 @@ impl Core {
         ))
     }
 
-    /// Rows of one key in one segment; see [`HeldRows::of_group`].
+    /// Returns the rows of one key in one segment; see [`HeldRows::of_group`].
     pub(crate) fn of_group(
         &self,
         (segment, key): (i64, &[u8]),
@@ -430,7 +430,7 @@ impl Core {
         found
     }
 
-    /// Lends times, values and timestamps of the same rows to `f`; see [`HeldRows::lend_group`].
+    /// Passes the rows of one key in one segment to `f`; see [`HeldRows::lend_group`].
     pub(crate) fn lend_group(
         &self,
         (segment, key): (i64, &[u8]),
@@ -506,7 +506,7 @@ impl Core {
         })
     }
 
-    /// The equivalent for [`log_untimed`](Self::log_untimed).
+    /// Like `admit`, for [`log_untimed`](Self::log_untimed).
     pub(crate) fn admit_untimed(&self, key: &[u8], value: &[u8], headers: Option<&Headers>) -> Result<bool> {
         if !self.spec.logging || key.len() + value.len() <= Admission::UNCHECKED_BYTES {
             return Ok(false);

@@ -190,7 +190,7 @@ impl KeyValueStore {
         self.flush_refreshed(None, f)
     }
 
-    /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+    /// Like [`flush_cache`](Self::flush_cache), but `refresh` may first replace each value with a newer one.
     #[doc(hidden)]
     pub fn flush_refreshed(
         &self,

@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 use super::rekey::Rekeying;
 use crate::{ChangelogFormat, ChangelogRecord, StoreKind, format::keys::hash_of, rows::segments::Segments};
 
-/// Bounds the memory. Beyond it, the oldest rows are forgotten.
+/// The maximum number of tracked rows, which bounds the memory. Beyond it, the oldest rows are dropped.
 const MAX_ROWS: usize = 250_000;
 
 struct Row<T> {
@@ -15,7 +15,7 @@ struct Row<T> {
     note: Option<T>,
 }
 
-/// The notes that a caller has attached to rows, for as long as these are not deleted, expired or evicted.
+/// Tracks a caller's note for each changelog row, until the row is deleted, expires or is evicted.
 pub struct LiveRows<T> {
     kind: StoreKind,
     rows: FxHashMap<u64, Row<T>>,
@@ -25,7 +25,7 @@ pub struct LiveRows<T> {
 }
 
 impl<T> LiveRows<T> {
-    /// Starts without rows.
+    /// Creates an empty tracker for a store of this kind.
     pub fn new(kind: StoreKind) -> Self {
         Self {
             kind,
@@ -36,7 +36,7 @@ impl<T> LiveRows<T> {
         }
     }
 
-    /// Like `new`, but never forgets a row.
+    /// Like `new`, but without a limit on the number of rows.
     pub fn unbounded(kind: StoreKind) -> Self {
         Self {
             max_rows: usize::MAX,

@@ -39,7 +39,7 @@ struct Earliest {
 pub struct RecordBuffer {
     core: Rc<Core>,
     earliest: Cell<Option<Earliest>>,
-    /// Row key and row, reused.
+    /// Reused buffers for the row key and the row.
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
 

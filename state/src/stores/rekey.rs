@@ -14,9 +14,9 @@ use crate::{
     rows::append_only,
 };
 
-/// The end of an intent's value. It is long and random, so that no ordinary value ends with it.
+/// The suffix that marks a value as an intent. It is long and random, so that no ordinary value ends with it.
 pub(crate) const INTENT: &str = "\0moved:7c1e94b05fa3d862e0b7";
-/// A database row of an append-only store can hold megabytes of records.
+/// The page size for append-only stores. It is small, because one database row can hold megabytes of records.
 const PACKED_PAGE_ROWS: usize = 16;
 
 /// Combines an older and a newer value.
@@ -24,7 +24,7 @@ pub type MergeValues<'a, E> = &'a dyn Fn(&[u8], &[u8]) -> std::result::Result<Ve
 
 /// The key of a row.
 pub struct StoredKey {
-    /// The part that the owner of the store supplied.
+    /// The record key, without the prefix and suffix that the store adds.
     pub key: Vec<u8>,
     prefix: Vec<u8>,
     suffix: Vec<u8>,
@@ -57,12 +57,12 @@ impl Rekeying {
         Self { core, passed: None }
     }
 
-    /// Returns to the first key.
+    /// Restarts the pass at the first key.
     pub fn rewind(&mut self) {
         self.passed = None;
     }
 
-    /// Whether such a store cannot delete rows, and needs [`rewrite_page`](Self::rewrite_page).
+    /// Returns whether stores of this kind cannot delete rows, and so need [`rewrite_page`](Self::rewrite_page).
     pub fn is_append_only(kind: &StoreKind) -> bool {
         is_append_only(kind)
     }
@@ -113,7 +113,7 @@ impl Rekeying {
         parts.ok_or_else(|| self.core.malformed())
     }
 
-    /// Returns about `max_rows` further keys, and none only at the end.
+    /// Returns the next page of about `max_rows` keys. It is empty only at the end.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -131,7 +131,8 @@ impl Rekeying {
         rows.iter().map(|(key, _)| self.split(key)).collect()
     }
 
-    /// Replaces further keys of an append-only store atomically, in the database only. Returns false at the end.
+    /// Atomically rewrites the keys of the next page of an append-only store, without logging. Returns `false` at the
+    /// end.
     ///
     /// # Errors
     /// Propagates errors from the database and `new_key`.
@@ -139,7 +140,7 @@ impl Rekeying {
         &mut self,
         new_key: impl Fn(&[u8]) -> std::result::Result<Vec<u8>, E>,
     ) -> std::result::Result<bool, E> {
-        // Backwards, so that a crash leaves no gap in the store's log.
+        // Page backwards, so that a crash leaves no gap in the store's log.
         let packed = self.page(true, PACKED_PAGE_ROWS)?;
         let mut rows = append_only::unpacked(&self.core.spec, packed.clone())?;
         for (row_key, _) in &mut rows {
@@ -188,7 +189,7 @@ impl Rekeying {
         Ok(collides)
     }
 
-    /// Whether a key has a value. A versioned store also lists keys whose newest version is a deletion.
+    /// Returns whether the key has a value. A versioned store also lists keys whose newest version is a deletion.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
@@ -272,7 +273,7 @@ impl Rekeying {
             && unstaged(&from.key).is_none()
             && self.count()? >= max_entries as u64
         {
-            // In a full store, the second copy would evict another row at every restoration.
+            // Delete the old key first: in a full store, a second copy would evict another row at every restoration.
             write(&from.key, None)?;
         }
         write(to, entry.value.as_deref())?;

@@ -1,7 +1,8 @@
-//! Sets the time of a window or session store back after a timestamp from the future.
+//! Rewinds the observed time of a window or session store after a record with a future timestamp.
 //!
-//! Restoration derives that time from the keys of the changelog, so the changelog gets a marker: a tombstone for a reserved key,
-//! with the new time as its window. Readers that do not know it delete a row that does not exist.
+//! Restoration derives the observed time from the changelog keys, so the rewind is logged as a marker: a tombstone for
+//! a
+//! reserved key whose window is the new time. Readers that do not know the marker delete a row that does not exist.
 use std::ops::Bound;
 
 use crate::format::{PREFIX_BYTES, is_append_only, suffix_bytes};
@@ -16,7 +17,7 @@ pub(crate) fn is_marker(record: &ChangelogRecord<'_>) -> bool {
     record.value.is_none() && record.key.starts_with(MARKER)
 }
 
-/// Deletes the rows beyond `limit`. The time of the store becomes `to`, or that of its newest remaining row.
+/// Deletes the rows after `limit`, and rewinds the observed time to `to` or the newest remaining row, if that is later.
 pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
     let Some(segments) = Segments::of(&core.spec.kind).filter(|_| core.observed() > limit) else {
         return Ok(());

@@ -13,7 +13,8 @@ use crate::{RecordContext, Result, StoreBackend};
 /// Receives a row's two times, value and timestamp. Returns `false` to stop.
 pub(crate) type LendTimes<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
-/// A cached row can be any number of segments ahead. A scan skips the empty ones in between.
+/// The widest segment range that `lend_rows` visits in a cached store. A cached row can be any number of segments
+/// ahead, and only a scan skips the empty ones in between.
 const MAX_LENT_SEGMENTS: i64 = 4;
 const MAX_SCANNED_SEGMENTS: i64 = 1_024;
 
@@ -60,7 +61,7 @@ impl Segments {
         }
         let observed = core.observed();
         let readable = self.readable_from(observed);
-        // The record cache shows expired rows, and rows beyond the time of the store.
+        // The record cache also exposes expired rows, and rows after the store's observed time.
         let latest = match core.is_cached() {
             true if from < readable => return Ok(false),
             true => self.last_time(core.cached_segments.newest().max(self.id(observed.max(0)))),
@@ -111,13 +112,13 @@ impl Segments {
         Ok(Some(found))
     }
 
-    /// Moves `from` to the first segment with a row, if an extended retention spans many.
+    /// Advances `from` to the first non-empty segment, if the range spans very many, as with an extended retention.
     fn skip_empty(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
         let span_ms = core.observed().saturating_sub(from.max(readable_from));
         if span_ms / MAX_SCANNED_SEGMENTS <= self.first_time(1) {
             return from;
         }
-        // The scan itself reports an error.
+        // An error is ignored here, because the scan that follows reports it.
         let rows = core
             .page((Bound::Unbounded, Bound::Unbounded), false, 1)
             .unwrap_or_default();

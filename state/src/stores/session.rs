@@ -43,9 +43,9 @@ impl SessionStore {
         self.core.spec.backend == StoreBackend::InMemory
     }
 
-    /// Sessions of lo <= key <= hi (`None` is unbounded) with end >= `earliest_end` and start <= `latest_start`: on
-    /// disk in order of (key, end, start) within a segment; in memory, without a record cache, of (end, key), the last
-    /// start first.
+    /// Returns the sessions with `lo <= key <= hi` (`None` is unbounded), `end >= earliest_end` and
+    /// `start <= latest_start`. A persistent store orders them by key, end and start within each segment, and an
+    /// in-memory store by end, key and descending start.
     pub fn find(
         self: &Rc<Self>,
         lo: Option<&[u8]>,
@@ -240,7 +240,7 @@ impl SessionStore {
         self.core.with_row_key(segment, key, &suffix, f)
     }
 
-    /// Returns whether its rows are of the format with headers.
+    /// Returns whether the store is header-aware, that is, logs record headers for at least some changes.
     pub fn is_header_aware(&self) -> bool {
         self.core.spec.logged_headers != LoggedHeaders::Never
     }

@@ -1,4 +1,4 @@
-//! Access of a task's stores to the database that they share.
+//! The handle through which a task's stores access their shared database.
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -15,7 +15,7 @@ pub(crate) trait CommittedState {
 }
 
 pub(crate) struct DatabaseCell<D: ?Sized = dyn CommittedState> {
-    /// Avoids a virtual call when a row is in memory.
+    /// Whether the task is still open. Checking this avoids a virtual call when a row is in memory.
     pub(crate) open: Cell<bool>,
     pub(crate) inner: RefCell<D>,
 }

@@ -2,9 +2,9 @@
 //!
 //! The time of a row is its first eight bytes: the timestamp, or else the start of the value. The index is a local store with
 //! the keys `time(8) ++ key`. Every row has an entry at or before its time. A row that moves to a later time keeps its entry,
-//! which is moved only when it comes up.
+//! which is moved only when it becomes the first of the index.
 //!
-//! A running task keeps a small index in memory alone, because rebuilding it costs less than writing every change.
+//! A running task keeps a small index only in memory, because rebuilding it costs less than writing every change.
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -16,11 +16,11 @@ use crate::stores::core::Core;
 use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StateError, StoreKind, StoreSpec};
 
 const PAGE_ENTRIES: usize = 256;
-/// An entry in a `BTreeSet` whose nodes are partly full.
+/// The memory used by an entry in a `BTreeSet` whose nodes are partly full.
 const ENTRY_BYTES: usize = 64;
 /// The top bit of a time selects one of two independent timelines.
 const SECOND_TIMELINE: u64 = 1 << 63;
-/// The checkpoint of an index whose store lacks entries. It matches no offset, so the index is rebuilt.
+/// The checkpoint of an index whose entries are not all stored. It matches no offset, so the index is rebuilt.
 pub(crate) const NOT_STORED: Mark = Mark {
     offset: None,
     observed: -2,
@@ -64,12 +64,12 @@ pub(crate) fn write_entry(time: u64, key: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(key);
 }
 
-/// The first entries of a timeline. Resuming from its end skips the tombstones of removed entries.
+/// The first entries of a timeline, cached in memory. Resuming from `end` skips the tombstones of removed entries.
 struct Head {
     /// All entries up to `end`.
     entries: BTreeSet<Key>,
     end: Vec<u8>,
-    /// No entry after `end` is earlier.
+    /// A lower bound for the times of the entries after `end`.
     beyond: u64,
 }
 
@@ -163,7 +163,7 @@ impl TimeIndex {
         }
     }
 
-    /// Forgets what was read, after uncommitted writes were discarded.
+    /// Drops the cached entries, after uncommitted writes were discarded.
     pub(crate) fn reset(&self) {
         self.heads.replace([0, SECOND_TIMELINE].map(Head::starting_at));
         self.earliest.iter().for_each(|time| time.set(0));
@@ -171,12 +171,13 @@ impl TimeIndex {
         self.committed();
     }
 
-    /// The overlay was written or staged.
+    /// Called after the overlay was written or staged.
     pub(crate) fn committed(&self) {
         self.kept_at_commit.set(self.kept.get());
     }
 
-    /// Whether a commit of the overlay, or else of what is staged, leaves the store with all entries.
+    /// Returns whether all entries are in the index store after a commit of the overlay or, without `with_overlay`, of
+    /// the staged writes.
     pub(crate) fn is_stored(&self, with_overlay: bool) -> bool {
         let kept = if with_overlay { &self.kept } else { &self.kept_at_commit };
         !matches!(kept.get(), Kept::InMemory(_))
@@ -235,7 +236,7 @@ impl TimeIndex {
         result
     }
 
-    /// Must precede each write to the store.
+    /// Updates the index for a write to the indexed store. It must be called before each write.
     pub(crate) fn update(&self, rows: &Core, key: &[u8], value: Option<&[u8]>, timestamp: i64) -> Result<()> {
         let new = value.map(|value| row_time(rows.spec.kind.is_timestamped(), value, timestamp));
         match (rows.time_of(key)?, new) {
@@ -295,7 +296,7 @@ impl Core {
 
 #[doc(hidden)]
 impl KeyValueStore {
-    /// Returns a lower bound for the times of the rows on one timeline. `i64::MAX`: there are none, or there is no index.
+    /// Returns a lower bound for the times of the rows on one timeline, or `i64::MAX` if there are no rows or no index.
     #[inline]
     pub fn earliest_time(&self, is_second: bool) -> i64 {
         self.core
@@ -321,8 +322,8 @@ impl KeyValueStore {
         })
     }
 
-    /// Returns true with the key of the first row if that row has the [earliest time](Self::earliest_time). Otherwise takes one
-    /// step towards a tighter bound.
+    /// If the first row has the [earliest time](Self::earliest_time), writes its key to `key` and returns `true`.
+    /// Otherwise does one step of the work that tightens this bound, and returns `false`.
     ///
     /// # Errors
     /// Fails if the database cannot be read.

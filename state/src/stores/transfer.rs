@@ -1,4 +1,4 @@
-//! Writes the changelog records that take a row to another partition.
+//! Writes the changelog records that move a row to another partition.
 //!
 //! The destination may have a row with the same key, or get one from a third partition. So a row arrives under a *staged*
 //! key, which names its origin, and [`Rekeying::move_row`] merges it later. Rows that never replace each other get another
@@ -14,19 +14,19 @@ const STAGED: &[u8] = b"\0staged:d41f6a09b7e3";
 /// The key of the reload marker, a tombstone for a window at time zero that does not exist.
 const RELOAD: &[u8] = b"\xff\0millstream-reload\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
-/// Returns the key that a staged key stands for, or `None` for an ordinary key.
+/// Returns the original key of a staged key, or `None` for an ordinary key.
 pub fn unstaged(key: &[u8]) -> Option<&[u8]> {
     let (key, _origin) = key.strip_suffix(STAGED)?.split_last_chunk::<4>()?;
     Some(key)
 }
 
-/// Whether a changelog record says that the store must be restored from the beginning.
+/// Returns whether a changelog key is the marker that forces the store to be restored from the beginning.
 pub fn is_reload_marker(key: &[u8]) -> bool {
     key == RELOAD
 }
 
 impl Rekeying {
-    /// Whether such a store keeps several rows per key and window.
+    /// Returns whether stores of this kind keep several rows per key and window.
     pub fn has_duplicates(kind: &StoreKind) -> bool {
         matches!(
             kind,
@@ -37,8 +37,9 @@ impl Rekeying {
         )
     }
 
-    /// Makes every copy of a store with duplicates restore from the beginning. Rows that a task wrote are packed and can have other
-    /// sequence numbers than their changelog records, so a tombstone would not find them.
+    /// Makes every replica of a store with duplicates restore from the beginning. Rows that a task wrote are packed,
+    /// and
+    /// their sequence numbers can differ from those in the changelog, so a tombstone would not find them.
     ///
     /// # Errors
     /// Fails if the changelog cannot be written.
@@ -80,7 +81,7 @@ impl Rekeying {
         changelog.log(core.index, &key, entry.value.as_deref(), timestamp, Some(&headers))
     }
 
-    /// Writes the tombstone of a row to its changelog. The store follows when it is restored.
+    /// Writes a row's tombstone to the changelog only. The store deletes the row when it is next restored.
     ///
     /// # Errors
     /// Fails if the database cannot be read or the changelog cannot be written.

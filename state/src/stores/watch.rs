@@ -21,7 +21,7 @@ pub(crate) struct Shared {
 pub(crate) struct Watch {
     shared: Arc<Shared>,
     store: usize,
-    /// Starts with an invalid version, so that the first check reports a change.
+    /// The last version seen. It starts out invalid, so that the first check reports a change.
     seen: std::cell::Cell<u64>,
 }
 

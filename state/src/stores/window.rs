@@ -62,7 +62,7 @@ macro_rules! segmented_store_methods {
             self.core.cache_is_full()
         }
 
-        /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+        /// Like [`flush_cache`](Self::flush_cache), but `refresh` may first replace each value with a newer one.
         #[doc(hidden)]
         pub fn flush_refreshed(
             &self,

@@ -30,7 +30,7 @@ impl Written {
     }
 }
 
-/// Also detects a clock that was set back.
+/// Returns whether the time has changed by at least `STEP_MS`, in either direction, because a clock can be set back.
 fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
     before_ms.is_none_or(|before| before.abs_diff(at_ms) >= STEP_MS)
 }

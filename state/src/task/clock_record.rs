@@ -1,11 +1,11 @@
-//! Keeps the clocks of a store's operators with the store: in its changelog, and in a note of the database.
+//! Persists the clocks of a store's operators in its changelog and in a metadata entry (note) of the database.
 //!
 //! The changelog record is a tombstone with the clocks in a header. Kafka Streams and earlier releases restore it as the
 //! deletion of a row that does not exist. It follows the rows of each commit, so it stays in the active segment, which
 //! is never compacted.
 use crate::{Headers, Result, StoreIndex, StoreKind, TaskDatabase, TaskState};
 
-/// Every kind of store reads a time of zero from it.
+/// The key of the clock record. Every kind of store parses its time as zero.
 const KEY: &[u8] = b"\xff\0\0\0\0\0\0\0\0millstream-clocks\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0";
 const HEADER: &str = "millstream-clocks";
 
@@ -21,14 +21,14 @@ impl TaskDatabase {
         key == Some(KEY)
     }
 
-    /// Stores the clocks from the headers of such a record. Call it before the checkpoint passes the record.
+    /// Stores the clocks from the headers of a clock record. Call this before the checkpoint passes the record.
     pub fn restore_clocks(&mut self, store: StoreIndex, headers: &Headers) -> Result<()> {
         let mut clocks = Vec::new();
         headers.for_each(|name, value| clocks.extend(value.filter(|_| name == HEADER).unwrap_or_default()));
         self.set_clocks(store, &clocks)
     }
 
-    /// Forgets the clocks of a store that has lost its rows.
+    /// Clears the clocks of a store whose rows are lost.
     pub fn forget_clocks(&mut self, store: StoreIndex) -> Result<()> {
         self.set_clocks(store, &[])
     }
@@ -46,7 +46,7 @@ impl TaskDatabase {
 
 #[doc(hidden)]
 impl TaskState {
-    /// Returns the clocks of a store as of the last commit, or nothing.
+    /// Returns the clocks of a store as of the last commit, or an empty vector if it has none.
     pub fn logged_clocks(&self, store: &str) -> Result<Vec<u8>> {
         Ok(self.committed_note(&note_name(store))?.unwrap_or_default())
     }

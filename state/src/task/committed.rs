@@ -33,7 +33,7 @@ pub struct TaskDatabase {
     specs: Vec<StoreSpec>,
     persistent: Staged,
     memory: Staged,
-    /// Per store; only LRU stores use theirs.
+    /// The eviction order of each store. Only LRU stores use it.
     recency: Vec<Recency>,
     /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
     loads: Vec<Option<Load>>,
@@ -76,7 +76,7 @@ impl TaskDatabase {
         Self::of_both(specs, persistent, memory, Some(lock))
     }
 
-    /// `lock` is `None` for a reader.
+    /// Creates a task database from its persistent and in-memory parts. `lock` is `None` for a reader.
     pub(crate) fn of_both(
         specs: &[StoreSpec],
         persistent: Box<dyn Database>,
@@ -105,7 +105,7 @@ impl TaskDatabase {
         self
     }
 
-    /// Its directory, if its rows are on disk.
+    /// Returns the task's directory, if its rows are on disk.
     pub fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
     }
@@ -122,7 +122,7 @@ impl TaskDatabase {
         &mut *self.persistent.base
     }
 
-    /// The stores it was opened with.
+    /// Returns the specifications of the stores that the database was opened with.
     pub fn specs(&self) -> &[StoreSpec] {
         &self.specs
     }
@@ -308,7 +308,8 @@ impl TaskDatabase {
         stores.try_for_each(|store| self.write_load(store, true))
     }
 
-    /// Frees the memory of a load. Only with `all` are its rows certain to reach the database.
+    /// Frees the memory of a store's buffered rows. Without `all`, they may only be compacted or spilled to a scratch
+    /// file instead of being written to the database.
     fn write_load(&mut self, store: StoreIndex, all: bool) -> Result<()> {
         let family = store.0 as usize;
         let Some(mut load) = self.loads.get_mut(family).and_then(Option::take) else {
@@ -320,7 +321,7 @@ impl TaskDatabase {
             return Ok(());
         }
         match self.index_pair(family) {
-            // The index is derived from the rows that these replace, so the database must have them.
+            // Updating the index reads the rows that these replace, so an indexed store uses no scratch file.
             Some(pair) => self.indexing(pair).follow(&newest, load.mark.offset)?,
             None if !all && earlier.is_none() => earlier = self.directory().map(|path| Runs::new(path, family)),
             None => {}
@@ -474,7 +475,8 @@ impl TaskDatabase {
         self.memory.discard();
     }
 
-    /// Rebuilds the time indexes that the running task kept in memory. After a failure, writes and these indexes return errors.
+    /// Rebuilds the time indexes that the running task kept in memory. If that fails, later writes and uses of these
+    /// indexes return errors.
     pub(crate) fn store_indexes(&mut self) {
         for pair in self.missing_indexes() {
             if let Err(error) = self.indexing(pair).repair() {
@@ -503,7 +505,7 @@ impl TaskDatabase {
     }
 }
 
-/// Versions are replayed as puts, in the order of the changelog.
+/// Restores a versioned store by replaying its records as puts, in changelog order.
 fn restore_versions(
     database: &mut dyn Database,
     family: usize,

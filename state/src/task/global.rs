@@ -87,7 +87,7 @@ impl GlobalState {
         });
         let specs: Arc<[StoreSpec]> = unlogged.chain(positions).collect();
         let database = match engine.open_task(NAME, &specs) {
-            // Their topics have all rows, so a store may also change its kind, for example to keep versions.
+            // The source topics have all rows, so a global store may also change its kind, for example to versioned.
             Err(error) if error.is_corruption() || matches!(error, StateError::Incompatible { .. }) => {
                 tracing::warn!(%error, "reloading the global stores from their topics");
                 engine.wipe_task(NAME)?;
@@ -233,7 +233,7 @@ impl Published {
     }
 }
 
-/// Topic names contain no zero byte.
+/// Returns the key prefix of a topic's positions. It is unambiguous, because topic names contain no zero byte.
 fn position_prefix(topic: &str) -> Vec<u8> {
     [topic.as_bytes(), &[0]].concat()
 }

@@ -12,7 +12,7 @@ use crate::{Result, StoreSpec};
 
 const PAGE_ROWS: usize = 1_024;
 
-/// The offset is kept as `observed`, because the index has no changelog of its own.
+/// Returns the checkpoint of an index. The store's offset is kept in `observed`, because the index has no changelog.
 pub(super) fn index_mark(offset: Option<i64>) -> Mark {
     Mark {
         offset: None,
@@ -70,7 +70,8 @@ impl<'a> Indexing<'a> {
         self.write(index_mark(offset))
     }
 
-    /// Indexes restored rows before they are written. Old entries are removed, because nothing consumes those of a standby.
+    /// Indexes restored rows before they are written. Removes the entries of replaced rows, because a standby replica
+    /// never consumes them.
     pub(super) fn follow(mut self, rows: &Newest<'_>, offset: Option<i64>) -> Result<()> {
         let mut old = Vec::new();
         for (key, row) in rows.iter() {

@@ -20,7 +20,7 @@ use crate::{
 
 /// The default row cache size of a store.
 const CLEAN_BYTES: usize = 2 << 20;
-/// The minimum, which is enough for a store's hot keys.
+/// The minimum row cache size of a store, which is enough for its hot keys.
 const MIN_CLEAN_BYTES: usize = 64 << 10;
 
 /// A time index is read in order, so a small part of its store's row cache is enough.
@@ -90,7 +90,8 @@ pub struct TaskState {
 }
 
 impl TaskState {
-    /// `cache_bytes`: the record cache of this task; 0 switches caching off for every store.
+    /// Creates the live state. `cache_bytes` is the size of the task's record cache; 0 disables caching for every
+    /// store.
     pub fn new(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, cache_bytes: usize) -> Self {
         let stores = database.specs().len();
         let options = TaskOptions {
@@ -311,8 +312,8 @@ impl TaskState {
         Ok(())
     }
 
-    /// Sets the overlay aside for a commit that is in flight, so that later writes do not become part of it. The stores still
-    /// read it; queries do not. Either [`commit_staged`](Self::commit_staged) or [`discard`](Self::discard) must follow.
+    /// Stages the overlay for an in-flight commit, which excludes later writes. The stores still read the staged rows;
+    /// queries do not. Either [`commit_staged`](Self::commit_staged) or [`discard`](Self::discard) must follow.
     ///
     /// # Errors
     /// Fails on a database error.
@@ -405,8 +406,8 @@ impl TaskState {
         Ok(())
     }
 
-    /// Sets window and session stores whose time is beyond `limit` back to `to`, and deletes their rows beyond `limit`. Only
-    /// before the first write.
+    /// Rewinds window and session stores whose observed time is after `limit` to `to`, and deletes their rows after
+    /// `limit`. Call this only before the first write.
     ///
     /// # Errors
     /// Propagates errors from the database and the changelog.
@@ -489,7 +490,7 @@ impl TaskState {
         if let Some(globals) = &self.inner.globals {
             globals.take();
         }
-        // Opening it again rebuilds an index that could not be written.
+        // If an index could not be written, drop the database. Reopening the task rebuilds the index.
         let database = self.inner.database.take();
         database.filter(|database| database.missing_indexes().is_empty())
     }

@@ -5,7 +5,7 @@ use std::mem::size_of;
 use crate::database::{Mark, RowSink};
 use crate::task::runs::Runs;
 
-/// Lengths of key and value.
+/// The size of a row's header, which holds the lengths of its key and value.
 const HEAD_BYTES: usize = 2 * size_of::<u32>();
 /// The value length that marks a deletion.
 pub(super) const DELETED: u32 = u32::MAX;
@@ -19,7 +19,7 @@ type Place = (u64, usize);
 pub(crate) struct Load {
     /// The checkpoint that includes these rows.
     pub(crate) mark: Mark,
-    /// The rows before these, which are not in the database yet.
+    /// Earlier rows that were spilled to the scratch file and are not in the database yet.
     pub(super) earlier: Option<Runs>,
     /// Concatenated rows: lengths, key and value.
     bytes: Vec<u8>,
@@ -45,7 +45,7 @@ impl Load {
         self.bytes.len() + self.rows * PLACE_BYTES
     }
 
-    /// Takes a row whose value is the concatenation of `prefix` and `value`; `None`: it is deleted.
+    /// Adds a row whose value is the concatenation of `prefix` and `value`, or a deletion if `value` is `None`.
     pub(crate) fn push(&mut self, key: &[u8], prefix: &[u8], value: Option<&[u8]>) {
         self.in_common = match self.rows {
             0 => key.len(),
@@ -119,7 +119,7 @@ pub(crate) struct Newest<'a> {
 }
 
 impl Newest<'_> {
-    /// Each key once, in order, with its value; `None`: it is deleted.
+    /// Iterates over the distinct keys in order, each with its value or `None` for a deletion.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.places.iter().map(|(_, at)| self.load.row(*at))
     }
@@ -128,7 +128,7 @@ impl Newest<'_> {
         self.iter().try_for_each(|(key, value)| take(key, value))
     }
 
-    /// The same rows, each with the lengths of its key and value in front.
+    /// Like `iter`, but yields each row in encoded form: lengths, key and value.
     pub(super) fn encoded(&self) -> impl Iterator<Item = &[u8]> {
         self.places.iter().filter_map(|(_, at)| {
             let (key, value) = self.load.lengths(*at)?;

@@ -13,17 +13,19 @@ use crate::database::RowSink;
 use crate::task::load::{DELETED, Newest};
 use crate::{Result, StateError};
 
-/// Limits how long one merge occupies the state updater, and what a crash repeats.
+/// The size limit of the scratch file. It bounds how long a merge occupies the state updater, and how much work a crash
+/// loses.
 const MAX_BYTES: u64 = 128 << 20;
-/// A merge needs a buffer and a key for each run.
+/// The maximum number of runs. A merge needs a buffer and a key for each.
 const MAX_RUNS: usize = 256;
 const BUFFER_BYTES: usize = 16 << 10;
 const EXTENSION: &str = "runs";
 
-/// The file is open only while it is used, because a process may restore more stores than it can open files.
+/// Sorted runs of rows in a scratch file. The file is open only while it is used, because a process may restore more
+/// stores than it can open files.
 pub(crate) struct Runs {
     path: PathBuf,
-    /// Oldest first.
+    /// The byte range of each run, oldest first.
     runs: Vec<Range<u64>>,
 }
 
@@ -35,7 +37,7 @@ impl Runs {
         }
     }
 
-    /// Deletes what a killed process has left. A file that remains only takes space.
+    /// Deletes the scratch files left by a killed process. Errors are ignored, because a leftover only takes space.
     pub(crate) fn remove_all(directory: &Path) {
         let paths = fs::read_dir(directory)
             .into_iter()
@@ -74,7 +76,7 @@ impl Runs {
         Ok(())
     }
 
-    /// Passes on the newest row of each key, in key order.
+    /// Passes the newest row of each key to `take`, in key order.
     pub(crate) fn merge(&self, take: RowSink<'_>) -> Result<()> {
         let failed = |source| self.error(source);
         let file = File::open(&self.path).map_err(failed)?;

@@ -15,7 +15,7 @@ use crate::{
     VersionedStore, WindowStore, format::is_append_only,
 };
 
-/// The rows on disk and those in memory.
+/// Read handles to the persistent and the in-memory database.
 pub(crate) type Readers = [Box<dyn Database + Sync>; 2];
 
 /// The databases shared with readers. Empty once the task has closed.
@@ -183,7 +183,7 @@ impl CommittedView {
 /// The size of a task's store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreSize {
-    /// Its name.
+    /// The name of the store.
     pub store: Arc<str>,
     /// The approximate row count.
     pub rows: u64,

@@ -209,7 +209,7 @@ mod tests {
         for (asked_at, suffix_bytes) in [(0, 0), (250, 0), (999, 0), (0, 3), (250, 2), (999, 1)] {
             let (mut family, mut model) = (Family::new(suffix_bytes), BTreeMap::new());
             for n in 0..1_000_u32 {
-                // A walk through 200 keys, some of them long.
+                // Cycles through 200 keys, some of them long.
                 let number = n.wrapping_mul(7_919) % 200;
                 let key = format!("{number:03}{}", "x".repeat(number as usize % 50));
                 if n % 7 == 3 {

@@ -11,7 +11,7 @@ use crate::format::small_bytes::{Key, Value};
 use crate::format::suffix_bytes;
 use crate::{Result, StoreSpec};
 
-/// Families of rows.
+/// An in-memory database with one family of rows per store.
 #[derive(Clone)]
 pub(crate) struct MemoryDatabase {
     families: Vec<Family>,

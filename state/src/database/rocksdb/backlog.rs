@@ -1,12 +1,12 @@
-//! Tells a writer to pause before RocksDB would block it.
+//! Detects a flush or compaction backlog, so that a task can pause before RocksDB blocks its writes.
 //!
-//! RocksDB stalls a write when flushes or compactions are behind, which would stop every task and commit of the thread. Its limits
-//! are therefore set far above ours. Restoration has its own thread and does not ask, so those limits slow it down.
+//! A write stall would block every task and commit of the thread, so RocksDB's stall limits are set far above the pause
+//! limits here. Restoration has its own thread and does not check for a backlog; the stall limits throttle it.
 use rocksdb::{DB, Options};
 
-/// The files in level 0 at which a task pauses. Each read may have to check all of them.
+/// The number of level 0 files at which a task pauses. Each read may have to check all of them.
 const PAUSE_AT_FILES: u64 = 36;
-/// The memtables waiting to be flushed at which a task pauses.
+/// The number of memtables waiting to be flushed at which a task pauses.
 pub(super) const PAUSE_AT_MEMTABLES: u64 = 2;
 
 pub(super) fn postpone_stalls(options: &mut Options) {

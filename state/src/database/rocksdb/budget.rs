@@ -20,7 +20,7 @@ const ARENA_BYTES: usize = 64 << 10;
 const FILTER_PART: usize = 10;
 /// Uses one insert hint for all rows of a memtable.
 const HINTS: &str = "memtable_insert_with_hint_prefix_extractor=rocksdb.FixedPrefix.0";
-/// Otherwise each database reserves tens of megabytes on disk for its log and its manifest.
+/// Disables preallocation, which reserves tens of megabytes on disk for each database's log and manifest.
 const NO_PREALLOCATION: &str = "allow_fallocate=false";
 /// The disk space for all write-ahead logs, and its bounds for one database.
 const WAL_BYTES: usize = 1024 * MIB;
@@ -109,12 +109,13 @@ impl Budget {
         (account, options)
     }
 
-    /// Memtables are flushed before they are full, because RocksDB does not report its own flushes.
+    /// Returns twice the memtable limit, so that RocksDB never starts a flush itself. It would not report that flush.
     fn write_buffer_bytes(&self) -> usize {
         2 * memtable_limit(self.write_bytes)
     }
 
-    /// `heads` enables prefix filters, for group reads.
+    /// Returns the options of a column family. `heads` enables the prefix filters that speed up window and session
+    /// reads.
     pub(super) fn family_options(&self, heads: bool) -> Options {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&self.cache);
@@ -123,7 +124,8 @@ impl Budget {
         // Filters and indexes count against the budget too.
         blocks.set_cache_index_and_filter_blocks(true);
         blocks.set_cache_index_and_filter_blocks_with_high_priority(true);
-        // A read loads one block of each, so that large files need not fit into the cache. Only their top levels are pinned.
+        // Partition indexes and filters, so that a read loads one block of each and large files need not fit into the
+        // cache. Only their top levels are pinned.
         blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
         blocks.set_partition_filters(true);
         blocks.set_metadata_block_size(BLOCK_BYTES);
@@ -152,7 +154,8 @@ fn options_from(text: &str) -> Options {
     options.unwrap_or_default()
 }
 
-/// The other stores are queues, whose reads skip tombstones. Leveled compaction drops those sooner.
+/// Returns whether rows are long-lived. The other stores are queues, whose reads must skip tombstones, and leveled
+/// compaction drops those sooner.
 fn has_lasting_rows(kind: &StoreKind) -> bool {
     matches!(
         kind,
@@ -160,8 +163,8 @@ fn has_lasting_rows(kind: &StoreKind) -> bool {
     )
 }
 
-/// Flushes are small because all stores share the write buffers, and leveled compaction would rewrite a whole level for a few of
-/// them. This merges files of similar size, and everything once the newer files are twice as large as the oldest.
+/// Merges files of similar size, and all files once the newer ones are twice as large as the oldest. Flushes are small
+/// because all stores share the write buffers, so leveled compaction would rewrite a whole level for a few of them.
 fn use_universal_compaction(options: &mut Options) {
     let mut universal = UniversalCompactOptions::default();
     universal.set_size_ratio(50);

@@ -1,10 +1,10 @@
 //! The limit of open files, which the databases of a process share.
 
-/// Left for connections and the application's own files.
+/// The file descriptors reserved for connections and the application's own files.
 const RESERVED: usize = 256;
-/// A database's logs, lock, manifest and directories.
+/// The file descriptors for a database's logs, lock, manifest and directories.
 const FIXED: usize = 8;
-/// RocksDB's minimum, and a maximum that is rarely reached.
+/// The bounds of one database's share: RocksDB's minimum, and a maximum that is rarely reached.
 const PER_DATABASE: (usize, usize) = (20, 512);
 
 /// Raises the soft limit to the hard one, as the JVM does, and returns it. The usual soft limit suffices for only 100 tasks.

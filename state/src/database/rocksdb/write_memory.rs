@@ -1,8 +1,9 @@
 //! The memory budget of all memtables in the process, and the choice of the one to flush when it is exceeded.
 //!
-//! The memtable with the largest product of size and age is flushed. RocksDB's own manager flushes the writer's, and a choice by
-//! size alone never reaches idle tasks: either way they keep their memory, and the busy ones write tiny files. Bytes written are
-//! counted, not bytes reserved, so a thousand almost empty memtables count as almost nothing.
+//! The memtable with the largest product of size and age is flushed. RocksDB's `WriteBufferManager` flushes the
+//! writer's
+//! memtable, and a choice by size alone never selects an idle task. Either way, idle tasks would keep their memory and
+//! busy ones would write tiny files. Usage counts bytes written, not reserved, so nearly empty memtables cost little.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -40,7 +41,7 @@ pub(super) struct Account {
 struct Family {
     name: String,
     bytes: AtomicUsize,
-    /// The clock before the first write to the current memtable.
+    /// The value of `WriteMemory::written` before the first write to the current memtable.
     since: AtomicU64,
 }
 
@@ -67,7 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl WriteMemory {
-    /// Reserves a quarter for filters, and another for flushes in progress.
+    /// Reserves a quarter of `bytes` for filters, and another quarter for flushes in progress.
     pub(super) fn new(bytes: usize, memtable_limit: usize) -> Arc<Self> {
         Arc::new(Self {
             limit: bytes / 2,
@@ -142,7 +143,7 @@ impl Account {
         *lock(&self.database) = Some(Arc::downgrade(database));
     }
 
-    /// No other thread accesses the database after this returns.
+    /// Stops other threads from flushing the database. None accesses it after this returns.
     pub(super) fn leave_alone(&self) {
         *lock(&self.database) = None;
     }
@@ -172,10 +173,10 @@ impl Account {
         }
     }
 
-    /// Returns whether the writer should pause. Asks RocksDB only after a flush.
+    /// Returns whether the writer should pause. Queries RocksDB only after a flush.
     pub(super) fn is_behind(&self, database: &DB) -> bool {
         let names = self.families.iter().map(|family| family.name.as_str());
-        // Every round asks, and a load is cheaper than a swap.
+        // This runs in every processing round, and a load is cheaper than a swap.
         let has_flushed = self.has_flushed.load(Relaxed) && self.has_flushed.swap(false, Relaxed);
         let is_behind = has_flushed && backlog::is_behind(database, names);
         if is_behind {

@@ -9,7 +9,7 @@ use super::at::At;
 use super::log::{Row, each_row};
 use crate::format::keys::{hash_of, is_same};
 
-/// The position of no row.
+/// The sentinel position that means "no row".
 const NONE: u32 = u32::MAX;
 
 /// Suffixes and values of rows.
@@ -56,7 +56,7 @@ impl Arrivals {
 
     pub(super) fn push(&mut self, row: &Row<'_>) {
         let hash = hash_of(row.key);
-        // Both fit, because a run is far smaller.
+        // The offset and the position fit into a `u32`, because a run is far smaller than 4 GiB.
         let number = |number: usize| u32::try_from(number).unwrap_or(NONE);
         let (at, position) = (number(self.bytes.len()), number(self.places.len()));
         row.write(&mut self.bytes);

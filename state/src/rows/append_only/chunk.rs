@@ -164,7 +164,7 @@ impl Chunk {
             self.bytes.extend_from_slice(&time.to_be_bytes());
             self.first_time = time;
         }
-        // Both fit, because spans and changelog records are smaller.
+        // The time delta and the length fit into a `u32`, because chunk spans and changelog records are bounded.
         let later = u32::try_from(time.saturating_sub(self.first_time)).unwrap_or(u32::MAX);
         let length = u32::try_from(row.value.len()).unwrap_or(u32::MAX);
         for number in [later, row.at.number(), length] {

@@ -13,7 +13,7 @@ use crate::{Result, StateError, StoreSpec};
 
 /// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
 const MAX_OF_GROUP: usize = 1_024;
-/// That a page is read for, at the most.
+/// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_FOR_EACH` database rows.
 const ROWS_FOR_EACH: usize = 8;
 /// The number of log pieces per read.
 const PIECES: usize = 16;

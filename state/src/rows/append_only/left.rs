@@ -2,7 +2,7 @@
 //! lookups need no database read.
 use super::at::At;
 
-/// Gives a false positive rate of about 1 %.
+/// The filter size per key, which gives a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 16;
 const FIRST_WORDS: usize = 8;
 
@@ -84,14 +84,14 @@ impl Filter {
     }
 }
 
-/// Rows that are not in memory, by key and time.
+/// A summary of the keys and times of the rows that are not in memory.
 pub(super) struct Left {
     /// Up to this time, any key may have evicted rows.
     any_to: i64,
     /// The latest time of rows stored under their own keys. Later rows are only in the log.
     filed_to: i64,
     span_ms: u64,
-    /// In order.
+    /// The filter of each time span, in time order.
     spans: Vec<(u64, Filter)>,
 }
 
@@ -153,7 +153,7 @@ impl Left {
         }
     }
 
-    /// A span has about as many keys as the one before it.
+    /// Inserts a filter for a new span. It is sized like the previous one, which usually has about as many keys.
     fn begin(&mut self, at: usize, span: u64) {
         let before = at.checked_sub(1).and_then(|before| self.spans.get(before));
         let words = before.map_or(FIRST_WORDS, |(_, filter)| filter.words());

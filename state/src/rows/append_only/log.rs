@@ -8,7 +8,7 @@
 //! key length (4), value length (4), time (8), sequence number (4), key and value. Numbers are big-endian.
 use super::at::{At, SUFFIX_BYTES};
 
-/// Cannot collide with a row key, which starts with a non-negative segment number.
+/// The key prefix of log pieces. It cannot collide with a row key, which starts with a non-negative segment number.
 pub(super) const LOG: [u8; 8] = [u8::MAX; 8];
 
 const LENGTHS_BYTES: usize = 8;
@@ -40,7 +40,7 @@ pub(super) struct Row<'r> {
 
 impl<'r> Row<'r> {
     pub(super) fn write(&self, piece: &mut Vec<u8>) {
-        // Both fit, because changelog records are smaller.
+        // Both lengths fit into a `u32`, because changelog records are smaller than 4 GiB.
         let length = |part: &[u8]| u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes();
         let mut head = [0; LENGTHS_BYTES + SUFFIX_BYTES];
         let (lengths, end) = head.split_at_mut(LENGTHS_BYTES);

@@ -5,8 +5,8 @@
 //! `committing.rs`).
 //!
 //! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
-//! The others are written to the database in key order (`chunk.rs`, `committed.rs`). Filters track the keys and times
-//! of evicted rows (`left.rs`).
+//! The others are *filed*: written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
+//! track the keys and times of evicted rows (`left.rs`).
 mod arrivals;
 mod at;
 mod chunk;
@@ -43,7 +43,7 @@ const PAGE_ROWS: usize = 1_024;
 /// The rows of an append-only store.
 pub(crate) struct Appended {
     committed: Committed,
-    /// Oldest first.
+    /// The runs, oldest first.
     runs: Vec<Run>,
     left: Left,
     /// Whether the runs in the log have been loaded.
@@ -96,7 +96,7 @@ impl Appended {
         self.committed.chunks().segments()
     }
 
-    /// Whether [`open`](Self::open) need not be called.
+    /// Returns whether [`open`](Self::open) has already loaded the state of the database.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open
     }
@@ -157,7 +157,7 @@ impl Appended {
                 None => break,
             }
         }
-        // If it is empty, the next commit drops it.
+        // The next commit drops this run if it is empty.
         self.runs.push(copy);
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Appended {
         }
     }
 
-    /// The run that takes new rows.
+    /// Returns the run that receives new rows, and starts a new one if necessary.
     fn open_run(&mut self) -> Option<&mut Run> {
         let most = (self.clean_budget_bytes / RUNS).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
         let last = self.runs.last();

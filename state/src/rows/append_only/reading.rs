@@ -81,8 +81,8 @@ impl Appended {
         Ok(all.then_some(found))
     }
 
-    /// Passes the times and values of the same rows to `f` while it returns `true`. Returns `false` if the caller must
-    /// scan.
+    /// Like `of_group`, but passes each row's times and value to `f` while it returns `true`. Returns `false` if the
+    /// caller must scan.
     pub(crate) fn lend_group(
         &mut self,
         database: &dyn Database,

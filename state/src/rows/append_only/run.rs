@@ -6,14 +6,14 @@ use super::log::{self, Row};
 /// The action that the next commit takes on a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Next {
-    /// It stays where it is.
+    /// The run is left unchanged.
     #[default]
     Stay,
-    /// It is evicted and remains only in the log.
+    /// The run is evicted from memory and remains only in the log.
     LeaveMemory,
-    /// Its rows are written to the database under their own keys.
+    /// The run's rows are written to the database under their own keys.
     File,
-    /// All its rows have expired.
+    /// All rows of the run have expired.
     Expire,
 }
 
@@ -75,7 +75,7 @@ impl Run {
         self.times.is_some_and(|(first, last)| first <= to && from <= last)
     }
 
-    /// Whether all of its rows are from before a time.
+    /// Returns whether all rows of the run are earlier than `time`.
     pub(super) fn is_before(&self, time: i64) -> bool {
         self.times.is_none_or(|(_, last)| last < time)
     }

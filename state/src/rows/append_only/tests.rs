@@ -83,7 +83,7 @@ impl Both {
         assert!(readable.eq(self.model.clone()));
     }
 
-    /// Rows, chunks of them, and the log.
+    /// Returns the raw contents of the database: rows, chunks and log pieces.
     fn written(&self) -> Vec<RawRow> {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         self.database.page(0, everything, false, usize::MAX).unwrap()
@@ -211,7 +211,7 @@ const KEYS: [&str; 8] = [
     "a key that is too long to lie inside of what holds it",
 ];
 
-/// `cargo xtask test --quick` builds without RocksDB and runs fewer.
+/// The number of random steps. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const STEPS: u32 = if cfg!(feature = "rocksdb") { 3_000 } else { 1_000 };
 
 fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {

@@ -77,7 +77,7 @@ impl ByTime {
 }
 
 impl Table {
-    /// Appends a segment's rows in a time range, in time order. Earlier rows are not requested again.
+    /// Appends a segment's rows in a time range to `found`, in time order. Drops the index entries of earlier rows.
     pub(crate) fn rows_by_time(
         &mut self,
         database: &dyn Database,
@@ -86,7 +86,7 @@ impl Table {
         found: &mut Vec<Found>,
     ) -> Result<()> {
         self.know_segment(database, segment, from)?;
-        // Segments before it have been emitted.
+        // Earlier segments have already been emitted.
         self.by_time.segments = self.by_time.segments.split_off(&segment);
         let behind = SEGMENT_BYTES + TIME_BYTES;
         let tail = self.groups.suffix_bytes().saturating_sub(TIME_BYTES);

@@ -16,7 +16,7 @@ use crate::format::keys::{Suffix, place, split};
 use crate::format::small_bytes::Key;
 use crate::rows::keyed::Keyed;
 
-/// Times of one group, both ends inclusive.
+/// An inclusive range of suffixes within one group.
 pub(crate) type Times = (Suffix, Suffix);
 
 /// Receives a row's two times, value and timestamp. Returns `false` to stop.
@@ -31,11 +31,11 @@ const GROUP_BYTES: usize = size_of::<(Key, Group)>() + 12;
 #[derive(Clone, Copy)]
 struct Member {
     suffix: Suffix,
-    /// Its overlay position at the last lookup.
+    /// The row's overlay position at the last lookup.
     position: u32,
 }
 
-/// The position of no row.
+/// The sentinel position that means "no row".
 const NOWHERE: u32 = u32::MAX;
 
 impl Member {
@@ -60,9 +60,9 @@ pub(super) struct Seen {
 struct Group {
     /// The group is complete from this suffix onwards.
     from: Suffix,
-    /// Sorted, and usually few. Entries before `from` are dirty or stale rows.
+    /// The sorted rows, usually few. Entries before `from` are dirty or stale rows.
     rows: SmallVec<[Member; 2]>,
-    /// Read since the last sweep.
+    /// Whether the group was read since the last sweep.
     used: bool,
 }
 
@@ -212,8 +212,8 @@ impl Groups {
 }
 
 impl Table {
-    /// Returns the rows of a group (a row key prefix) in a time range. Nothing may be put after `end`. Returns `None`
-    /// if there are too many to cache, and the caller must scan.
+    /// Returns the rows of a group (a row key prefix) in a time range. The group must never have a row after `end`.
+    /// Returns `None` if there are too many rows to cache, and the caller must scan.
     pub(crate) fn of_group(
         &mut self,
         database: &dyn Database,
@@ -233,8 +233,8 @@ impl Table {
         Ok(all.then_some(found))
     }
 
-    /// Passes the times, values and timestamps of the same rows to `f` while it returns `true`. Returns `false` if the
-    /// caller must scan; `f` may already have received some rows.
+    /// Like `of_group`, but passes each row's times, value and timestamp to `f` while it returns `true`. Returns
+    /// `false` if the caller must scan; `f` may already have received some rows.
     pub(crate) fn lend_group(
         &mut self,
         database: &dyn Database,

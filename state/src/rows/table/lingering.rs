@@ -14,7 +14,7 @@ use super::overlay::row_bytes;
 pub(super) struct Lingering {
     rows: BTreeMap<Box<[u8]>, Box<[u8]>>,
     bytes: usize,
-    /// The highest segment of any row. Skips the lookup for live segments, which almost all reads are for.
+    /// The highest segment of any row. Almost all reads are for later, live segments, and skip the lookup.
     last_segment: [u8; 8],
 }
 
@@ -76,7 +76,7 @@ impl Lingering {
         }
     }
 
-    /// The first eight bytes of the keys, each once, in order.
+    /// Returns the distinct eight-byte prefixes of the keys, in order.
     pub(super) fn prefixes(&self) -> Vec<[u8; 8]> {
         let mut prefixes = Vec::new();
         let mut next = self.rows.first_key_value();

@@ -52,12 +52,12 @@ type Ordered = BTreeMap<Key, usize>;
 
 pub(crate) struct Table {
     family: usize,
-    /// Rows begin with the 8 bytes of their timestamp.
+    /// Whether rows begin with an 8-byte timestamp.
     timestamped: bool,
     overlay: Overlay,
     /// Positions of the dirty rows.
     dirty: Vec<usize>,
-    /// Built by the first scan after a commit.
+    /// The dirty rows in key order. Built by the first scan after a commit.
     ordered: Option<Ordered>,
     waiting: WaitingList,
     lingering: Lingering,
@@ -96,7 +96,8 @@ impl Table {
         }
     }
 
-    /// Caching the absence of a key pays off, but caching that of a window or session does not.
+    /// Returns whether deleted rows are dropped from the overlay. Caching the absence of a key pays off, but caching
+    /// that of a window or session does not.
     fn forgets_what_has_gone(&self) -> bool {
         self.groups.suffix_bytes() > 0
     }
@@ -403,11 +404,11 @@ impl Table {
             self.lingering.add(key, row, budget_bytes);
         }
         self.put(key, None, -1);
-        // Nothing needs writing, and no deletion may hide the lingering row.
+        // Cancel the deletion: nothing needs to be written, and it must not hide the lingering row.
         let Some((key, slot)) = self.overlay.position(key).and_then(|at| self.overlay.slot_mut(at)) else {
             return;
         };
-        // It may have been undone already.
+        // `put` may have cancelled the write already.
         if !slot.is_dirty() {
             return;
         }
@@ -526,8 +527,8 @@ impl Table {
         }
     }
 
-    /// Writes the dirty rows without those below `expired`, in key order if that helps the database. They stay dirty until
-    /// `committed`.
+    /// Writes the dirty rows, except those below `expired`, in key order if the database prefers it. They stay dirty
+    /// until `committed`.
     pub(crate) fn write(&self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
         let overlay = &self.overlay;
         let end = expired.unwrap_or_default();

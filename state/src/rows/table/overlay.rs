@@ -37,9 +37,9 @@ pub(super) struct Slot {
     pub(super) change: Change,
     /// The database has no row for this key, so deleting it before a commit needs no tombstone.
     pub(super) unstored: bool,
-    /// Used since the last sweep of clean rows.
+    /// Whether the row was used since the last sweep of clean rows.
     pub(super) used: bool,
-    /// Accessed through the record cache, so Kafka Streams' cache would still hold it.
+    /// Whether the row was accessed through the record cache, so that Kafka Streams' cache would still hold it.
     pub(super) cached: bool,
     /// The position of its update in the record cache, or `NOT_WAITING`. A sentinel keeps the row small.
     waits_at: u32,
@@ -114,7 +114,7 @@ struct Row {
 #[derive(Debug)]
 struct Free {
     position: u32,
-    /// Its position is still in the list of dirty rows.
+    /// Whether the position is still in the list of dirty rows.
     listed: bool,
 }
 
@@ -132,7 +132,7 @@ pub(super) struct Overlay {
 #[derive(Default)]
 struct Expected {
     hashes: Vec<u64>,
-    /// In record order. `NO_ROW` if none was found.
+    /// The position of each record's row, in record order, or `NO_ROW`.
     positions: Vec<u32>,
     next: Cell<usize>,
 }
@@ -226,7 +226,7 @@ impl Overlay {
         self.expected.positions.iter().map(|position| *position == NO_ROW)
     }
 
-    /// Like `look_up`, given the row's position before the last eviction.
+    /// Like `look_up`, but first tries `guess`, the row's last known position.
     pub(super) fn look_near(&self, guess: u32, key: &[u8]) -> Result<usize, u64> {
         let guess = guess as usize;
         if !self.is_at(guess, key) {
@@ -315,8 +315,8 @@ impl Overlay {
         self.slot(position).map_or(&[], |(key, _)| key)
     }
 
-    /// Retains the entries that `keep` accepts. Expects as many entries again, so it shrinks the allocation only if
-    /// that was mostly unused.
+    /// Retains the entries that `keep` accepts. The overlay is likely to grow back, so the allocation shrinks only if
+    /// it was mostly unused.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&[u8], &mut Slot) -> bool) {
         let before = self.rows.len();
         self.rows

@@ -26,7 +26,7 @@ impl Prefetched {
         self.values.clear();
     }
 
-    /// Like [`Database::get`]. `None`: the row was not read.
+    /// Like [`Database::get`], but returns `None` if the row was not prefetched.
     pub(super) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Option<bool> {
         let (_, value) = self.rows.iter().find(|(known, _)| self.bytes[known.clone()] == *key)?;
         out.clear();
@@ -39,7 +39,7 @@ impl Prefetched {
 const MAX_VALUE_BYTES: usize = 16 << 10;
 
 impl Table {
-    /// Returns whether the last [`expect`](Self::expect) has found enough rows missing for a batch.
+    /// Returns whether the last [`expect`](Self::expect) missed at least two rows, which justifies a batch read.
     pub(crate) fn expects_reads(&self) -> bool {
         self.overlay.missing().filter(|missing| *missing).nth(1).is_some()
     }

@@ -105,7 +105,7 @@ impl WaitingList {
         self.other_origin(context)
     }
 
-    /// A task reads few partitions.
+    /// Finds or adds the record's partition. A linear search suffices, because a task reads few partitions.
     #[inline(never)]
     fn other_origin(&mut self, context: &dyn UpdateContext) -> Option<(usize, i64)> {
         let (topic, partition, offset) = context.origin()?;
@@ -142,7 +142,7 @@ impl WaitingList {
         }
     }
 
-    /// Positions, in the order of the last update of each row.
+    /// Returns the positions of the updates, least recently updated first.
     pub(super) fn order(&self) -> Vec<u32> {
         let waiting = (0..).zip(&self.newest).filter(|(_, newest)| newest.turn > 0);
         let mut order: Vec<(u64, u32)> = waiting.map(|(position, newest)| (newest.turn, position)).collect();

@@ -23,9 +23,9 @@ use crate::{Result, StoreKind};
 struct Row {
     /// `None` is a deletion that must be written to the database.
     value: Option<Value>,
-    /// The next commit has to write it.
+    /// Whether the next commit must write the row.
     dirty: bool,
-    /// The database may have a row of this key.
+    /// Whether the database may have a row with this key.
     stored: bool,
 }
 
@@ -49,7 +49,8 @@ pub(crate) struct TimeOrderedRows {
     rows: Rows,
     stored: Stored,
     dirty: usize,
-    /// The keys written since the last commit, so that a small commit need not visit every cached row. `None`: too many.
+    /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if there
+    /// are too many.
     changed: Option<Vec<Place>>,
     dirty_bytes: usize,
     bytes: usize,

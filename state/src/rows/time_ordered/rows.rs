@@ -131,7 +131,7 @@ impl Rows {
         self.early.retain(|place, row| keep(place, row));
     }
 
-    /// Expects as many entries as since the last call, so it shrinks the allocation only if that was mostly unused.
+    /// Shrinks the queue if its peak length since the last call was less than a quarter of its capacity.
     pub(super) fn shrink(&mut self) {
         if self.most < self.in_order.capacity() / 4 {
             self.in_order.shrink_to(self.most);
@@ -244,7 +244,7 @@ mod tests {
         for n in 0..1_000 {
             rows.insert(Place::of(&key(n)), row());
         }
-        // The first one stays.
+        // Remove all rows but the first.
         for n in 1..1_000 {
             let at = rows.find(&key(n)).unwrap();
             rows.remove(at, &key(n));

@@ -3,7 +3,7 @@ use super::Place;
 use crate::Result;
 use crate::database::Database;
 
-/// How far the database may have rows that are not in memory.
+/// The highest key that may be in the database but not in memory.
 #[derive(Default)]
 pub(super) enum Stored {
     /// The database has not been read yet.

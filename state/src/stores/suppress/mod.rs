@@ -36,7 +36,7 @@ const FORMAT: (&str, &[u8]) = ("v", &[3]);
 pub struct BufferTotals {
     /// Number of keys.
     pub records: u64,
-    /// Their size, as Kafka Streams estimates it.
+    /// The total size of the buffered updates, as Kafka Streams estimates it.
     pub bytes: u64,
 }
 
@@ -44,7 +44,7 @@ pub struct BufferTotals {
 pub struct Evicted<'a> {
     /// Key bytes.
     pub key: &'a [u8],
-    /// The value after the newest update; `None`: deleted.
+    /// The value after the newest update, or `None` for a deletion.
     pub new: Option<&'a [u8]>,
     /// The value before the newest update.
     pub old: Option<&'a [u8]>,
@@ -77,7 +77,7 @@ struct Unlogged {
     /// The most recent key, valid if `has_last`. It often changes again or is logged before another key changes.
     last: Vec<u8>,
     has_last: bool,
-    /// Its row, if the last operation was a put of this key.
+    /// The row of `last`, if the last operation on it was a put.
     row: Option<Vec<u8>>,
 }
 
@@ -112,7 +112,7 @@ pub struct SuppressBuffer {
     core: Rc<Core>,
     counted: Cell<Option<Counted>>,
     evicts_prior: Cell<bool>,
-    /// With `evicts_prior`, the row that is being forwarded. Readers downstream already see its new value.
+    /// With `evicts_prior`, the key of the row that is being forwarded. Downstream readers already see its new value.
     leaving: RefCell<Vec<u8>>,
     /// A lower bound for the row keys. Many rows can share a time, so this avoids rescanning removed ones.
     from: RefCell<Vec<u8>>,
@@ -333,7 +333,7 @@ impl SuppressBuffer {
         }
     }
 
-    /// Makes [`Evicted::old`] the value before the first buffered update, which is the last that was evicted.
+    /// Makes [`Evicted::old`] the value before the first buffered update, which is the last value that was emitted.
     #[doc(hidden)]
     pub fn evict_prior_values(&self) {
         self.evicts_prior.set(true);
@@ -421,7 +421,7 @@ impl SuppressBuffer {
             table.put(row, None, -1);
         }
         {
-            // It was the first.
+            // The removed row was the first, so advance the lower bound past it.
             let mut from = self.from.borrow_mut();
             row.clone_into(&mut from);
             from.push(0);

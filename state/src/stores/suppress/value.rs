@@ -1,12 +1,13 @@
 //! The encoding of a buffered row: format 3 of Kafka Streams' suppression changelog.
 //!
-//! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Texts and values
-//! carry their length in 4 bytes, -1 for null; an old value equal to the prior one is the length -2 alone.
+//! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Strings and
+//! values
+//! have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the length -2.
 use crate::{Headers, RecordContext};
 
 const NULL: i32 = -1;
 const SAME_AS_PRIOR: i32 = -2;
-/// Times, offset and partition count 8 + 8 + 8 + 4.
+/// The size of the fixed fields: timestamp (8), buffer time (8), offset (8) and partition (4).
 const FIXED_BYTES: usize = 28;
 
 /// A record's context, left undecoded because most reads do not need it.
@@ -16,7 +17,7 @@ pub(crate) struct Origin<'a> {
     offset: i64,
     topic: &'a str,
     partition: i32,
-    /// Names and values, and how many there are.
+    /// The number of headers and their encoded names and values.
     headers: (i32, &'a [u8]),
 }
 
@@ -67,9 +68,9 @@ impl<'a> Origin<'a> {
 /// The values of a buffered row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Values<'a> {
-    /// Before the first update that was buffered.
+    /// The value before the first buffered update.
     pub(crate) prior: Option<&'a [u8]>,
-    /// Before the last update.
+    /// The value before the last update.
     pub(crate) old: Option<&'a [u8]>,
     pub(crate) new: Option<&'a [u8]>,
 }

@@ -15,7 +15,7 @@ use self::rows::{newest_key, note_key, noted, segment_start};
 
 /// The result of a put that is older than the history retention.
 pub(crate) const NOT_PUT: i64 = i64::MIN;
-/// The version put is the newest one.
+/// The result of a put that adds the newest version.
 pub(crate) const VALID_TO_UNDEFINED: i64 = -1;
 
 /// The number of deletion markers that one put reclaims, so that no put stalls on all keys of a segment.

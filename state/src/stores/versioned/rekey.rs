@@ -38,7 +38,7 @@ fn each_version(
     put: impl Fn(Option<&[u8]>, i64) -> Result<()>,
 ) -> Result<()> {
     let store = VersionedStore::new(core.clone());
-    // First, so that a crash never leaves an older version as the newest.
+    // Log the newest version first, so that a crash never leaves an older version as the newest.
     put(newest.value.as_deref(), newest.timestamp)?;
     let oldest = store.retention.oldest(core.observed()).max(0);
     // Each version ends with a tombstone, unless the next one starts there.
@@ -53,7 +53,7 @@ fn each_version(
         put(value.as_deref(), *timestamp)?;
     }
     if !versions.is_empty() {
-        // Compaction keeps the last record of a key.
+        // Log the newest version again, because compaction keeps the last record of a key.
         put(newest.value.as_deref(), newest.timestamp)?;
     }
     Ok(())
@@ -98,7 +98,7 @@ pub(crate) fn log_removal(core: &Rc<Core>, key: &[u8], changelog: &dyn ChangeLog
 pub(crate) fn restores(record: &ChangelogRecord<'_>, oldest: i64, table: &mut Table) -> bool {
     match record.headers.and_then(|headers| headers.last(MOVED)) {
         Some(header) if header.value.as_deref() == Some(AWAY) => {
-            // Superseded versions are unreachable without it, and expire.
+            // Superseded versions are unreachable without the newest row, and eventually expire.
             table.put(&newest_key(record.key), None, -1);
             false
         }

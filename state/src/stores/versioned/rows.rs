@@ -26,7 +26,7 @@ const NOTE: u8 = 2;
 /// The number of rows per database read.
 const PAGE_ROWS: usize = 256;
 
-/// Rows below this key are of older segments.
+/// Returns the first row key of a segment of superseded versions.
 pub(super) fn segment_start(segment: i64) -> [u8; 9] {
     let mut start = [SUPERSEDED; 9];
     start[1..].copy_from_slice(&segment.to_be_bytes());
@@ -60,7 +60,7 @@ fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]>
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Version<'a> {
     pub(crate) from: i64,
-    /// `None`: deleted.
+    /// `None` for a deletion.
     pub(crate) value: Option<&'a [u8]>,
 }
 
@@ -160,7 +160,7 @@ impl Rows<'_> {
     /// Inserts an out-of-order version.
     fn put_before(&mut self, key: &[u8], version: Version<'_>, newest: i64) -> Result<i64> {
         let to = match self.first_behind(key, version.from, newest, 0)? {
-            // It precedes all known versions.
+            // The new version precedes all known versions.
             None => newest,
             Some(Superseded { to, row }) => {
                 let next = self.decode(&row)?.from;
