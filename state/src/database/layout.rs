@@ -93,8 +93,8 @@ impl Layout {
     pub(crate) fn read(bytes: &[u8]) -> Self {
         let text = String::from_utf8_lossy(bytes);
         let parts = || {
-            let (kind, filed) = text.split_once(FILED)?;
-            let (format, filing) = filed.strip_prefix(FORMAT_IS)?.split_once(", ")?;
+            let (kind, filed) = text.split_once(KIND_SEPARATOR)?;
+            let (format, filing) = filed.strip_prefix(FORMAT_PREFIX)?.split_once(", ")?;
             let layout = Self {
                 kind: kind.to_owned(),
                 format: format.parse().ok()?,
@@ -104,7 +104,10 @@ impl Layout {
         };
         // The bytes are corrupt, or were written by an incompatible version.
         parts().unwrap_or_else(|| Self {
-            kind: text.split_once(FILED).map_or(&*text, |(kind, _)| kind).to_owned(),
+            kind: text
+                .split_once(KIND_SEPARATOR)
+                .map_or(&*text, |(kind, _)| kind)
+                .to_owned(),
             format: 0,
             filing: String::new(),
         })
@@ -123,13 +126,13 @@ impl Layout {
     }
 }
 
-const FILED: &str = " / ";
-const FORMAT_IS: &str = "format ";
+const KIND_SEPARATOR: &str = " / ";
+const FORMAT_PREFIX: &str = "format ";
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, format, filing } = self;
-        write!(f, "{kind}{FILED}{FORMAT_IS}{format}, {filing}")
+        write!(f, "{kind}{KIND_SEPARATOR}{FORMAT_PREFIX}{format}, {filing}")
     }
 }
 

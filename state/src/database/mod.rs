@@ -151,7 +151,7 @@ pub(crate) fn write_rows(batch: &mut dyn BatchWriter, family: usize, rows: Sorte
 }
 
 /// Returns whether the range is valid. `BTreeMap::range` panics on inverted bounds.
-pub(crate) fn is_sound(range: KeyRange<'_>) -> bool {
+pub(crate) fn is_valid_range(range: KeyRange<'_>) -> bool {
     match range {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => true,
         (Bound::Included(a), Bound::Included(b)) => a <= b,

@@ -24,7 +24,7 @@ use rocksdb::{
 
 pub(crate) use self::budget::Budget;
 use self::write_memory::{Account, Added};
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_sound, write_rows};
+use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_valid_range, write_rows};
 use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
@@ -91,7 +91,7 @@ impl RocksDatabase {
             }
             opened.check_layout(family, spec)?;
         }
-        opened.attend();
+        opened.allow_flushes();
         Ok(opened)
     }
 
@@ -109,9 +109,9 @@ impl RocksDatabase {
     }
 
     /// Allows other threads to flush this database's memtables.
-    fn attend(&self) {
+    fn allow_flushes(&self) {
         if let Some(account) = &self.account {
-            account.attend(&self.database);
+            account.allow_flushes(&self.database);
         }
     }
 
@@ -223,7 +223,7 @@ impl Drop for RocksDatabase {
     /// Waits for flushes by other threads, which could otherwise still be writing when the directory is reopened.
     fn drop(&mut self) {
         if let Some(account) = &self.account {
-            account.leave_alone();
+            account.forbid_flushes();
         }
     }
 }
@@ -347,7 +347,7 @@ impl Database for RocksDatabase {
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        if !is_sound(range) {
+        if !is_valid_range(range) {
             return Ok(Vec::new());
         }
         let mut options = ReadOptions::default();
@@ -417,7 +417,7 @@ impl Database for RocksDatabase {
             added: self
                 .account
                 .as_ref()
-                .map(|account| account.nothing_added())
+                .map(|account| account.new_counters())
                 .unwrap_or_default(),
             value: Vec::new(),
             handle: None,
@@ -495,10 +495,10 @@ impl Database for RocksDatabase {
             *mark = Mark::default();
         }
         if let Some(account) = &self.account {
-            account.leave_alone();
+            account.forbid_flushes();
         }
         let Some(database) = Arc::get_mut(&mut self.database) else {
-            self.attend();
+            self.allow_flushes();
             return Err(StateError::Database(format!(
                 "{name} cannot be emptied while it is read"
             )));
@@ -506,7 +506,7 @@ impl Database for RocksDatabase {
         let recreated = database
             .drop_cf(&name)
             .and_then(|()| database.create_cf(&name, options));
-        self.attend();
+        self.allow_flushes();
         recreated.map_err(|error| self.error(&error))
     }
 

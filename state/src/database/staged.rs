@@ -2,7 +2,7 @@
 //! them yet.
 use std::ops::Bound;
 
-use super::{BatchWriter, Database, KeyRange, Mark, RawRow, is_sound, write_row};
+use super::{BatchWriter, Database, KeyRange, Mark, RawRow, is_valid_range, write_row};
 use crate::Result;
 
 /// A database and the batch that its next [`apply`](Database::apply) writes.
@@ -164,7 +164,7 @@ impl Staged {
         (reverse, max_rows): (bool, usize),
         read: impl Fn(KeyRange<'_>) -> Result<Vec<RawRow>>,
     ) -> Result<Vec<RawRow>> {
-        let Some(family) = self.batch.families.get(family).filter(|_| is_sound(range)) else {
+        let Some(family) = self.batch.families.get(family).filter(|_| is_valid_range(range)) else {
             return read(range);
         };
         let bytes = &self.batch.bytes;

@@ -55,13 +55,13 @@ impl Suffix {
     }
 
     /// The field that follows the time, of up to eight bytes, as a number.
-    pub(crate) fn behind_time(self, bytes: usize) -> u64 {
+    pub(crate) fn after_time(self, bytes: usize) -> u64 {
         (self.0 as u64) >> (64 - 8 * bytes.clamp(1, 8))
     }
 
     /// The time and the field that follows it, for a suffix of this length.
     pub(crate) fn times(self, suffix_bytes: usize) -> [i64; 2] {
-        let behind = self.behind_time(suffix_bytes.saturating_sub(8));
+        let behind = self.after_time(suffix_bytes.saturating_sub(8));
         [self.time().cast_signed(), behind.cast_signed()]
     }
 }

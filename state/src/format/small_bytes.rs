@@ -34,12 +34,12 @@ impl<const N: usize> Packed<N> {
 
 impl<const N: usize> Packed<N> {
     /// Returns the heap bytes needed for this length.
-    pub(crate) fn beside(length: usize) -> usize {
+    pub(crate) fn heap_bytes(length: usize) -> usize {
         if length <= N { 0 } else { length }
     }
 
     /// Whether there is no allocation.
-    pub(crate) fn is_inside(&self) -> bool {
+    pub(crate) fn is_inline(&self) -> bool {
         matches!(self, Self::Inline(..))
     }
 
@@ -133,8 +133,8 @@ mod tests {
             assert_eq!(packed, Packed::from(&bytes[..]));
             let mut other = Packed::<8>::from(&[9; 12][..]);
             other.set(&bytes);
-            let beside = if length <= 8 { 0 } else { bytes.len() };
-            assert_eq!((&other, Packed::<8>::beside(bytes.len())), (&packed, beside));
+            let heap_bytes = if length <= 8 { 0 } else { bytes.len() };
+            assert_eq!((&other, Packed::<8>::heap_bytes(bytes.len())), (&packed, heap_bytes));
         }
         assert!(Packed::<8>::from(&b"ab"[..]) < Packed::from(&b"abcdefghi"[..]));
         assert_eq!(size_of::<Packed<30>>(), 32);

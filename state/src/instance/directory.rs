@@ -58,7 +58,7 @@ fn open_private(path: &Path) -> io::Result<File> {
 }
 
 /// Writes a file atomically.
-pub(crate) fn write_aside(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside = path.with_extension("tmp");
     fs::write(&aside, bytes)?;
     File::open(&aside)?.sync_all()?;
@@ -105,7 +105,7 @@ impl Directory {
         } else {
             self.read_process_id(&path)?
         };
-        home.settle(&path)?;
+        home.record_identity(&path)?;
         if copied {
             tracing::warn!(
                 directory = %self.path.display(),
@@ -119,7 +119,7 @@ impl Directory {
     /// Deletes the state if it belongs to another cluster.
     pub(crate) fn belong_to(&self, cluster_id: &str) -> Result<()> {
         let mut home = Home::read(&self.path);
-        if let Some(other) = home.belongs_elsewhere(cluster_id) {
+        if let Some(other) = home.other_cluster(cluster_id) {
             tracing::warn!(
                 directory = %self.path.display(),
                 "the state belongs to cluster {other}, but this is {cluster_id}: it is deleted and restored from this \
@@ -127,7 +127,7 @@ impl Directory {
             );
             self.clear()?;
         }
-        home.belongs_to(cluster_id)
+        home.record_cluster(cluster_id)
     }
 
     /// Deletes the state of all tasks and the global stores, but keeps the process ID.
@@ -167,7 +167,7 @@ impl Directory {
             process_id: process_id.clone(),
         };
         let bytes = serde_json::to_vec(&identity).map_err(|error| denied(error.into()))?;
-        write_aside(path, &bytes).map_err(denied)?;
+        write_atomically(path, &bytes).map_err(denied)?;
         Ok(process_id)
     }
 

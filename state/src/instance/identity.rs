@@ -12,7 +12,7 @@ use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 
-use crate::instance::directory::write_aside;
+use crate::instance::directory::write_atomically;
 use crate::{Result, StateError};
 
 const FILE: &str = "millstream-home";
@@ -48,17 +48,17 @@ impl Home {
             source,
         };
         let bytes = serde_json::to_vec(self).map_err(|error| failed(error.into()))?;
-        write_aside(&self.path, &bytes).map_err(failed)
+        write_atomically(&self.path, &bytes).map_err(failed)
     }
 
     /// Returns whether the process ID file or the host has changed since the last start.
     pub(crate) fn is_copy(&self, identity: &Path) -> bool {
-        differ(&self.identity_made_ns, &made_ns(identity)) || differ(&self.host, &host())
+        differ(&self.identity_made_ns, &created_ns(identity)) || differ(&self.host, &host())
     }
 
     /// Records the creation time of the process ID file and the current host name.
-    pub(crate) fn settle(&mut self, identity: &Path) -> Result<()> {
-        let seen = (made_ns(identity), host());
+    pub(crate) fn record_identity(&mut self, identity: &Path) -> Result<()> {
+        let seen = (created_ns(identity), host());
         if seen != (self.identity_made_ns, self.host.clone()) {
             (self.identity_made_ns, self.host) = seen;
             self.write()?;
@@ -67,11 +67,11 @@ impl Home {
     }
 
     /// Returns the state's previous cluster if it differs from this one.
-    pub(crate) fn belongs_elsewhere(&self, cluster_id: &str) -> Option<&str> {
+    pub(crate) fn other_cluster(&self, cluster_id: &str) -> Option<&str> {
         self.cluster_id.as_deref().filter(|known| *known != cluster_id)
     }
 
-    pub(crate) fn belongs_to(&mut self, cluster_id: &str) -> Result<()> {
+    pub(crate) fn record_cluster(&mut self, cluster_id: &str) -> Result<()> {
         if self.cluster_id.as_deref() != Some(cluster_id) {
             self.cluster_id = Some(cluster_id.to_owned());
             self.write()?;
@@ -97,7 +97,7 @@ fn host() -> Option<String> {
 }
 
 /// Returns the file's creation time in nanoseconds since the epoch, if the file system records it.
-fn made_ns(file: &Path) -> Option<u64> {
+fn created_ns(file: &Path) -> Option<u64> {
     let made = fs::metadata(file).and_then(|metadata| metadata.created()).ok()?;
     u64::try_from(made.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
 }

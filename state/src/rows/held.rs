@@ -70,7 +70,7 @@ pub(crate) trait HeldRows {
     /// Records that the database has no rows from this segment onwards.
     fn set_new_from(&mut self, _segment: i64) {}
     /// Returns whether the rows are also indexed by time.
-    fn knows_times(&self) -> bool {
+    fn has_time_index(&self) -> bool {
         false
     }
     /// Writes the uncommitted rows, which stay dirty until `committed`.
@@ -130,7 +130,7 @@ impl HeldRows for Table {
     fn set_new_from(&mut self, segment: i64) {
         self.set_new_from(Some(segment.to_be_bytes()));
     }
-    fn knows_times(&self) -> bool {
+    fn has_time_index(&self) -> bool {
         true
     }
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {

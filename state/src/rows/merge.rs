@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::Result;
-use crate::database::{KeyRange, RawRow, is_sound};
+use crate::database::{KeyRange, RawRow, is_valid_range};
 use crate::format::small_bytes::Key;
 use crate::rows::table::Found;
 
 /// A page of database rows from one end of a range.
-pub(crate) struct Base {
+pub(crate) struct DatabasePage {
     pub(crate) rows: Vec<RawRow>,
     /// The last key that the page covers, or `None` if it covers the rest of the range.
-    pub(crate) passed: Option<Box<[u8]>>,
+    pub(crate) last_key: Option<Box<[u8]>>,
 }
 
-impl Base {
+impl DatabasePage {
     /// Wraps the result of a read that was limited to `max_rows` rows.
     pub(crate) fn of(rows: Vec<RawRow>, max_rows: usize) -> Self {
         let last = rows.last().filter(|_| rows.len() == max_rows);
-        let passed = last.map(|(key, _)| key.clone());
-        Self { rows, passed }
+        let last_key = last.map(|(key, _)| key.clone());
+        Self { rows, last_key }
     }
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
     reverse: bool,
     max_rows: usize,
     sources: &Sources<
-        impl Fn(KeyRange<'_>) -> Result<Base>,
+        impl Fn(KeyRange<'_>) -> Result<DatabasePage>,
         impl Fn(KeyRange<'_>) -> I,
         impl Fn(R) -> Option<Found>,
         impl Fn(&[u8], &[u8]) -> Found,
@@ -65,12 +65,12 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
     let mut hi: Bound<Box<[u8]>> = range.1.map(Into::into);
     loop {
         let current = (lo.as_ref().map(|k| &**k), hi.as_ref().map(|k| &**k));
-        if !is_sound(current) {
+        if !is_valid_range(current) {
             return Ok(Vec::new());
         }
-        let Base {
+        let DatabasePage {
             rows: base,
-            passed: last,
+            last_key: last,
         } = (sources.database)(current)?;
         let max_rows = max_rows.max(base.len());
         let known = match (last.as_deref(), reverse) {

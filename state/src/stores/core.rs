@@ -135,7 +135,7 @@ pub(crate) struct Core {
     /// A reused buffer for row keys, so that a put allocates only its row. It is taken while in use.
     key_buffer: Cell<Vec<u8>>,
     /// The number of times that the overlay was discarded, which invalidates anything derived from the rows.
-    life: Cell<u64>,
+    generation: Cell<u64>,
     /// Notifies a reader of a global store about the global thread's writes.
     watch: Option<Watch>,
     read_only: bool,
@@ -162,7 +162,7 @@ impl Core {
         let table = Table::new(family, timestamped, suffix_bytes, clean_budget_bytes);
         let specialized = match appended {
             Some(rows) => Specialized::AppendOnly(RefCell::new(rows)),
-            None if !cached && TimeOrderedRows::suits(&spec.kind) => {
+            None if !cached && TimeOrderedRows::applies_to(&spec.kind) => {
                 Specialized::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
             }
             None => Specialized::No,
@@ -183,7 +183,7 @@ impl Core {
             expiry_pending: Cell::new(false),
             cached_segments: CachedSegments::default(),
             key_buffer: Cell::default(),
-            life: Cell::new(0),
+            generation: Cell::new(0),
             logged_ahead: Cell::new(false),
             flush_limit: Cell::new(None),
             watch: None,
@@ -212,7 +212,7 @@ impl Core {
     }
 
     /// Makes this a read-only view of rows that are written elsewhere.
-    pub(crate) fn only_read(mut self) -> Self {
+    pub(crate) fn into_read_only(mut self) -> Self {
         self.table.borrow_mut().set_new_from(None);
         self.specialized = Specialized::No;
         self.read_only = true;
@@ -223,7 +223,7 @@ impl Core {
     pub(crate) fn watching(self, watch: Watch) -> Self {
         Self {
             watch: Some(watch),
-            ..self.only_read()
+            ..self.into_read_only()
         }
     }
 
@@ -291,8 +291,8 @@ impl Core {
     }
 
     /// Returns whether the rows are also indexed by time.
-    pub(crate) fn knows_times(&self) -> bool {
-        rows!(self, |rows| HeldRows::knows_times(rows))
+    pub(crate) fn has_time_index(&self) -> bool {
+        rows!(self, |rows| HeldRows::has_time_index(rows))
     }
 
     /// Whether a commit would change rows.
@@ -582,8 +582,8 @@ impl Core {
         }
     }
 
-    pub(crate) fn life(&self) -> u64 {
-        self.life.get()
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.get()
     }
 
     /// Writes a row to the record cache.
@@ -699,7 +699,7 @@ impl Core {
     }
 
     /// Returns whether a read missed the record cache. The cache holds the row from now on.
-    pub(crate) fn is_read_past_cache(&self, row_key: &[u8]) -> bool {
+    pub(crate) fn read_missed_cache(&self, row_key: &[u8]) -> bool {
         !self.cached || self.table.borrow_mut().enter_cache(row_key)
     }
 
@@ -742,7 +742,7 @@ impl Core {
     }
 
     pub(crate) fn discard(&self) {
-        self.life.set(self.life.get() + 1);
+        self.generation.set(self.generation.get() + 1);
         if let Some(index) = self.by_time.get() {
             index.reset();
         }

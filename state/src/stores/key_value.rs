@@ -77,7 +77,7 @@ impl KeyValueStore {
     /// Records a read in the LRU order, unless the record cache served it, as in Kafka Streams.
     fn note_use(&self, key: &[u8], found: bool) {
         let forgets = self.max_entries.is_some() && !self.core.is_read_only();
-        if forgets && found && self.core.is_read_past_cache(key) {
+        if forgets && found && self.core.read_missed_cache(key) {
             self.core
                 .database
                 .recency(self.core.index, |recency| recency.touch(key));

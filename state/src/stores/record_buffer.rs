@@ -32,7 +32,7 @@ pub struct Waited<'a> {
 struct Earliest {
     time: i64,
     /// The generation of the overlay for which this is valid.
-    life: u64,
+    generation: u64,
 }
 
 /// A buffer of records in timestamp order.
@@ -188,9 +188,9 @@ impl RecordBuffer {
     /// Fails if the database cannot be read.
     #[doc(hidden)]
     pub fn earliest(&self) -> Result<i64> {
-        let life = self.core.life();
+        let generation = self.core.generation();
         if let Some(earliest) = self.earliest.get()
-            && earliest.life == life
+            && earliest.generation == generation
         {
             return Ok(earliest.time);
         }
@@ -202,8 +202,8 @@ impl RecordBuffer {
         Ok(time)
     }
     fn set_earliest(&self, time: i64) {
-        let life = self.core.life();
-        self.earliest.set(Some(Earliest { time, life }));
+        let generation = self.core.generation();
+        self.earliest.set(Some(Earliest { time, generation }));
     }
 }
 

@@ -49,17 +49,17 @@ pub(crate) struct Entry {
 /// One pass over the committed keys of a store. After a move, the task must be reopened before it processes input.
 pub struct Rekeying {
     pub(super) core: Rc<Core>,
-    passed: Option<Box<[u8]>>,
+    last_key: Option<Box<[u8]>>,
 }
 
 impl Rekeying {
     pub(crate) fn new(core: Rc<Core>) -> Self {
-        Self { core, passed: None }
+        Self { core, last_key: None }
     }
 
     /// Restarts the pass at the first key.
     pub fn rewind(&mut self) {
-        self.passed = None;
+        self.last_key = None;
     }
 
     /// Returns whether stores of this kind cannot delete rows, and so need [`rewrite_page`](Self::rewrite_page).
@@ -82,15 +82,15 @@ impl Rekeying {
             Some((lo, hi)) => (Bound::Included(&lo[..]), Bound::Excluded(&hi[..])),
             None => (Bound::Unbounded, Bound::Unbounded),
         };
-        if let Some(passed) = &self.passed {
-            *(if reverse { &mut range.1 } else { &mut range.0 }) = Bound::Excluded(&**passed);
+        if let Some(last_key) = &self.last_key {
+            *(if reverse { &mut range.1 } else { &mut range.0 }) = Bound::Excluded(&**last_key);
         }
         let index = self.core.index;
         let rows = self.core.database.with(index, |database| {
             database.page(index.0 as usize, range, reverse, max_rows)
         })?;
         if let Some((last, _)) = rows.last() {
-            self.passed = Some(last.clone());
+            self.last_key = Some(last.clone());
         }
         Ok(rows)
     }

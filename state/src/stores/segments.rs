@@ -96,11 +96,11 @@ impl Segments {
     /// Returns `None` if the caller must scan, because the store has no time index or the record cache has rows of
     /// expired segments.
     pub(crate) fn by_time(&self, core: &Core, (from, to): (i64, i64), seen_from: i64) -> Result<Option<Vec<Found>>> {
-        if !core.knows_times() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
+        if !core.has_time_index() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
             return Ok(None);
         }
         let mut found = Vec::new();
-        for segment in self.seen(core, from, to, seen_from) {
+        for segment in self.ids_to_scan(core, from, to, seen_from) {
             core.read(|database, table| table.rows_by_time(database, segment, (from, to), &mut found))?;
         }
         let (seen_to, cached) = (core.observed(), core.is_cached());
@@ -128,7 +128,7 @@ impl Segments {
 
     /// Returns, in order, the segments in which a scan may find rows of this time range. Their number is small for any
     /// range.
-    pub(crate) fn seen(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
+    pub(crate) fn ids_to_scan(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
         let from = self.skip_empty(core, from, readable_from);
         let range = |first: i64, observed: i64| {
             let (first, last) = (from.max(first), to.min(observed));

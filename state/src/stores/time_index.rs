@@ -105,7 +105,7 @@ impl Head {
         }
     }
 
-    fn read_on(&mut self, index: &Core, is_second: bool) -> Result<()> {
+    fn read_next_page(&mut self, index: &Core, is_second: bool) -> Result<()> {
         let (beyond, border) = (self.beyond.to_be_bytes(), SECOND_TIMELINE.to_be_bytes());
         let lo = if beyond[..] > self.end[..] {
             Bound::Included(&beyond[..])
@@ -126,7 +126,7 @@ impl Head {
 }
 
 fn entry_bytes(entry: &[u8]) -> usize {
-    ENTRY_BYTES + Key::beside(entry.len())
+    ENTRY_BYTES + Key::heap_bytes(entry.len())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -316,7 +316,7 @@ impl KeyValueStore {
         index.load()?;
         index.with_head(is_second, |head| {
             if head.entries.is_empty() && head.beyond < u64::MAX {
-                head.read_on(&index.core, is_second)?;
+                head.read_next_page(&index.core, is_second)?;
             }
             Ok(!head.entries.is_empty())
         })
@@ -336,7 +336,7 @@ impl KeyValueStore {
         }
         let filed_at = index.with_head(is_second, |head| {
             let Some(first) = head.entries.first() else {
-                return head.read_on(&index.core, is_second).map(|()| None);
+                return head.read_next_page(&index.core, is_second).map(|()| None);
             };
             key.clear();
             key.extend_from_slice(first.get(8..).unwrap_or_default());

@@ -504,7 +504,7 @@ impl SegmentScans {
         readable_from: i64,
         reverse: bool,
     ) -> Self {
-        let ids = segments.seen(&core, from, to, readable_from);
+        let ids = segments.ids_to_scan(&core, from, to, readable_from);
         // Expired rows are visible only through the record cache.
         let times = if core.is_cached() {
             (from, to)

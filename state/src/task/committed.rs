@@ -23,13 +23,13 @@ use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::Indexing;
 use crate::task::load::Load;
 use crate::task::runs::Runs;
-use crate::task::view::{Readers, Showing};
+use crate::task::view::{Readers, ViewOwner};
 use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind, StoreSpec};
 
 /// The committed state of one task: `Send`, so that it can be restored away from the stream thread.
 pub struct TaskDatabase {
     /// Declared first, so that readers are locked out before the databases close.
-    pub(crate) showing: Option<Showing>,
+    pub(crate) view_owner: Option<ViewOwner>,
     specs: Vec<StoreSpec>,
     persistent: Staged,
     memory: Staged,
@@ -84,7 +84,7 @@ impl TaskDatabase {
         lock: Option<TaskLock>,
     ) -> Self {
         Self {
-            showing: None,
+            view_owner: None,
             memory: Staged::new(memory),
             recency: specs.iter().map(|_| Recency::default()).collect(),
             loads: specs.iter().map(|_| None).collect(),
@@ -176,8 +176,8 @@ impl TaskDatabase {
 
     /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
     pub fn offset(&self, store: StoreIndex) -> Option<i64> {
-        let kept_back = self.loads.get(store.0 as usize).and_then(Option::as_ref);
-        let mark = kept_back.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
+        let buffered = self.loads.get(store.0 as usize).and_then(Option::as_ref);
+        let mark = buffered.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
         mark.offset
     }
 
@@ -211,7 +211,7 @@ impl TaskDatabase {
             return self.restore(store, &records[at..], next_offset);
         }
         self.write_load(store, true)?;
-        if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
+        if let Some(restored) = self.restore_dependent_records(store, records, next_offset) {
             return restored;
         }
         let family = store.0 as usize;
@@ -247,7 +247,7 @@ impl TaskDatabase {
     }
 
     /// Restores a store in which a record's effect depends on existing rows. Returns `None` for other stores.
-    fn restore_onto_others(
+    fn restore_dependent_records(
         &mut self,
         store: StoreIndex,
         records: &[ChangelogRecord<'_>],
@@ -274,17 +274,17 @@ impl TaskDatabase {
         records: &[ChangelogRecord<'_>],
         next_offset: i64,
     ) -> Result<()> {
-        if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
+        if let Some(restored) = self.restore_dependent_records(store, records, next_offset) {
             return restored;
         }
         if self.is_in_memory(store) || records.iter().any(is_marker) {
             return self.restore(store, records, next_offset);
         }
         let family = store.0 as usize;
-        let (Some(spec), Some(kept_back)) = (self.specs.get(family), self.loads.get_mut(family)) else {
+        let (Some(spec), Some(buffered)) = (self.specs.get(family), self.loads.get_mut(family)) else {
             return Ok(());
         };
-        let load = kept_back.get_or_insert_with(|| Load::new(self.persistent.mark(family)));
+        let load = buffered.get_or_insert_with(|| Load::new(self.persistent.mark(family)));
         let mut observed = load.mark.observed;
         each_row(spec, records, &mut observed, &mut |key, prefix, value| {
             load.push(key, prefix, value);
@@ -401,25 +401,25 @@ impl TaskDatabase {
         if let Some(recency) = self.recency(store) {
             *recency = Recency::default();
         }
-        if let Some(kept_back) = self.loads.get_mut(store.0 as usize) {
-            *kept_back = None;
+        if let Some(buffered) = self.loads.get_mut(store.0 as usize) {
+            *buffered = None;
         }
         if let Some(uncounted) = self.uncounted.get(store.0 as usize) {
             uncounted.store(0, Ordering::Relaxed);
         }
         // Readers must be locked out before rows are cleared.
-        let showing = self.showing.take();
-        if let Some(showing) = &showing {
-            showing.begin_wipe();
+        let view_owner = self.view_owner.take();
+        if let Some(view_owner) = &view_owner {
+            view_owner.begin_wipe();
         }
         let mut wiped = self.of_mut(store).wipe(store.0 as usize);
         if let Some(pair) = self.index_pair(store.0 as usize) {
             wiped = wiped.and_then(|()| self.indexing(pair).repair());
         }
-        if let Some(showing) = &showing {
-            showing.set(self.readers());
+        if let Some(view_owner) = &view_owner {
+            view_owner.set(self.readers());
         }
-        self.showing = showing;
+        self.view_owner = view_owner;
         wiped
     }
 

@@ -56,15 +56,15 @@ impl<'a> Indexing<'a> {
         {
             self.database.wipe(self.index)?;
         }
-        let mut passed: Option<Box<[u8]>> = None;
+        let mut last_key: Option<Box<[u8]>> = None;
         loop {
-            let lo = passed.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let lo = last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let mut rows = self
                 .database
                 .page(self.store, (lo, Bound::Unbounded), false, PAGE_ROWS)?;
             rows.iter().try_for_each(|(key, row)| self.push(key, row, true))?;
             let Some((last, _)) = rows.pop() else { break };
-            passed = Some(last);
+            last_key = Some(last);
         }
         self.database.drop_order(self.store);
         self.write(index_mark(offset))

@@ -20,15 +20,15 @@ pub(crate) type Readers = [Box<dyn Database + Sync>; 2];
 
 /// The databases shared with readers. Empty once the task has closed.
 #[derive(Default)]
-struct Shown {
+struct SharedReaders {
     readers: RwLock<Option<Readers>>,
     wipes: AtomicU64,
 }
 
 /// The owner's handle. Dropping it waits for any lookup or page read in progress.
-pub(crate) struct Showing(Arc<Shown>);
+pub(crate) struct ViewOwner(Arc<SharedReaders>);
 
-impl Showing {
+impl ViewOwner {
     /// Locks readers out before a store is emptied.
     pub(crate) fn begin_wipe(&self) {
         self.0.wipes.fetch_add(1, Ordering::SeqCst);
@@ -40,7 +40,7 @@ impl Showing {
     }
 }
 
-impl Drop for Showing {
+impl Drop for ViewOwner {
     fn drop(&mut self) {
         self.set(None);
     }
@@ -81,7 +81,7 @@ pub struct CommittedView {
     specs: Arc<[StoreSpec]>,
     /// Per store: the number of rows that the database does not count.
     uncounted: Arc<[AtomicU64]>,
-    shown: Arc<Shown>,
+    shared: Arc<SharedReaders>,
 }
 
 impl std::fmt::Debug for CommittedView {
@@ -106,7 +106,7 @@ pub enum CommittedStore {
 impl CommittedView {
     /// Returns whether the task has not closed yet.
     pub fn is_open(&self) -> bool {
-        self.shown
+        self.shared
             .readers
             .read()
             .unwrap_or_else(PoisonError::into_inner)
@@ -115,7 +115,7 @@ impl CommittedView {
 
     /// Counts how often a store of the task has been emptied. A read during which this changes may have missed rows.
     pub fn wipes(&self) -> u64 {
-        self.shown.wipes.load(Ordering::SeqCst)
+        self.shared.wipes.load(Ordering::SeqCst)
     }
 
     /// Opens a store. Returns `None` if it does not exist or is private to an operator, like a join buffer.
@@ -126,13 +126,13 @@ impl CommittedView {
         }
         let [on_disk, in_memory] = [0, 1].map(|which| -> Box<dyn Database> {
             Box::new(Borrowed {
-                shown: Arc::clone(&self.shown),
+                shared: Arc::clone(&self.shared),
                 which,
             })
         });
         let database = TaskDatabase::of_both(&self.specs, on_disk, in_memory, None);
         let database = Rc::new(SharedDatabase::new(database));
-        let core = Core::new(spec.clone(), index, database, Rc::new(NoChangelog), 0, 0).only_read();
+        let core = Core::new(spec.clone(), index, database, Rc::new(NoChangelog), 0, 0).into_read_only();
         match Handle::of(Rc::new(core)) {
             Handle::KeyValue(store) => Some(CommittedStore::KeyValue(store)),
             Handle::Window(store) => Some(CommittedStore::Window(store)),
@@ -154,7 +154,7 @@ impl CommittedView {
     pub fn sizes(&self) -> Result<Vec<StoreSize>> {
         let size = |(family, spec): (usize, &StoreSpec)| {
             let which = usize::from(!spec.is_on_disk());
-            let (rows, disk_bytes) = self.shown.with(which, |database| {
+            let (rows, disk_bytes) = self.shared.with(which, |database| {
                 // RocksDB subtracts two rows for each deletion, so a store that deletes often seems to be empty.
                 const COUNTED: usize = 100;
                 let mut rows = database.approximate_count(family)?;
@@ -191,7 +191,7 @@ pub struct StoreSize {
     pub disk_bytes: u64,
 }
 
-impl Shown {
+impl SharedReaders {
     fn with<T>(&self, which: usize, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
         let readers = self.readers.read().unwrap_or_else(PoisonError::into_inner);
         let database = readers.as_ref().and_then(|readers| readers.get(which));
@@ -201,17 +201,17 @@ impl Shown {
 
 /// One of the databases, borrowed separately for each read.
 struct Borrowed {
-    shown: Arc<Shown>,
+    shared: Arc<SharedReaders>,
     which: usize,
 }
 
 impl Borrowed {
     fn with<T>(&self, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
-        self.shown.with(self.which, read)
+        self.shared.with(self.which, read)
     }
 }
 
-fn only_read<T>() -> Result<T> {
+fn read_only_error<T>() -> Result<T> {
     Err(StateError::Database("a view of committed rows is read-only".into()))
 }
 
@@ -243,11 +243,11 @@ impl Database for Borrowed {
     }
 
     fn apply(&mut self, _: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()> {
-        only_read()
+        read_only_error()
     }
 
     fn wipe(&mut self, _: usize) -> Result<()> {
-        only_read()
+        read_only_error()
     }
 
     fn flush(&mut self) -> Result<()> {
@@ -258,20 +258,20 @@ impl Database for Borrowed {
 impl TaskDatabase {
     /// Lets other threads read what is committed here, until this database is closed.
     pub fn view(&mut self) -> Option<CommittedView> {
-        let showing = match self.showing.take() {
-            Some(showing) => showing,
+        let view_owner = match self.view_owner.take() {
+            Some(view_owner) => view_owner,
             None => {
-                let showing = Showing(Arc::default());
-                showing.set(Some(self.readers()?));
-                showing
+                let view_owner = ViewOwner(Arc::default());
+                view_owner.set(Some(self.readers()?));
+                view_owner
             }
         };
-        let shown = Arc::clone(&showing.0);
-        self.showing = Some(showing);
+        let shared = Arc::clone(&view_owner.0);
+        self.view_owner = Some(view_owner);
         Some(CommittedView {
             specs: self.specs().into(),
             uncounted: Arc::clone(&self.uncounted),
-            shown,
+            shared,
         })
     }
 }

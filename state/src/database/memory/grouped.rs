@@ -19,7 +19,7 @@ pub(super) struct Grouped {
     rows: usize,
 }
 
-fn end_of((end, _): &(Suffix, Value)) -> &Suffix {
+fn suffix_of((end, _): &(Suffix, Value)) -> &Suffix {
     end
 }
 
@@ -48,7 +48,7 @@ impl Grouped {
     pub(super) fn get(&self, key: &[u8]) -> Option<&[u8]> {
         let (group, suffix) = split(key, self.suffix_bytes)?;
         let group = self.group(group)?;
-        let at = place(group, &suffix, end_of).ok()?;
+        let at = place(group, &suffix, suffix_of).ok()?;
         group.get(at).map(|(_, value)| &**value)
     }
 
@@ -65,7 +65,7 @@ impl Grouped {
             self.rows += 1;
             return true;
         };
-        match place(rows, &suffix, end_of) {
+        match place(rows, &suffix, suffix_of) {
             Ok(at) => {
                 if let Some((_, old)) = rows.get_mut(at) {
                     *old = value;
@@ -91,7 +91,7 @@ impl Grouped {
             .get_mut(shard_of(group))
             .and_then(|shard| shard.get_mut(group));
         if let Some(rows) = rows
-            && let Ok(at) = place(rows, &suffix, end_of)
+            && let Ok(at) = place(rows, &suffix, suffix_of)
         {
             rows.remove(at);
             self.rows -= 1;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::family::Family;
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_sound};
+use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_valid_range};
 use crate::format::small_bytes::{Key, Value};
 use crate::format::suffix_bytes;
 use crate::{Result, StoreSpec};
@@ -113,7 +113,7 @@ impl Database for MemoryDatabase {
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        let Some(family) = self.families.get(family).filter(|_| is_sound(range)) else {
+        let Some(family) = self.families.get(family).filter(|_| is_valid_range(range)) else {
             return Ok(Vec::new());
         };
         Ok(family.page(range, reverse, max_rows))
@@ -126,7 +126,7 @@ impl Database for MemoryDatabase {
         range: KeyRange<'_>,
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
-        let family = self.families.get(family).filter(|_| is_sound(range));
+        let family = self.families.get(family).filter(|_| is_valid_range(range));
         Ok(family.map_or_else(Vec::new, |family| family.page_of_group(group, range, max_rows)))
     }
 

@@ -28,9 +28,9 @@ const WAL_BYTES_PER_DATABASE: (usize, usize) = (MIB, 64 * MIB);
 const BLOCK_BYTES: usize = 4096;
 /// The number of files compacted at once for short-lived rows. Most expire before a second compaction, and few are
 /// read.
-const FILES_OF_PASSING_ROWS: i32 = 8;
+const SHORT_LIVED_COMPACTION_TRIGGER: i32 = 8;
 /// Few short-lived rows reach a level where compression pays off.
-const COMPRESSION_OF_PASSING_ROWS: [DBCompressionType; 3] =
+const SHORT_LIVED_COMPRESSION: [DBCompressionType; 3] =
     [DBCompressionType::None, DBCompressionType::None, DBCompressionType::Lz4];
 
 /// The resources shared by all databases of the process.
@@ -98,9 +98,9 @@ impl Budget {
                 options.set_memtable_whole_key_filtering(true);
             }
             if is_append_only(&spec.kind) {
-                options.set_level_zero_file_num_compaction_trigger(FILES_OF_PASSING_ROWS);
-                options.set_compression_per_level(&COMPRESSION_OF_PASSING_ROWS);
-            } else if has_lasting_rows(&spec.kind) {
+                options.set_level_zero_file_num_compaction_trigger(SHORT_LIVED_COMPACTION_TRIGGER);
+                options.set_compression_per_level(&SHORT_LIVED_COMPRESSION);
+            } else if has_long_lived_rows(&spec.kind) {
                 use_universal_compaction(&mut options);
             }
             options
@@ -156,7 +156,7 @@ fn options_from(text: &str) -> Options {
 
 /// Returns whether rows are long-lived. The other stores are queues, whose reads must skip tombstones, and leveled
 /// compaction drops those sooner.
-fn has_lasting_rows(kind: &StoreKind) -> bool {
+fn has_long_lived_rows(kind: &StoreKind) -> bool {
     matches!(
         kind,
         StoreKind::KeyValue { .. } | StoreKind::Window { .. } | StoreKind::Session { .. } | StoreKind::Versioned { .. }

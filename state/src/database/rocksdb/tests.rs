@@ -76,23 +76,23 @@ fn row_key(family: usize, group: &[u8], time: i64) -> Vec<u8> {
 }
 
 /// A database with its model and its directory.
-struct Both {
+struct Fixture {
     database: Option<RocksDatabase>,
     models: [Model; 2],
     budget: Budget,
     dir: tempfile::TempDir,
 }
 
-impl Both {
+impl Fixture {
     fn new() -> Self {
-        let mut both = Self {
+        let mut fixture = Self {
             database: None,
             models: Default::default(),
             budget: Budget::new(8 << 20),
             dir: tempfile::tempdir().unwrap(),
         };
-        both.open(true);
-        both
+        fixture.open(true);
+        fixture
     }
 
     /// Without `heads`, opens the database as earlier versions did, without prefix filters.
@@ -250,41 +250,41 @@ impl Both {
 #[test]
 fn reads_match_sorted_map_across_sst_files() {
     for seed in 0..2 {
-        let (mut both, mut rng) = (Both::new(), Rng(seed));
+        let (mut fixture, mut rng) = (Fixture::new(), Rng(seed));
         for step in 0..12 {
             match rng.index(4) {
-                0 => both.load(&mut rng, 80),
-                _ => both.put(&mut rng, 150),
+                0 => fixture.load(&mut rng, 80),
+                _ => fixture.put(&mut rng, 150),
             }
             match rng.index(6) {
-                0 => both.open(rng.index(2) == 0),
-                1 | 2 => both.flush(false),
-                3 | 4 => both.flush(true),
+                0 => fixture.open(rng.index(2) == 0),
+                1 | 2 => fixture.flush(false),
+                3 | 4 => fixture.flush(true),
                 _ => {}
             }
             if step == 8 {
-                both.expire(SEGMENTS[1 + rng.index(3)]);
+                fixture.expire(SEGMENTS[1 + rng.index(3)]);
             }
-            both.check();
+            fixture.check();
         }
         // Mixes files with and without prefix filters.
-        both.open(false);
-        both.put(&mut rng, 300);
-        both.flush(true);
-        both.open(true);
-        both.check();
-        both.put(&mut rng, 30);
-        both.flush(false);
-        both.check();
-        both.open(false);
-        both.check();
+        fixture.open(false);
+        fixture.put(&mut rng, 300);
+        fixture.flush(true);
+        fixture.open(true);
+        fixture.check();
+        fixture.put(&mut rng, 30);
+        fixture.flush(false);
+        fixture.check();
+        fixture.open(false);
+        fixture.check();
     }
 }
 
 /// The SST file where the key's rows would start has none of them, and the next file starts with a row of a longer key.
 #[test]
 fn row_after_longer_key_is_found_in_later_sst_file() {
-    let (mut both, mut rng) = (Both::new(), Rng(7));
+    let (mut fixture, mut rng) = (Fixture::new(), Rng(7));
     let (time, segment) = (TIMES[2], group(2, b"a"));
     let longer = [&segment[..], &(time + 15).to_be_bytes()].concat();
     let mut keys: Vec<Vec<u8>> = (0..100).map(|n| row_key(0, &longer, time + n)).collect();
@@ -295,28 +295,28 @@ fn row_after_longer_key_is_found_in_later_sst_file() {
     };
     // Compaction would move a single file without rewriting it.
     for compact in [false, true] {
-        both.database.as_mut().unwrap().apply(fill).unwrap();
-        both.flush(compact);
+        fixture.database.as_mut().unwrap().apply(fill).unwrap();
+        fixture.flush(compact);
     }
-    let files = both.database().database.live_files().unwrap();
+    let files = fixture.database().database.live_files().unwrap();
     let tables = files.iter().filter(|file| file.column_family_name == "store-windows");
     assert!(tables.count() > 3);
     let ends = [10, 39].map(|behind| row_key(0, &segment, time + behind));
     let range = (Bound::Included(&ends[0][..]), Bound::Included(&ends[1][..]));
-    let found = both.database().page(0, range, false, usize::MAX).unwrap();
+    let found = fixture.database().page(0, range, false, usize::MAX).unwrap();
     assert_eq!(found.last().map(|(key, _)| &**key), keys.last().map(|key| &key[..]));
 }
 
 #[test]
 fn wiped_family_keeps_prefix_filters() {
-    let mut both = Both::new();
+    let mut fixture = Fixture::new();
     let mut rng = Rng(5);
-    both.put(&mut rng, 300);
-    both.database.as_mut().unwrap().wipe(0).unwrap();
-    both.models[0].clear();
-    both.put(&mut rng, 300);
-    both.flush(true);
-    both.check();
+    fixture.put(&mut rng, 300);
+    fixture.database.as_mut().unwrap().wipe(0).unwrap();
+    fixture.models[0].clear();
+    fixture.put(&mut rng, 300);
+    fixture.flush(true);
+    fixture.check();
 }
 
 #[test]
@@ -339,30 +339,30 @@ fn rows_with_the_same_head_are_contiguous() {
 
 #[test]
 fn a_backlog_of_compactions_is_reported_instead_of_blocking_writes() {
-    let (mut both, mut rng) = (Both::new(), Rng(1));
-    let set = |both: &Both, options: &[(&str, &str)]| {
-        let database = both.database();
+    let (mut fixture, mut rng) = (Fixture::new(), Rng(1));
+    let set = |fixture: &Fixture, options: &[(&str, &str)]| {
+        let database = fixture.database();
         let family = database.family(0).unwrap();
         database.database.set_options_cf(family, options).unwrap();
     };
-    set(&both, &[("disable_auto_compactions", "true")]);
+    set(&fixture, &[("disable_auto_compactions", "true")]);
     let (mut files, value) = (0_u32, rng.value((1 << 20) + 1));
-    while !both.database().is_behind() || files < 40 {
+    while !fixture.database().is_behind() || files < 40 {
         let fill = &mut |batch: &mut dyn BatchWriter| {
             batch.put(0, &row_key(0, &group(0, b"key"), files.into()), &[], &value);
             Ok(())
         };
-        both.database.as_mut().unwrap().apply(fill).unwrap();
-        both.flush(false);
+        fixture.database.as_mut().unwrap().apply(fill).unwrap();
+        fixture.flush(false);
         files += 1;
         assert!(files <= 40, "no backlog is reported");
     }
     // RocksDB applies its limits only while it compacts.
-    set(&both, &[("disable_auto_compactions", "false")]);
-    let database = &both.database().database;
+    set(&fixture, &[("disable_auto_compactions", "false")]);
+    let database = &fixture.database().database;
     for stall in ["rocksdb.is-write-stopped", "rocksdb.actual-delayed-write-rate"] {
         assert_eq!(database.property_int_value(stall).unwrap(), Some(0), "{stall}");
     }
-    both.flush(true);
-    assert!(!both.database().is_behind());
+    fixture.flush(true);
+    assert!(!fixture.database().is_behind());
 }

@@ -110,7 +110,7 @@ impl WriteMemory {
     }
 
     /// Flushes memtables until usage is below the limit. Returns immediately if another thread is doing so.
-    fn relieve(&self) {
+    fn flush_to_limit(&self) {
         let Ok(databases) = self.databases.try_lock() else {
             return;
         };
@@ -139,17 +139,17 @@ impl Account {
     }
 
     /// Allows other threads to flush the database, once all its families exist.
-    pub(super) fn attend(&self, database: &Arc<DB>) {
+    pub(super) fn allow_flushes(&self, database: &Arc<DB>) {
         *lock(&self.database) = Some(Arc::downgrade(database));
     }
 
     /// Stops other threads from flushing the database. None accesses it after this returns.
-    pub(super) fn leave_alone(&self) {
+    pub(super) fn forbid_flushes(&self) {
         *lock(&self.database) = None;
     }
 
     /// Returns zeroed counters for the next batch.
-    pub(super) fn nothing_added(&self) -> Added {
+    pub(super) fn new_counters(&self) -> Added {
         Added(vec![0; self.families.len()])
     }
 
@@ -169,7 +169,7 @@ impl Account {
             }
         }
         if used > self.memory.limit {
-            self.memory.relieve();
+            self.memory.flush_to_limit();
         }
     }
 

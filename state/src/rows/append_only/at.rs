@@ -64,7 +64,7 @@ impl From<Suffix> for At {
     fn from(suffix: Suffix) -> Self {
         Self {
             time: suffix.time(),
-            number: u32::try_from(suffix.behind_time(SUFFIX_BYTES - 8)).unwrap_or(u32::MAX),
+            number: u32::try_from(suffix.after_time(SUFFIX_BYTES - 8)).unwrap_or(u32::MAX),
         }
     }
 }

@@ -6,15 +6,15 @@ use super::at::{At, SUFFIX_BYTES};
 use super::chunk::{self, Chunks};
 use super::log::{self, LOG};
 use super::row_key;
-use crate::database::{Database, KeyRange, RawRow, is_sound};
+use crate::database::{Database, KeyRange, RawRow, is_valid_range};
 use crate::format::small_bytes::Value;
-use crate::rows::merge::Base;
+use crate::rows::merge::DatabasePage;
 use crate::{Result, StateError, StoreSpec};
 
 /// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
-const MAX_OF_GROUP: usize = 1_024;
+const MAX_GROUP_ROWS: usize = 1_024;
 /// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_FOR_EACH` database rows.
-const ROWS_FOR_EACH: usize = 8;
+const ROWS_PER_CHUNK: usize = 8;
 /// The number of log pieces per read.
 const PIECES: usize = 16;
 
@@ -54,8 +54,8 @@ impl Committed {
     ) -> Result<Option<Vec<(At, Value)>>> {
         let (lo, hi) = (row_key(group, from), row_key(group, self.chunks.reach_in_group(to)));
         let range = (Bound::Included(&lo[..]), Bound::Included(&hi[..]));
-        let page = database.page_of_group(self.family, (group, SUFFIX_BYTES), range, MAX_OF_GROUP)?;
-        if page.len() >= MAX_OF_GROUP {
+        let page = database.page_of_group(self.family, (group, SUFFIX_BYTES), range, MAX_GROUP_ROWS)?;
+        if page.len() >= MAX_GROUP_ROWS {
             return Ok(None);
         }
         let mut rows = Vec::with_capacity(page.len());
@@ -79,8 +79,8 @@ impl Committed {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Base> {
-        let max_rows = max_rows.div_ceil(ROWS_FOR_EACH);
+    ) -> Result<DatabasePage> {
+        let max_rows = max_rows.div_ceil(ROWS_PER_CHUNK);
         let rows_only = (
             range.0,
             if range.1 == Bound::Unbounded {
@@ -91,24 +91,24 @@ impl Committed {
         );
         let mut page = database.page(self.family, rows_only, reverse, max_rows)?;
         let last = page.last().filter(|_| page.len() == max_rows);
-        let passed = last.map(|(key, _)| key.clone());
-        let read = match (passed.as_deref(), reverse) {
+        let last_key = last.map(|(key, _)| key.clone());
+        let read = match (last_key.as_deref(), reverse) {
             (None, _) => range,
             (Some(last), false) => (range.0, Bound::Included(last)),
             (Some(last), true) => (Bound::Included(last), range.1),
         };
-        page.extend(self.chunks_behind(database, read.1)?);
+        page.extend(self.chunks_after(database, read.1)?);
         let mut rows = Vec::with_capacity(page.len());
         for (key, value) in page {
             self.unpack_into((key, value), &mut rows)?;
         }
         rows.retain(|(key, _)| read.contains::<[u8]>(key));
         rows.sort_unstable_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) });
-        Ok(Base { rows, passed })
+        Ok(DatabasePage { rows, last_key })
     }
 
     /// Reads the chunks after the end of a range that may hold rows inside it.
-    fn chunks_behind(&self, database: &dyn Database, end: Bound<&[u8]>) -> Result<Vec<RawRow>> {
+    fn chunks_after(&self, database: &dyn Database, end: Bound<&[u8]>) -> Result<Vec<RawRow>> {
         let (behind, end) = match end {
             Bound::Unbounded => return Ok(Vec::new()),
             Bound::Included(end) => (Bound::Excluded(end), end),
@@ -116,7 +116,7 @@ impl Committed {
         };
         let reach = self.chunks.reach(end);
         let range = (behind, Bound::Included(&reach[..]));
-        if !is_sound(range) {
+        if !is_valid_range(range) {
             return Ok(Vec::new());
         }
         database.page(self.family, range, false, usize::MAX)

@@ -21,7 +21,7 @@ impl Appended {
         let family = self.committed.family();
         for run in &self.runs {
             match run.next {
-                Next::Stay | Next::LeaveMemory => run.log(&mut |key, piece| batch.put(family, key, &[], piece)),
+                Next::Stay | Next::Evict => run.log(&mut |key, piece| batch.put(family, key, &[], piece)),
                 Next::File | Next::Expire => run.each_piece(&mut |key| batch.delete(family, key)),
             }
         }
@@ -44,9 +44,9 @@ impl Appended {
             } else {
                 // Evict all older runs too.
                 room = 0;
-                let waits = may_wait > 0 && !run.is_wanted && !run.is_copy;
+                let waits = may_wait > 0 && !run.was_fetched && !run.is_copy;
                 may_wait -= usize::from(waits);
-                if waits { Next::LeaveMemory } else { Next::File }
+                if waits { Next::Evict } else { Next::File }
             };
         }
     }
@@ -75,16 +75,15 @@ impl Appended {
         for run in &mut self.runs {
             match run.next {
                 Next::Stay => run.mark_logged(),
-                Next::LeaveMemory => {
+                Next::Evict => {
                     run.mark_logged();
-                    run.leave(&mut self.left);
+                    run.evict(&mut self.left);
                 }
-                Next::File => run.leave(&mut self.left),
+                Next::File => run.evict(&mut self.left),
                 Next::Expire => {}
             }
         }
-        self.runs
-            .retain(|run| matches!(run.next, Next::Stay | Next::LeaveMemory));
+        self.runs.retain(|run| matches!(run.next, Next::Stay | Next::Evict));
         self.left.forget_before(self.readable_from);
         self.left.shrink(self.clean_budget_bytes / 2);
         self.ordered = None;

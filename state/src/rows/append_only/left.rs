@@ -85,7 +85,7 @@ impl Filter {
 }
 
 /// A summary of the keys and times of the rows that are not in memory.
-pub(super) struct Left {
+pub(super) struct EvictedRows {
     /// Up to this time, any key may have evicted rows.
     any_to: i64,
     /// The latest time of rows stored under their own keys. Later rows are only in the log.
@@ -95,7 +95,7 @@ pub(super) struct Left {
     spans: Vec<(u64, Filter)>,
 }
 
-impl Left {
+impl EvictedRows {
     /// Creates the filters for an empty database, with spans of `span_ms`.
     pub(super) fn new(span_ms: u64) -> Self {
         Self {
@@ -197,13 +197,13 @@ mod tests {
         n.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(26)
     }
 
-    fn may_have(left: &Left, n: u64, from: u64, to: u64) -> bool {
+    fn may_have(left: &EvictedRows, n: u64, from: u64, to: u64) -> bool {
         left.may_have(hash(n), (At::new(from, 0), At::last_of(to)))
     }
 
     #[test]
     fn added_keys_are_found_with_few_false_positives() {
-        let mut left = Left::new(1_000);
+        let mut left = EvictedRows::new(1_000);
         assert!(!may_have(&left, 1, 0, u64::MAX));
         (0..100_000).for_each(|n| left.add(hash(n), At::new(n % 4_000, 0)));
         assert!((0..100_000).all(|n| may_have(&left, n, n % 4_000, n % 4_000)));
@@ -218,11 +218,11 @@ mod tests {
 
     #[test]
     fn keys_are_filtered_by_time_until_filters_are_dropped() {
-        let mut left = Left::new(10);
+        let mut left = EvictedRows::new(10);
         for (n, time) in [(1, 55), (2, 5), (3, 95), (1, 5)] {
             left.add(hash(n), At::new(time, 0));
         }
-        let found = |left: &Left, n, from, to| may_have(left, n, from, to);
+        let found = |left: &EvictedRows, n, from, to| may_have(left, n, from, to);
         assert!(found(&left, 1, 50, 59) && found(&left, 1, 0, 9) && found(&left, 1, 0, 100));
         assert!(found(&left, 2, 9, 20) && found(&left, 3, 60, 90));
         assert!(!found(&left, 1, 10, 49) && !found(&left, 2, 10, 100) && !found(&left, 3, 0, 89));
@@ -240,7 +240,7 @@ mod tests {
 
     #[test]
     fn filed_rows_have_an_upper_time_bound() {
-        let mut left = Left::new(10);
+        let mut left = EvictedRows::new(10);
         assert!(!left.may_be_filed(At::new(0, 0)));
         left.file(7);
         assert!(left.may_be_filed(At::new(7, 0)) && !left.may_be_filed(At::new(8, 0)));

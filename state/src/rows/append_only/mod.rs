@@ -23,7 +23,7 @@ use std::ops::Bound;
 use self::arrivals::Arrivals;
 use self::at::{At, SUFFIX_BYTES};
 use self::committed::Committed;
-use self::left::Left;
+use self::left::EvictedRows;
 use self::log::Row;
 use self::run::Run;
 use crate::database::{Database, RawRow};
@@ -45,7 +45,7 @@ pub(crate) struct Appended {
     committed: Committed,
     /// The runs, oldest first.
     runs: Vec<Run>,
-    left: Left,
+    left: EvictedRows,
     /// Whether the runs in the log have been loaded.
     is_open: bool,
     /// The highest time of all rows.
@@ -80,7 +80,7 @@ impl Appended {
     pub(crate) fn new(spec: &StoreSpec, family: usize, clean_budget_bytes: usize) -> Option<Self> {
         let committed = Committed::of(spec, family)?;
         Some(Self {
-            left: Left::new(committed.chunks().span_ms()),
+            left: EvictedRows::new(committed.chunks().span_ms()),
             committed,
             runs: Vec::new(),
             is_open: false,
@@ -114,11 +114,11 @@ impl Appended {
         self.forget();
         self.observed = observed;
         self.readable_from = self.segments().readable_from(self.observed);
-        self.remember(database)?;
+        self.cache_filed_rows(database)?;
         let (runs, left, budget) = (&mut self.runs, &mut self.left, self.clean_budget_bytes);
         let add = &mut |number: u64, piece: &[u8]| {
             if runs.last().is_none_or(|run| run.is_copy || run.number != number) {
-                leave_beyond(budget, runs, left);
+                evict_to_budget(budget, runs, left);
                 runs.push(Run::new(number, Arrivals::default()));
             }
             runs.last_mut()?.add_piece(piece)
@@ -129,7 +129,7 @@ impl Appended {
     }
 
     /// Caches the rows that are stored under their own keys, if there are few.
-    fn remember(&mut self, database: &dyn Database) -> Result<()> {
+    fn cache_filed_rows(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
         let mut copy = Run::new(0, Arrivals::default());
@@ -152,7 +152,7 @@ impl Appended {
                     copy.push(&row);
                 }
             }
-            match page.passed {
+            match page.last_key {
                 Some(last) => from = Bound::Excluded(last.into()),
                 None => break,
             }
@@ -198,7 +198,7 @@ impl Appended {
     /// Discards uncommitted writes and cached rows.
     pub(crate) fn forget(&mut self) {
         self.runs.clear();
-        self.left = Left::new(self.committed.chunks().span_ms());
+        self.left = EvictedRows::new(self.committed.chunks().span_ms());
         self.is_open = false;
         self.ordered = None;
         self.dirty_bytes = 0;
@@ -225,14 +225,14 @@ impl Appended {
 }
 
 /// Evicts the oldest logged runs until the rest fit into the budget.
-fn leave_beyond(budget: usize, runs: &mut [Run], left: &mut Left) {
+fn evict_to_budget(budget: usize, runs: &mut [Run], left: &mut EvictedRows) {
     let mut held: usize = runs.iter().map(Run::memory).sum();
     for run in runs {
         if held <= budget {
             break;
         }
         held -= run.memory();
-        run.leave(left);
+        run.evict(left);
     }
 }
 

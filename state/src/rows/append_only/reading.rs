@@ -24,7 +24,7 @@ impl Appended {
             let add = &mut |_, piece: &[u8]| rows.add_piece(piece);
             self.committed.pieces(database, (run.number, run.number), add)?;
             run.rows = Some(rows);
-            run.is_wanted = true;
+            run.was_fetched = true;
         }
         Ok(())
     }
@@ -40,8 +40,8 @@ impl Appended {
             return Ok(false);
         }
         let hash = hash_of(record_key);
-        let has_left = self.left.may_have(hash, (at, at));
-        if has_left {
+        let may_be_evicted = self.left.may_have(hash, (at, at));
+        if may_be_evicted {
             self.fetch(database, (at, at))?;
         }
         let mut found = FoundRows::new();
@@ -51,7 +51,7 @@ impl Appended {
             out.extend_from_slice(value);
             return Ok(true);
         }
-        if !has_left {
+        if !may_be_evicted {
             return Ok(false);
         }
         let range = (Bound::Included(key), Bound::Included(key));

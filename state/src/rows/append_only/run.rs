@@ -1,6 +1,6 @@
 //! A run: consecutively written rows that are evicted and expired together.
 use super::arrivals::Arrivals;
-use super::left::Left;
+use super::left::EvictedRows;
 use super::log::{self, Row};
 
 /// The action that the next commit takes on a run.
@@ -10,7 +10,7 @@ pub(super) enum Next {
     #[default]
     Stay,
     /// The run is evicted from memory and remains only in the log.
-    LeaveMemory,
+    Evict,
     /// The run's rows are written to the database under their own keys.
     File,
     /// All rows of the run have expired.
@@ -24,7 +24,7 @@ pub(super) struct Run {
     /// Whether the run only caches rows that are already stored under their own keys.
     pub(super) is_copy: bool,
     /// Whether one of its rows was read after eviction.
-    pub(super) is_wanted: bool,
+    pub(super) was_fetched: bool,
     pub(super) next: Next,
     count: u64,
     /// The earliest and the latest time of its rows, in milliseconds.
@@ -40,7 +40,7 @@ impl Run {
             number,
             rows: Some(rows),
             is_copy: false,
-            is_wanted: false,
+            was_fetched: false,
             next: Next::Stay,
             count: 0,
             times: None,
@@ -49,13 +49,13 @@ impl Run {
         }
     }
 
-    fn reaches(&mut self, time: i64) {
+    fn extend_times(&mut self, time: i64) {
         let (first, last) = self.times.unwrap_or((time, time));
         self.times = Some((first.min(time), last.max(time)));
     }
 
     pub(super) fn push(&mut self, row: &Row<'_>) {
-        self.reaches(row.at.millis());
+        self.extend_times(row.at.millis());
         self.count += 1;
         if let Some(rows) = &mut self.rows {
             rows.push(row);
@@ -110,7 +110,7 @@ impl Run {
     }
 
     /// Evicts the rows from memory.
-    pub(super) fn leave(&mut self, left: &mut Left) {
+    pub(super) fn evict(&mut self, left: &mut EvictedRows) {
         if let Some(rows) = self.rows.take() {
             rows.hashes().for_each(|(hash, at)| left.add(hash, at));
         }

@@ -11,7 +11,7 @@ use crate::test_random::Rng;
 use crate::{StoreBackend, StoreKind, StoreSpec};
 
 /// A store and its model.
-struct Both {
+struct Fixture {
     rows: Appended,
     database: Counting,
     segments: Segments,
@@ -38,7 +38,7 @@ fn spec(interval_ms: i64, logging: bool) -> StoreSpec {
     }
 }
 
-impl Both {
+impl Fixture {
     fn new(spec: &StoreSpec, clean_budget_bytes: usize) -> Self {
         Self {
             rows: Appended::new(spec, 0, clean_budget_bytes).unwrap(),
@@ -155,7 +155,7 @@ impl Both {
     }
 
     /// Reads a key, and returns the number of database pages read and of rows found.
-    fn look(&mut self, key: &str, from: i64, to: i64) -> (usize, usize) {
+    fn read_key(&mut self, key: &str, from: i64, to: i64) -> (usize, usize) {
         let before = self.database.pages.get();
         let times = (Suffix::from_time(from), Suffix::to_time(to));
         let group = (self.segments.id(from), key.as_bytes());
@@ -214,36 +214,36 @@ const KEYS: [&str; 8] = [
 /// The number of random steps. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const STEPS: u32 = if cfg!(feature = "rocksdb") { 3_000 } else { 1_000 };
 
-fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Both {
-    let (mut both, mut rng, mut now) = (Both::new(spec, budget), Rng(seed), 0);
+fn check(spec: &StoreSpec, seed: u64, budget: usize) -> Fixture {
+    let (mut fixture, mut rng, mut now) = (Fixture::new(spec, budget), Rng(seed), 0);
     for step in 0..STEPS {
         now += i64::try_from(rng.below(5)).unwrap();
         let key = KEYS[rng.below(KEYS.len() as u64) as usize];
         let late = i64::try_from(rng.below(60)).unwrap();
         let time = (now - late).max(0);
         match rng.below(20) {
-            0 => both.commit(),
-            1 if rng.below(4) == 0 => both.discard(),
-            1 if rng.below(4) == 0 => both.open(),
+            0 => fixture.commit(),
+            1 if rng.below(4) == 0 => fixture.discard(),
+            1 if rng.below(4) == 0 => fixture.open(),
             1 => {
-                let row = both.some_row(&mut rng);
-                both.check_row(&row);
+                let row = fixture.some_row(&mut rng);
+                fixture.check_row(&row);
             }
-            2 if rng.below(2) == 0 => both.check_scan(rng.below(2) == 0, None),
+            2 if rng.below(2) == 0 => fixture.check_scan(rng.below(2) == 0, None),
             2 => {
-                let mut rows = [both.some_row(&mut rng), both.some_row(&mut rng)];
+                let mut rows = [fixture.some_row(&mut rng), fixture.some_row(&mut rng)];
                 rows.sort();
-                both.check_scan(rng.below(2) == 0, Some(rows));
+                fixture.check_scan(rng.below(2) == 0, Some(rows));
             }
-            3..=8 => both.check_key(key, time, time + 30, rng.below(2) == 0),
+            3..=8 => fixture.check_key(key, time, time + 30, rng.below(2) == 0),
             // Sequence numbers repeat only without a changelog.
-            9 if !spec.logging => both.put(key, time, 7, "number seven, which comes again"),
-            _ => both.put(key, time, 10 + step, &step.to_string().repeat(rng.below(12) as usize)),
+            9 if !spec.logging => fixture.put(key, time, 7, "number seven, which comes again"),
+            _ => fixture.put(key, time, 10 + step, &step.to_string().repeat(rng.below(12) as usize)),
         }
     }
-    both.commit();
-    both.check_scan(false, None);
-    both
+    fixture.commit();
+    fixture.check_scan(false, None);
+    fixture
 }
 
 #[test]
@@ -256,13 +256,13 @@ fn reads_match_sorted_map_across_commits_and_discards() {
         (5, 20_000, 1_000),
         (6, 40_000, 100_000),
     ] {
-        let both = check(&spec(interval_ms, true), seed, budget);
+        let fixture = check(&spec(interval_ms, true), seed, budget);
         // With short segments, the database also holds expired rows.
-        assert!(interval_ms < 100_000 || both.written().len() < both.model.len() * 9 / 10);
+        assert!(interval_ms < 100_000 || fixture.written().len() < fixture.model.len() * 9 / 10);
     }
     for (seed, budget) in [(7, 0), (8, 2_000)] {
-        let both = check(&spec(1_000, false), seed, budget);
-        let written = both.written();
+        let fixture = check(&spec(1_000, false), seed, budget);
+        let written = fixture.written();
         let mut filed = written.iter().filter(|(key, _)| log::numbers(key).is_none()).peekable();
         assert!(filed.peek().is_some());
         assert!(filed.all(|(key, _)| is_row(key)), "a row for each");
@@ -270,11 +270,11 @@ fn reads_match_sorted_map_across_commits_and_discards() {
 }
 
 /// Writes one 100-byte row per millisecond, and commits every 50 rows.
-fn fill(both: &mut Both, from: i64, to: i64) {
+fn fill(fixture: &mut Fixture, from: i64, to: i64) {
     for time in from..to {
-        both.put(&format!("key {}", time % 500), time, time as u32, &"v".repeat(100));
+        fixture.put(&format!("key {}", time % 500), time, time as u32, &"v".repeat(100));
         if time % 50 == 49 {
-            both.commit();
+            fixture.commit();
         }
     }
 }
@@ -282,55 +282,55 @@ fn fill(both: &mut Both, from: i64, to: i64) {
 #[test]
 fn short_lived_rows_stay_in_the_log() {
     // The budget exceeds the rows that are readable at any time.
-    let mut both = Both::new(&spec(100, true), 1 << 20);
-    fill(&mut both, 0, 5_000);
-    let written = both.written();
+    let mut fixture = Fixture::new(&spec(100, true), 1 << 20);
+    fill(&mut fixture, 0, 5_000);
+    let written = fixture.written();
     assert!(written.iter().all(|(key, _)| log::numbers(key).is_some()));
     let bytes: usize = written.iter().map(|(_, piece)| piece.len()).sum();
     // 300 ms of rows, plus overhead.
     assert!((300 * 100..2_000 * 200).contains(&bytes), "{bytes}");
-    assert_eq!(both.look("key 499", 4_900, 4_999), (0, 1));
-    assert_eq!(both.look("key 400", 4_901, 4_999), (0, 0));
-    both.open();
-    assert_eq!(both.look("key 499", 4_900, 4_999).1, 1, "the log has them");
+    assert_eq!(fixture.read_key("key 499", 4_900, 4_999), (0, 1));
+    assert_eq!(fixture.read_key("key 400", 4_901, 4_999), (0, 0));
+    fixture.open();
+    assert_eq!(fixture.read_key("key 499", 4_900, 4_999).1, 1, "the log has them");
 }
 
 #[test]
 fn evicted_runs_are_fetched_and_filed_when_read() {
-    let mut both = Both::new(&spec(10_000, true), 64 << 10);
-    fill(&mut both, 0, 1_000);
-    let in_log_only = |both: &Both| both.rows.runs.iter().filter(|run| run.rows.is_none()).count();
-    let waiting = in_log_only(&both);
+    let mut fixture = Fixture::new(&spec(10_000, true), 64 << 10);
+    fill(&mut fixture, 0, 1_000);
+    let in_log_only = |fixture: &Fixture| fixture.rows.runs.iter().filter(|run| run.rows.is_none()).count();
+    let waiting = in_log_only(&fixture);
     assert!(waiting > 4);
-    assert_eq!(both.look("other", 0, 999), (0, 0));
+    assert_eq!(fixture.read_key("other", 0, 999), (0, 0));
     assert_eq!(
-        both.look("key 7", 700, 999),
+        fixture.read_key("key 7", 700, 999),
         (0, 0),
         "it has left, but no row of that time"
     );
-    assert_eq!(both.look("key 7", 0, 30), (1, 1));
-    assert_eq!(both.look("key 8", 0, 30), (0, 1), "it has come with the other");
-    assert_eq!(in_log_only(&both), waiting - 1);
-    both.commit();
-    assert!(both.written().iter().any(|(key, _)| log::numbers(key).is_none()));
-    assert_eq!(both.look("key 7", 0, 30), (1, 1), "from its place");
-    fill(&mut both, 1_000, 6_000);
-    assert_eq!(in_log_only(&both), MAX_WAITING);
-    assert_eq!(both.look("key 7", 0, 6_000).1, 12);
+    assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1));
+    assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "it has come with the other");
+    assert_eq!(in_log_only(&fixture), waiting - 1);
+    fixture.commit();
+    assert!(fixture.written().iter().any(|(key, _)| log::numbers(key).is_none()));
+    assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1), "from its place");
+    fill(&mut fixture, 1_000, 6_000);
+    assert_eq!(in_log_only(&fixture), MAX_WAITING);
+    assert_eq!(fixture.read_key("key 7", 0, 6_000).1, 12);
 }
 
 #[test]
 fn small_database_is_cached_on_opening() {
     for (budget, pages) in [(1 << 20, 0), (64 << 10, 1)] {
-        let mut both = Both::new(&spec(100_000, true), 0);
-        fill(&mut both, 0, 1_000);
-        (0..1_000).for_each(|n| _ = both.look(&format!("key {}", n % 500), 0, 999));
-        both.commit();
-        assert!(both.written().iter().all(|(key, _)| log::numbers(key).is_none()));
-        both.rows.set_clean_budget(budget);
-        both.open();
-        let _opened = both.look("key 1", 0, 999);
-        assert_eq!(both.look("key 7", 0, 999), (pages, 2));
-        assert_eq!(both.look("key 7", 1_000, 1_100), (0, 0));
+        let mut fixture = Fixture::new(&spec(100_000, true), 0);
+        fill(&mut fixture, 0, 1_000);
+        (0..1_000).for_each(|n| _ = fixture.read_key(&format!("key {}", n % 500), 0, 999));
+        fixture.commit();
+        assert!(fixture.written().iter().all(|(key, _)| log::numbers(key).is_none()));
+        fixture.rows.set_clean_budget(budget);
+        fixture.open();
+        let _opened = fixture.read_key("key 1", 0, 999);
+        assert_eq!(fixture.read_key("key 7", 0, 999), (pages, 2));
+        assert_eq!(fixture.read_key("key 7", 1_000, 1_100), (0, 0));
     }
 }

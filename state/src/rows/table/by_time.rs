@@ -85,7 +85,7 @@ impl Table {
         (from, to): (i64, i64),
         found: &mut Vec<Found>,
     ) -> Result<()> {
-        self.know_segment(database, segment, from)?;
+        self.index_segment(database, segment, from)?;
         // Earlier segments have already been emitted.
         self.by_time.segments = self.by_time.segments.split_off(&segment);
         let behind = SEGMENT_BYTES + TIME_BYTES;
@@ -126,7 +126,7 @@ impl Table {
     }
 
     /// Indexes a segment unless it is already indexed.
-    fn know_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
+    fn index_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
         if self
             .by_time
             .segments

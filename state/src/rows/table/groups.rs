@@ -50,11 +50,11 @@ impl Member {
 }
 
 /// Hints for a row lookup.
-pub(super) struct Seen {
+pub(super) struct LookupHints {
     /// The last known position.
     pub(super) position: u32,
     /// Whether a row that is absent from the overlay is absent from the database too.
-    pub(super) is_lacking: bool,
+    pub(super) is_complete: bool,
 }
 
 struct Group {
@@ -102,22 +102,22 @@ impl Groups {
     }
 
     /// Returns the lookup hints for a row.
-    pub(super) fn seen(&self, key: &[u8]) -> Seen {
+    pub(super) fn hints(&self, key: &[u8]) -> LookupHints {
         let known = || {
             let (group, suffix) = split(key, self.suffix_bytes)?;
             Some((self.known.get(group)?, suffix))
         };
         let Some((group, suffix)) = (!self.known.is_empty()).then(known).flatten() else {
-            return Seen {
+            return LookupHints {
                 position: NOWHERE,
-                is_lacking: false,
+                is_complete: false,
             };
         };
         let member = place(&group.rows, &suffix, Member::suffix).ok();
         let member = member.and_then(|at| group.rows.get(at));
-        Seen {
+        LookupHints {
             position: member.map_or(NOWHERE, |member| member.position),
-            is_lacking: group.from <= suffix,
+            is_complete: group.from <= suffix,
         }
     }
 
@@ -158,7 +158,7 @@ impl Groups {
     }
 
     /// Records that a row was evicted.
-    pub(super) fn left(&mut self, key: &[u8]) {
+    pub(super) fn evicted(&mut self, key: &[u8]) {
         if self.known.is_empty() {
             return;
         }
@@ -267,7 +267,7 @@ impl Table {
         }
         let known = match self.groups.find(group, times) {
             Some(rows) => rows,
-            None if !self.learn(database, group, (times.0, end))? => return Ok(false),
+            None if !self.load_group(database, group, (times.0, end))? => return Ok(false),
             None => self.groups.find(group, times).unwrap_or_default(),
         };
         let mut key: SmallVec<[u8; 64]> = SmallVec::from_slice(group);
@@ -275,7 +275,7 @@ impl Table {
         let mut visit = |Member { suffix, position }: &Member| {
             key.truncate(group.len());
             key.extend_from_slice(suffix.bytes().get(..self.groups.suffix_bytes).unwrap_or_default());
-            let found = self.overlay.look_near(*position, &key).ok()?;
+            let found = self.overlay.look_up_with_hint(*position, &key).ok()?;
             moved |= found != *position as usize;
             let (key, slot) = self.overlay.slot_mut(found)?;
             slot.used = true;
@@ -304,13 +304,13 @@ impl Table {
         };
         for member in &mut known.rows {
             let key = row_key(group, suffix_bytes, member.suffix);
-            let found = self.overlay.look_near(member.position, &key).ok();
+            let found = self.overlay.look_up_with_hint(member.position, &key).ok();
             *member = Member::new(member.suffix, found.unwrap_or(usize::MAX));
         }
     }
 
     /// Loads a group into the overlay. Returns `false` if it has too many rows.
-    fn learn(&mut self, database: &dyn Database, group: &[u8], (from, end): Times) -> Result<bool> {
+    fn load_group(&mut self, database: &dyn Database, group: &[u8], (from, end): Times) -> Result<bool> {
         let suffix_bytes = self.groups.suffix_bytes;
         let row_key = |suffix| row_key(group, suffix_bytes, suffix);
         let (lo, hi) = (row_key(from), row_key(end));
@@ -412,7 +412,7 @@ mod tests {
         }
         groups.changed(&row(4), None);
         assert_eq!(times(&mut groups, 2, 5), Some(vec![3, 5]));
-        groups.left(&row(3));
+        groups.evicted(&row(3));
         groups.sweep(b"");
         assert_eq!(
             (times(&mut groups, 3, 9), times(&mut groups, 4, 9)),

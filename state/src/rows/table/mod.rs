@@ -25,7 +25,7 @@ use self::waiting::{Old, UPDATE_BYTES, WaitingList};
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
-use crate::rows::merge::{Base, Sources, in_direction, page};
+use crate::rows::merge::{DatabasePage, Sources, in_direction, page};
 use crate::{Result, UpdateContext};
 
 /// A row that a scan has found.
@@ -98,7 +98,7 @@ impl Table {
 
     /// Returns whether deleted rows are dropped from the overlay. Caching the absence of a key pays off, but caching
     /// that of a window or session does not.
-    fn forgets_what_has_gone(&self) -> bool {
+    fn drops_deleted_rows(&self) -> bool {
         self.groups.suffix_bytes() > 0
     }
 
@@ -106,8 +106,8 @@ impl Table {
     pub(crate) fn expect(&mut self, hashes: impl Iterator<Item = u64>) {
         let waiting = &self.waiting;
         let rows = self.overlay.expect(hashes);
-        let turns = rows.filter_map(|slot| waiting.turn(slot.waits_at()?));
-        std::hint::black_box(turns.fold(0, u64::wrapping_add));
+        let sequences = rows.filter_map(|slot| waiting.sequence(slot.waits_at()?));
+        std::hint::black_box(sequences.fold(0, u64::wrapping_add));
     }
 
     /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
@@ -211,11 +211,11 @@ impl Table {
     }
 
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>, timestamp: i64) {
-        let seen = self.groups.seen(key);
-        let position = match self.overlay.look_near(seen.position, key) {
+        let hints = self.groups.hints(key);
+        let position = match self.overlay.look_up_with_hint(hints.position, key) {
             Ok(position) => position,
             // The previous value does not matter, because it is overwritten immediately.
-            Err(hash) => self.insert_clean((key, hash), None, seen.is_lacking),
+            Err(hash) => self.insert_clean((key, hash), None, hints.is_complete),
         };
         self.write_row(position, value, timestamp);
         if value.is_none() {
@@ -224,7 +224,7 @@ impl Table {
     }
 
     /// Like `put`, for a row that will not be read soon. The next commit evicts it.
-    pub(crate) fn put_away(&mut self, key: &[u8], value: &[u8]) {
+    pub(crate) fn put_cold(&mut self, key: &[u8], value: &[u8]) {
         self.put(key, Some(value), -1);
         let position = self.overlay.position(key);
         if let Some((_, slot)) = position.and_then(|position| self.overlay.slot_mut(position))
@@ -237,7 +237,7 @@ impl Table {
     /// Cancels the write of a deleted row that never reached the database. Otherwise a growing session would leave a
     /// tombstone for each previous end.
     fn undo(&mut self, position: usize) {
-        let forgets = self.forgets_what_has_gone();
+        let forgets = self.drops_deleted_rows();
         let Some((key, slot)) = self.overlay.slot_mut(position) else {
             return;
         };
@@ -302,7 +302,7 @@ impl Table {
         };
         let (position, is_unread) = match self.overlay.look_up(key) {
             Ok(position) => (position, false),
-            Err(hash) if self.groups.seen(key).is_lacking => (self.insert_clean((key, hash), None, true), false),
+            Err(hash) if self.groups.hints(key).is_complete => (self.insert_clean((key, hash), None, true), false),
             Err(hash) if value.is_some() && !self.keeps_old_values => {
                 (self.insert_clean((key, hash), None, false), true)
             }
@@ -491,7 +491,7 @@ impl Table {
             database: |range: KeyRange<'_>| {
                 let mut rows = database.page(this.family, range, reverse, max_rows)?;
                 this.lingering.join(&mut rows, range, reverse, max_rows);
-                Ok(Base::of(rows, max_rows))
+                Ok(DatabasePage::of(rows, max_rows))
             },
             newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
             found: |position: &usize| {
@@ -555,7 +555,7 @@ impl Table {
 
     /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
     pub(crate) fn committed(&mut self, expired: Option<&[u8]>) {
-        let forgets = self.forgets_what_has_gone();
+        let forgets = self.drops_deleted_rows();
         for position in self.dirty.drain(..) {
             let Some((key, slot)) = self.overlay.slot_mut(position) else {
                 continue;
@@ -571,7 +571,7 @@ impl Table {
                 self.overlay.remove(position);
             }
         }
-        self.overlay.listed_none();
+        self.overlay.dirty_list_cleared();
         self.prefetched.clear();
         self.dirty_bytes = 0;
         self.ordered = None;
@@ -610,7 +610,7 @@ impl Table {
                 bytes += cost;
             } else {
                 excess = excess.saturating_sub(cost);
-                groups.left(key);
+                groups.evicted(key);
             }
             keep
         });

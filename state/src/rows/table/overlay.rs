@@ -95,7 +95,7 @@ impl Slot {
 /// Returns the memory used by a row.
 pub(super) fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
     let value = value.map_or(0, <[u8]>::len);
-    ROW_BYTES + Key::beside(key.len()) + Value::beside(value)
+    ROW_BYTES + Key::heap_bytes(key.len()) + Value::heap_bytes(value)
 }
 
 /// Returns the extra memory for committing a row: its copies in the batch and the memtable, with their overhead.
@@ -213,7 +213,7 @@ impl Overlay {
         expected.positions.extend(expected.hashes.iter().map(find));
         let row = |position: &u32| rows.get(*position as usize);
         let touched = expected.positions.iter().filter_map(row);
-        let touched = touched.map(|row| u32::from(row.key.is_inside()) + u32::from(row.slot.is_some()));
+        let touched = touched.map(|row| u32::from(row.key.is_inline()) + u32::from(row.slot.is_some()));
         std::hint::black_box(touched.sum::<u32>());
         expected
             .positions
@@ -227,7 +227,7 @@ impl Overlay {
     }
 
     /// Like `look_up`, but first tries `guess`, the row's last known position.
-    pub(super) fn look_near(&self, guess: u32, key: &[u8]) -> Result<usize, u64> {
+    pub(super) fn look_up_with_hint(&self, guess: u32, key: &[u8]) -> Result<usize, u64> {
         let guess = guess as usize;
         if !self.is_at(guess, key) {
             return self.look_up(key);
@@ -273,7 +273,7 @@ impl Overlay {
     }
 
     /// Called after the list of dirty rows was cleared.
-    pub(super) fn listed_none(&mut self) {
+    pub(super) fn dirty_list_cleared(&mut self) {
         self.free.iter_mut().for_each(|free| free.listed = false);
     }
 

@@ -206,11 +206,11 @@ fn a_row_that_the_database_never_had_is_not_deleted_there() {
 }
 
 #[test]
-fn put_away_row_is_evicted_on_commit() {
+fn cold_row_is_evicted_on_commit() {
     let mut database = Counting::new();
     let mut table = Table::new(0, false, 0, 1 << 20);
     table.put(&key(1), Some(b"v"), -1);
-    table.put_away(&key(2), b"w");
+    table.put_cold(&key(2), b"w");
     let mut value = Vec::new();
     assert_eq!(table.get(&database, &key(2), &mut value).unwrap(), Some(-1));
     commit(&mut table, &mut database);

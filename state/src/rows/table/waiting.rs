@@ -36,7 +36,7 @@ impl Waiting {
 #[repr(align(32))]
 struct Newest {
     /// A counter that orders the flush by each row's last update. 0 once the update has been taken.
-    turn: u64,
+    sequence: u64,
     offset: i64,
     timestamp: i64,
     row: u32,
@@ -56,7 +56,7 @@ pub(super) struct WaitingList {
     /// The index of the last update's partition.
     last_partition: usize,
     waiting: usize,
-    turns: u64,
+    last_sequence: u64,
     bytes: usize,
 }
 
@@ -72,7 +72,7 @@ impl WaitingList {
     }
 
     fn newest_of(&mut self, row: usize, position: usize, context: &dyn UpdateContext) -> Newest {
-        self.turns += 1;
+        self.last_sequence += 1;
         if let Some(whole) = self.whole.get_mut(position) {
             *whole = None;
         }
@@ -85,7 +85,7 @@ impl WaitingList {
             (0, -1)
         });
         Newest {
-            turn: self.turns,
+            sequence: self.last_sequence,
             offset,
             timestamp: context.timestamp(),
             row: u32::try_from(row).unwrap_or(u32::MAX),
@@ -128,8 +128,8 @@ impl WaitingList {
     }
 
     /// Returns the sequence number of the update.
-    pub(super) fn turn(&self, position: u32) -> Option<u64> {
-        self.newest.get(position as usize).map(|newest| newest.turn)
+    pub(super) fn sequence(&self, position: u32) -> Option<u64> {
+        self.newest.get(position as usize).map(|newest| newest.sequence)
     }
 
     pub(super) fn is_unread(&self, position: u32) -> bool {
@@ -144,8 +144,8 @@ impl WaitingList {
 
     /// Returns the positions of the updates, least recently updated first.
     pub(super) fn order(&self) -> Vec<u32> {
-        let waiting = (0..).zip(&self.newest).filter(|(_, newest)| newest.turn > 0);
-        let mut order: Vec<(u64, u32)> = waiting.map(|(position, newest)| (newest.turn, position)).collect();
+        let waiting = (0..).zip(&self.newest).filter(|(_, newest)| newest.sequence > 0);
+        let mut order: Vec<(u64, u32)> = waiting.map(|(position, newest)| (newest.sequence, position)).collect();
         order.sort_unstable();
         order.into_iter().map(|(_, position)| position).collect()
     }
@@ -154,8 +154,8 @@ impl WaitingList {
         let newest = self
             .newest
             .get_mut(position as usize)
-            .filter(|newest| newest.turn > 0)?;
-        newest.turn = 0;
+            .filter(|newest| newest.sequence > 0)?;
+        newest.sequence = 0;
         let whole = self.whole.get_mut(position as usize).and_then(Option::take);
         let context = match whole {
             Some(whole) => *whole,

@@ -15,7 +15,7 @@ use self::rows::{At, Rows};
 use self::stored::Stored;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::small_bytes::{Key, Value};
-use crate::rows::merge::{Base, Sources, page};
+use crate::rows::merge::{DatabasePage, Sources, page};
 use crate::rows::row_list::RowList;
 use crate::rows::table::{Found, commit_bytes};
 use crate::{Result, StoreKind};
@@ -36,7 +36,7 @@ const ROW_BYTES: usize = size_of::<(Place, Option<Row>)>() * 3 / 2;
 const ROWS_PER_LOOKUP: usize = 8;
 
 fn row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
-    ROW_BYTES + Key::beside(key.len()) + Value::beside(value.map_or(0, <[u8]>::len))
+    ROW_BYTES + Key::heap_bytes(key.len()) + Value::heap_bytes(value.map_or(0, <[u8]>::len))
 }
 
 fn dirty_row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
@@ -59,7 +59,7 @@ pub(crate) struct TimeOrderedRows {
 
 impl TimeOrderedRows {
     /// Returns whether stores of this kind are time-ordered.
-    pub(crate) fn suits(kind: &StoreKind) -> bool {
+    pub(crate) fn applies_to(kind: &StoreKind) -> bool {
         matches!(kind, StoreKind::Raw | StoreKind::RecordBuffer)
     }
 
@@ -90,7 +90,7 @@ impl TimeOrderedRows {
 
     fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
         let place = Place::of(key);
-        let stored = !self.stored.lacks_from(&place);
+        let stored = !self.stored.is_in_memory_from(&place);
         if value.is_none() && !stored {
             return;
         }
@@ -126,13 +126,13 @@ impl TimeOrderedRows {
 
     /// Replaces `out` with the row's value. Returns whether the row exists.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
-        self.stored.learn(database, self.family)?;
+        self.stored.load(database, self.family)?;
         if let Some(row) = self.rows.find(key).and_then(|at| self.rows.get(at, key)) {
             out.clear();
             out.extend_from_slice(row.value.as_deref().unwrap_or_default());
             return Ok(row.value.is_some());
         }
-        if self.stored.lacks_from(&Place::of(key)) {
+        if self.stored.is_in_memory_from(&Place::of(key)) {
             return Ok(false);
         }
         database.get(self.family, key, out)
@@ -141,7 +141,7 @@ impl TimeOrderedRows {
     /// Returns whether all rows from a bound onwards are in memory.
     fn has_all_from(&self, lo: Bound<&[u8]>) -> bool {
         match lo {
-            Bound::Included(lo) | Bound::Excluded(lo) => self.stored.lacks_from(&Place::of(lo)),
+            Bound::Included(lo) | Bound::Excluded(lo) => self.stored.is_in_memory_from(&Place::of(lo)),
             Bound::Unbounded => matches!(self.stored, Stored::UpTo(None)),
         }
     }
@@ -154,7 +154,7 @@ impl TimeOrderedRows {
         reverse: bool,
         max_rows: usize,
     ) -> Result<Vec<Found>> {
-        self.stored.learn(database, self.family)?;
+        self.stored.load(database, self.family)?;
         let this = &*self;
         let sources = Sources {
             database: |range: KeyRange<'_>| {
@@ -163,7 +163,7 @@ impl TimeOrderedRows {
                 } else {
                     database.page(this.family, range, reverse, max_rows)?
                 };
-                Ok(Base::of(rows, max_rows))
+                Ok(DatabasePage::of(rows, max_rows))
             },
             newer: |range: KeyRange<'_>| {
                 this.rows
@@ -185,7 +185,7 @@ impl TimeOrderedRows {
         list: &mut RowList,
     ) -> Result<()> {
         list.clear();
-        self.stored.learn(database, self.family)?;
+        self.stored.load(database, self.family)?;
         let range = (Bound::Included(lo), Bound::Unbounded);
         if self.has_all_from(range.0) {
             for (place, row) in self.rows.range(range, false) {
@@ -267,7 +267,7 @@ impl TimeOrderedRows {
                 break;
             };
             self.bytes -= row_bytes(place.key(), row.value.as_deref());
-            self.stored.left(place);
+            self.stored.evicted(place);
         }
     }
 

@@ -13,7 +13,7 @@ use crate::database::KeyRange;
 #[derive(Clone, Copy)]
 pub(super) enum At {
     InOrder(usize),
-    Early,
+    OutOfOrder,
 }
 
 #[derive(Default)]
@@ -21,11 +21,11 @@ pub(super) struct Rows {
     /// `None` marks a removed row.
     in_order: VecDeque<(Place, Option<Row>)>,
     /// The number of removed entries. The first entry is never one of them.
-    gone: usize,
+    removed: usize,
     /// The peak length since the queue could last be shrunk.
-    most: usize,
+    peak_len: usize,
     /// Rows that arrived out of order.
-    early: BTreeMap<Place, Row>,
+    out_of_order: BTreeMap<Place, Row>,
 }
 
 impl Rows {
@@ -33,8 +33,8 @@ impl Rows {
         if let Some(position) = self.find_in_order(key) {
             return Some(At::InOrder(position));
         }
-        let is_early = !self.early.is_empty() && self.early.contains_key(&Place::of(key));
-        is_early.then_some(At::Early)
+        let is_out_of_order = !self.out_of_order.is_empty() && self.out_of_order.contains_key(&Place::of(key));
+        is_out_of_order.then_some(At::OutOfOrder)
     }
 
     fn find_in_order(&self, key: &[u8]) -> Option<usize> {
@@ -57,14 +57,14 @@ impl Rows {
     pub(super) fn get(&self, at: At, key: &[u8]) -> Option<&Row> {
         match at {
             At::InOrder(position) => self.in_order.get(position)?.1.as_ref(),
-            At::Early => self.early.get(&Place::of(key)),
+            At::OutOfOrder => self.out_of_order.get(&Place::of(key)),
         }
     }
 
     pub(super) fn get_mut(&mut self, at: At, key: &[u8]) -> Option<&mut Row> {
         match at {
             At::InOrder(position) => self.in_order.get_mut(position)?.1.as_mut(),
-            At::Early => self.early.get_mut(&Place::of(key)),
+            At::OutOfOrder => self.out_of_order.get_mut(&Place::of(key)),
         }
     }
 
@@ -72,25 +72,25 @@ impl Rows {
     pub(super) fn insert(&mut self, place: Place, row: Row) {
         match self.in_order.back() {
             Some((last, _)) if *last >= place => {
-                self.early.insert(place, row);
+                self.out_of_order.insert(place, row);
             }
             _ => {
                 self.in_order.push_back((place, Some(row)));
-                self.most = self.most.max(self.in_order.len());
+                self.peak_len = self.peak_len.max(self.in_order.len());
             }
         }
     }
 
     pub(super) fn remove(&mut self, at: At, key: &[u8]) {
         match at {
-            At::Early => {
-                self.early.remove(&Place::of(key));
+            At::OutOfOrder => {
+                self.out_of_order.remove(&Place::of(key));
             }
             At::InOrder(position) => {
                 if let Some((_, row)) = self.in_order.get_mut(position)
                     && row.take().is_some()
                 {
-                    self.gone += 1;
+                    self.removed += 1;
                 }
                 self.clean();
             }
@@ -101,22 +101,22 @@ impl Rows {
     fn clean(&mut self) {
         while let Some((_, None)) = self.in_order.front() {
             self.in_order.pop_front();
-            self.gone -= 1;
+            self.removed -= 1;
         }
-        if self.gone > self.in_order.len() / 2 {
+        if self.removed > self.in_order.len() / 2 {
             self.in_order.retain(|(_, row)| row.is_some());
-            self.gone = 0;
+            self.removed = 0;
         }
     }
 
     pub(super) fn pop_first(&mut self) -> Option<(Place, Row)> {
-        let early = self.early.first_key_value();
-        let is_early = match (early, self.in_order.front()) {
-            (Some((early, _)), Some((first, _))) => early < first,
-            (early, _) => early.is_some(),
+        let out_of_order = self.out_of_order.first_key_value();
+        let is_out_of_order = match (out_of_order, self.in_order.front()) {
+            (Some((out_of_order, _)), Some((first, _))) => out_of_order < first,
+            (out_of_order, _) => out_of_order.is_some(),
         };
-        if is_early {
-            return self.early.pop_first();
+        if is_out_of_order {
+            return self.out_of_order.pop_first();
         }
         let (place, row) = self.in_order.pop_front()?;
         self.clean();
@@ -127,16 +127,16 @@ impl Rows {
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&Place, &mut Row) -> bool) {
         self.in_order
             .retain_mut(|(place, row)| row.as_mut().is_some_and(|row| keep(place, row)));
-        self.gone = 0;
-        self.early.retain(|place, row| keep(place, row));
+        self.removed = 0;
+        self.out_of_order.retain(|place, row| keep(place, row));
     }
 
     /// Shrinks the queue if its peak length since the last call was less than a quarter of its capacity.
     pub(super) fn shrink(&mut self) {
-        if self.most < self.in_order.capacity() / 4 {
-            self.in_order.shrink_to(self.most);
+        if self.peak_len < self.in_order.capacity() / 4 {
+            self.in_order.shrink_to(self.peak_len);
         }
-        self.most = self.in_order.len();
+        self.peak_len = self.in_order.len();
     }
 
     /// Iterates over a valid range.
@@ -156,11 +156,20 @@ impl Rows {
         );
         let rows = self.in_order.range(first..end.max(first));
         let mut in_order = rows.filter_map(|(place, row)| Some((place, row.as_ref()?)));
-        let mut early = self.early.range((range.0.map(Place::of), range.1.map(Place::of)));
+        let mut out_of_order = self
+            .out_of_order
+            .range((range.0.map(Place::of), range.1.map(Place::of)));
         Merged {
             in_order: std::iter::from_fn(move || if reverse { in_order.next_back() } else { in_order.next() })
                 .peekable(),
-            early: std::iter::from_fn(move || if reverse { early.next_back() } else { early.next() }).peekable(),
+            out_of_order: std::iter::from_fn(move || {
+                if reverse {
+                    out_of_order.next_back()
+                } else {
+                    out_of_order.next()
+                }
+            })
+            .peekable(),
             reverse,
         }
     }
@@ -180,7 +189,7 @@ impl Rows {
 /// Merges two iterators that are sorted in the same direction.
 struct Merged<A: Iterator, B: Iterator> {
     in_order: Peekable<A>,
-    early: Peekable<B>,
+    out_of_order: Peekable<B>,
     reverse: bool,
 }
 
@@ -192,13 +201,13 @@ where
     type Item = (&'m Place, &'m Row);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let take_early = match (self.early.peek(), self.in_order.peek()) {
+        let take_out_of_order = match (self.out_of_order.peek(), self.in_order.peek()) {
             (None, _) => false,
             (Some(_), None) => true,
-            (Some((early, _)), Some((place, _))) => (early < place) != self.reverse,
+            (Some((out_of_order, _)), Some((place, _))) => (out_of_order < place) != self.reverse,
         };
-        if take_early {
-            self.early.next()
+        if take_out_of_order {
+            self.out_of_order.next()
         } else {
             self.in_order.next()
         }

@@ -15,7 +15,7 @@ pub(super) enum Stored {
 
 impl Stored {
     /// Reads the bound from the database if it is unknown.
-    pub(super) fn learn(&mut self, database: &dyn Database, family: usize) -> Result<()> {
+    pub(super) fn load(&mut self, database: &dyn Database, family: usize) -> Result<()> {
         if matches!(self, Self::Unknown) {
             let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
             let last = database.page(family, all, true, 1)?;
@@ -25,7 +25,7 @@ impl Stored {
     }
 
     /// Returns whether all rows from this key onwards are known to be in memory.
-    pub(super) fn lacks_from(&self, place: &Place) -> bool {
+    pub(super) fn is_in_memory_from(&self, place: &Place) -> bool {
         match self {
             Self::Unknown => false,
             Self::UpTo(last) => last.as_ref().is_none_or(|last| place > last),
@@ -33,8 +33,8 @@ impl Stored {
     }
 
     /// Records that a committed row was evicted.
-    pub(super) fn left(&mut self, place: Place) {
-        if self.lacks_from(&place) {
+    pub(super) fn evicted(&mut self, place: Place) {
+        if self.is_in_memory_from(&place) {
             *self = Self::UpTo(Some(place));
         }
     }

@@ -58,7 +58,7 @@ struct Counted {
     /// A lower bound for the times of the rows, or `i64::MAX` if there are none.
     earliest: i64,
     /// The generation of the overlay for which this is valid.
-    life: u64,
+    generation: u64,
 }
 
 #[derive(Default)]
@@ -245,7 +245,7 @@ impl SuppressBuffer {
         if let Some(source) = context.source {
             self.sources.borrow_mut().insert(key.into(), source);
         }
-        self.note(key, Some(after));
+        self.mark_unlogged(key, Some(after));
         self.counted.set(Some(counted));
         self.buffers.replace(buffers);
         Ok(())
@@ -431,7 +431,7 @@ impl SuppressBuffer {
         if !self.sources.borrow().is_empty() {
             self.sources.borrow_mut().remove(key);
         }
-        self.note(key, None);
+        self.mark_unlogged(key, None);
         if counted.totals.records == 0 {
             counted.earliest = i64::MAX;
         }
@@ -440,7 +440,7 @@ impl SuppressBuffer {
     }
 
     /// Marks a key as unlogged. `row` is its current row, if known.
-    fn note(&self, key: &[u8], row: Option<&[u8]>) {
+    fn mark_unlogged(&self, key: &[u8], row: Option<&[u8]>) {
         if self.core.spec.logging {
             self.unlogged.borrow_mut().add(key, row);
         }
@@ -448,9 +448,9 @@ impl SuppressBuffer {
 
     /// Returns the totals, recounting them if the overlay was discarded.
     fn counted(&self) -> Result<Counted> {
-        let life = self.core.life();
+        let generation = self.core.generation();
         if let Some(counted) = self.counted.get()
-            && counted.life == life
+            && counted.generation == generation
         {
             return Ok(counted);
         }
@@ -459,7 +459,7 @@ impl SuppressBuffer {
         let mut counted = Counted {
             totals: BufferTotals { records: 0, bytes: 0 },
             earliest: i64::MAX,
-            life,
+            generation,
         };
         let (lo, hi): (Rc<[u8]>, Rc<[u8]>) = ([ROW].into(), [ROW + 1].into());
         for found in Scan::new(Rc::clone(&self.core), Bound::Included(lo), Bound::Excluded(hi), false) {

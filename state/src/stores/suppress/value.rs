@@ -77,13 +77,13 @@ pub(crate) struct Values<'a> {
 
 impl Values<'_> {
     /// Returns the old value, unless it equals the prior one and is not stored twice.
-    fn another_old(&self) -> Option<&[u8]> {
+    fn distinct_old(&self) -> Option<&[u8]> {
         self.old.filter(|_| self.old != self.prior)
     }
 
     /// Returns the size of the values for a byte-bounded buffer.
     fn size(&self) -> usize {
-        let values = [self.prior, self.another_old(), self.new];
+        let values = [self.prior, self.distinct_old(), self.new];
         values.iter().map(|value| value.map_or(0, <[u8]>::len)).sum()
     }
 
@@ -144,7 +144,7 @@ pub(crate) fn encode(context: &RecordContext, values: Values<'_>, time: i64, out
         put_sized(value, out);
     });
     put_sized(values.prior, out);
-    if values.old.is_some() && values.another_old().is_none() {
+    if values.old.is_some() && values.distinct_old().is_none() {
         out.extend_from_slice(&SAME_AS_PRIOR.to_be_bytes());
     } else {
         put_sized(values.old, out);

@@ -11,7 +11,7 @@ use crate::stores::key_value::Scan;
 use crate::{Headers, Result, Row, StoreIndex, StoreKind, UpdateContext};
 
 pub(crate) use self::rows::{NEWEST, Rows, Version};
-use self::rows::{newest_key, note_key, noted, segment_start};
+use self::rows::{key_in_marker, marker_key, newest_key, segment_start};
 
 /// The result of a put that is older than the history retention.
 pub(crate) const NOT_PUT: i64 = i64::MIN;
@@ -19,7 +19,7 @@ pub(crate) const NOT_PUT: i64 = i64::MIN;
 pub(crate) const VALID_TO_UNDEFINED: i64 = -1;
 
 /// The number of deletion markers that one put reclaims, so that no put stalls on all keys of a segment.
-const NOTES_PER_PUT: usize = 16;
+const MARKERS_PER_PUT: usize = 16;
 
 /// The history retention settings.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +90,7 @@ struct Reclaimed {
     until: Vec<u8>,
     /// All markers of earlier segments have been reclaimed.
     before: i64,
-    life: u64,
+    generation: u64,
 }
 
 impl VersionedStore {
@@ -158,20 +158,20 @@ impl VersionedStore {
             return Ok(());
         }
         let mut reclaimed = self.reclaimed.borrow_mut();
-        if reclaimed.life != self.core.life() || reclaimed.until.is_empty() {
-            reclaimed.life = self.core.life();
-            reclaimed.until = note_key(0, &[]);
+        if reclaimed.generation != self.core.generation() || reclaimed.until.is_empty() {
+            reclaimed.generation = self.core.generation();
+            reclaimed.until = marker_key(0, &[]);
             reclaimed.before = 0;
         }
         if reclaimed.before >= first_alive {
             return Ok(());
         }
-        let end = note_key(first_alive, &[]);
+        let end = marker_key(first_alive, &[]);
         let range = (Bound::Included(&reclaimed.until[..]), Bound::Excluded(&end[..]));
-        let notes = self.core.page(range, false, NOTES_PER_PUT)?;
+        let markers = self.core.page(range, false, MARKERS_PER_PUT)?;
         let mut row = Vec::new();
-        for note in &notes {
-            let key = noted(&note.key);
+        for marker in &markers {
+            let key = key_in_marker(&marker.key);
             let newest = self.with(|rows| {
                 let newest = rows.newest(key, &mut row)?;
                 Ok(newest.map(|version| (version.from, version.value.is_none())))
@@ -180,14 +180,14 @@ impl VersionedStore {
             if newest.is_some_and(|(from, deleted)| deleted && self.retention.segment(from) < first_alive) {
                 table.put(&newest_key(key), None, -1);
             }
-            table.put(&note.key, None, -1);
+            table.put(&marker.key, None, -1);
         }
-        let last = notes.last().filter(|_| notes.len() >= NOTES_PER_PUT);
+        let last = markers.last().filter(|_| markers.len() >= MARKERS_PER_PUT);
         if last.is_none() {
             reclaimed.before = first_alive;
         }
         // The smallest key after the last marker.
-        reclaimed.until = last.map_or(end, |note| [&note.key[..], &[0]].concat());
+        reclaimed.until = last.map_or(end, |marker| [&marker.key[..], &[0]].concat());
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use crate::{Result, StateError};
 
 const SUPERSEDED: u8 = 0;
 pub(crate) const NEWEST: u8 = 1;
-const NOTE: u8 = 2;
+const MARKER: u8 = 2;
 /// The number of rows per database read.
 const PAGE_ROWS: usize = 256;
 
@@ -38,13 +38,13 @@ pub(super) fn newest_key(key: &[u8]) -> Key {
 }
 
 /// Returns the key of a deletion marker.
-pub(super) fn note_key(segment: i64, key: &[u8]) -> Vec<u8> {
-    [&[NOTE], &segment.to_be_bytes()[..], key].concat()
+pub(super) fn marker_key(segment: i64, key: &[u8]) -> Vec<u8> {
+    [&[MARKER], &segment.to_be_bytes()[..], key].concat()
 }
 
 /// Returns the record key in a deletion marker.
-pub(super) fn noted(note: &[u8]) -> &[u8] {
-    note.get(9..).unwrap_or_default()
+pub(super) fn key_in_marker(marker: &[u8]) -> &[u8] {
+    marker.get(9..).unwrap_or_default()
 }
 
 fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]> {
@@ -119,7 +119,7 @@ impl Rows<'_> {
         let newest = found.map(|_| self.decode(row)).transpose()?;
         let replaces_value = newest.is_some_and(|newest| newest.from == from && newest.value.is_some());
         let newest = newest.map(|newest| newest.from);
-        if value.is_none() && replaces_value && self.take_back(key, from, row)? {
+        if value.is_none() && replaces_value && self.retract_newest(key, from, row)? {
             return Ok(VALID_TO_UNDEFINED);
         }
         match newest {
@@ -131,7 +131,7 @@ impl Rows<'_> {
         self.table.put(&place, Some(row), -1);
         if value.is_none() {
             self.table
-                .put(&note_key(self.retention.segment(from), key), Some(&[]), -1);
+                .put(&marker_key(self.retention.segment(from), key), Some(&[]), -1);
         }
         Ok(VALID_TO_UNDEFINED)
     }
@@ -139,7 +139,7 @@ impl Rows<'_> {
     /// Handles a deletion at exactly the timestamp of the newest version. As in Kafka Streams, no trace of that
     /// timestamp remains, and the previous entry becomes the newest again. Returns `false` if the version superseded a
     /// value, in which case this does not apply.
-    fn take_back(&mut self, key: &[u8], from: i64, row: &mut Vec<u8>) -> Result<bool> {
+    fn retract_newest(&mut self, key: &[u8], from: i64, row: &mut Vec<u8>) -> Result<bool> {
         let before = superseded_key(self.retention.segment(from), key, from);
         let found = self.table.get(self.database, &before, row)?.is_some();
         if found && self.decode(row)?.value.is_some() {
@@ -154,12 +154,12 @@ impl Rows<'_> {
 
     fn supersede(&mut self, key: &[u8], to: i64, row: &[u8]) {
         let place = superseded_key(self.retention.segment(to), key, to);
-        self.table.put_away(&place, row);
+        self.table.put_cold(&place, row);
     }
 
     /// Inserts an out-of-order version.
     fn put_before(&mut self, key: &[u8], version: Version<'_>, newest: i64) -> Result<i64> {
-        let to = match self.first_behind(key, version.from, newest, 0)? {
+        let to = match self.first_ending_after(key, version.from, newest, 0)? {
             // The new version precedes all known versions.
             None => newest,
             Some(Superseded { to, row }) => {
@@ -177,7 +177,13 @@ impl Rows<'_> {
     }
 
     /// Returns the first version whose validity ends after `time`. `newest` is the start of the newest version.
-    fn first_behind(&mut self, key: &[u8], time: i64, newest: i64, first_alive: i64) -> Result<Option<Superseded>> {
+    fn first_ending_after(
+        &mut self,
+        key: &[u8],
+        time: i64,
+        newest: i64,
+        first_alive: i64,
+    ) -> Result<Option<Superseded>> {
         let from = time.saturating_add(1);
         for segment in self.retention.segment(from).max(first_alive)..=self.retention.segment(newest) {
             if let Some(found) = self.page(key, segment, from, 1)?.pop() {
@@ -207,7 +213,7 @@ impl Rows<'_> {
 
     /// Returns the version that was valid at a time within the history retention.
     pub(super) fn at(&mut self, key: &[u8], time: i64, newest: i64, first_alive: i64) -> Result<Option<VersionedRow>> {
-        match self.first_behind(key, time, newest, first_alive)? {
+        match self.first_ending_after(key, time, newest, first_alive)? {
             Some(found) if self.decode(&found.row)?.from <= time => self.row(&found),
             _ => Ok(None),
         }
