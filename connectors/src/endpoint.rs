@@ -12,7 +12,7 @@ use crate::tls::TlsFiles;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How the URLs of a system look.
+/// The URL syntax of one external system.
 pub(crate) struct UrlFormat {
     /// The name of the system, for errors.
     pub(crate) system: &'static str,
@@ -31,7 +31,7 @@ pub(crate) struct Endpoint {
     /// A name or an address, without brackets.
     pub(crate) host: String,
     pub(crate) port: u16,
-    /// Decoded, without the leading slash.
+    /// The decoded path, without the leading slash.
     pub(crate) path: String,
     pub(crate) user: Option<String>,
     pub(crate) password: Option<String>,
@@ -128,7 +128,7 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// A URL that an adapter's constructor has accepted. If it is invalid, start-up reports that.
+/// The parsed URL given to an adapter's constructor, or the parse error, which is reported at start-up.
 #[derive(Clone, Debug)]
 pub(crate) struct Server(Result<Endpoint, ConnectError>);
 

@@ -5,7 +5,8 @@ use std::time::Duration;
 use millstream::connect::{Batch, Limit, Message};
 use tokio::time::Instant;
 
-/// Messages that the server has already sent need a moment to pass through the client's tasks.
+/// How long a read waits for more messages after the first. Messages that the server has already sent need a moment to
+/// pass through the client's tasks.
 const LINGER: Duration = Duration::from_millis(5);
 
 /// A batch that is being read.
@@ -13,7 +14,7 @@ pub(crate) struct Filling {
     limit: Limit,
     batch: Batch,
     bytes: usize,
-    /// After this, a read takes only messages that need no waiting.
+    /// After this time, a read takes only messages that are ready without waiting.
     pub(crate) deadline: Instant,
 }
 

@@ -15,7 +15,7 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Socket for T {}
 
-/// The caller sets a timeout, which also covers its own handshake.
+/// Connects to the endpoint. The caller must apply a timeout, which should also cover its own handshake.
 pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Box<dyn Socket>, ConnectError> {
     let config = endpoint.tls.as_ref().map(|files| files.client_config()).transpose()?;
     let failed = |error: std::io::Error| match is_tls_failure(&error) {

@@ -23,11 +23,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Queue {
     endpoint: Endpoint,
     pub(super) name: String,
-    /// ActiveMQ Classic does not announce its limit, and closes the connection for a larger message.
+    /// The configured size limit. ActiveMQ Classic does not announce its own, and closes the connection on a larger
+    /// message.
     pub(super) max_message_bytes: Option<u64>,
 }
 
-/// Dropping it closes the connection.
+/// A connection with its session. Dropping it closes the connection.
 pub(super) struct Channel {
     pub(super) session: SessionHandle<()>,
     pub(super) connection: ConnectionHandle<()>,
@@ -57,7 +58,7 @@ impl Queue {
         )))
     }
 
-    /// Without this capability, Artemis treats an address as a topic.
+    /// Returns the `queue` capability, without which Artemis treats an address as a topic.
     pub(super) fn capabilities() -> Array<Symbol> {
         Array(vec![Symbol::new("queue")])
     }
@@ -89,7 +90,7 @@ impl Queue {
         ConnectError::unavailable(format!("the connection to {self} failed: {cause}"))
     }
 
-    /// Reports only the condition, because the description can quote a message.
+    /// Classifies a broker error. Reports only its condition, because the description can quote a message.
     pub(super) fn refused(&self, error: &definitions::Error) -> ConnectError {
         let advice = match error.condition {
             ErrorCondition::AmqpError(AmqpError::UnauthorizedAccess) => "check the user's password and permissions",

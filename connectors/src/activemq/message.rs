@@ -93,7 +93,7 @@ fn uuid_text(bytes: [u8; 16]) -> Vec<u8> {
     uuid::Uuid::from_bytes(bytes).to_string().into_bytes()
 }
 
-/// Returns `None` if the value must be text and is not.
+/// Converts a record to a message. Returns `None` if `text` is set and the value is not UTF-8.
 pub(super) fn outgoing(record: &SinkRecord, partition: &SinkPartition, text: bool) -> Option<AmqpMessage> {
     let body = match record.value.clone() {
         None => Body::Value(AmqpValue(Value::Null)),

@@ -10,9 +10,9 @@ use millstream::prelude::async_trait;
 use super::connection::{Channel, Queue};
 use super::message::{AmqpMessage, outgoing};
 
-/// No broker is assumed to have a lower size limit.
+/// Records up to this size are assumed to fit every broker's size limit.
 const SMALL_BYTES: u64 = 4 << 10;
-/// One closed connection could be a coincidence.
+/// How often a record must close the connection to count as oversized. A single time could be a coincidence.
 const PROBES: usize = 3;
 
 pub(super) struct Writer {
@@ -79,8 +79,10 @@ impl Writer {
         }
     }
 
-    /// ActiveMQ Classic closes the connection for an oversized message, without a reason. A temporary queue tells that from an
-    /// outage: it accepts an empty message, and then the record closes the connection again.
+    /// Returns whether the record exceeds the broker's size limit. ActiveMQ Classic then closes the connection without
+    /// a
+    /// reason. Unlike in an outage, a temporary queue accepts an empty message, and the record closes the connection
+    /// again.
     async fn is_oversized(&mut self, record: &SinkRecord) -> Result<bool, ConnectError> {
         for _ in 0..PROBES {
             let temporary = Target::builder().dynamic(true).build();
@@ -125,7 +127,8 @@ fn not_sent(queue: &Queue, error: SendError) -> ConnectError {
     }
 }
 
-/// The broker also rejects messages while it is full or stopping, so only some conditions blame the record.
+/// Classifies a send outcome. The broker also rejects messages while it is full or stopping, so only some error
+/// conditions count as a rejection of the record.
 fn require_accepted(queue: &Queue, outcome: Outcome) -> Result<(), ConnectError> {
     match outcome {
         Outcome::Accepted(_) => Ok(()),

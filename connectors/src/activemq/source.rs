@@ -18,11 +18,11 @@ use super::connection::{Channel, Queue, TIMEOUT};
 use super::message::incoming;
 use crate::filling::Filling;
 
-/// AMQP does not report the length of a queue. It counts as empty once a responsive broker has sent nothing for this long.
+/// The queue counts as empty once a responsive broker has sent nothing for this long. AMQP does not report its length.
 const QUIET: Duration = Duration::from_millis(500);
 /// The credit before the size of messages is known.
 const FIRST_CREDIT: usize = 16;
-/// The client's buffer for a link holds 65,535 frames. When it is full, the whole session blocks.
+/// The credit limit. The client's buffer for a link holds 65,535 frames, and the whole session blocks when it is full.
 const MAX_CREDIT: usize = 20_000;
 
 pub(super) struct Reader {
@@ -76,14 +76,14 @@ impl Link {
         self.receiver.set_credit(credit).await.map_err(|e| queue.lost(e))
     }
 
-    /// AMQP has no request for a heartbeat, so an empty session serves as one.
+    /// Checks that the broker responds. AMQP has no heartbeat request, so this begins and ends an empty session.
     async fn ping(&mut self, queue: &Queue) -> Result<(), ConnectError> {
         let session = queue.in_time(Session::begin(&mut self.channel.connection)).await?;
         let mut session = session.map_err(|error| queue.lost(error))?;
         queue.in_time(session.end()).await?.map_err(|error| queue.lost(error))
     }
 
-    /// Cancelling it loses nothing.
+    /// Receives the next message. This method is cancel safe.
     async fn receive(&mut self, queue: &Queue) -> Result<(DeliveryInfo, Message), ConnectError> {
         match self.receiver.recv::<Body<Value>>().await {
             Ok(delivery) => {

@@ -19,7 +19,7 @@ struct Change<'a> {
     /// The fields of the key's columns.
     key: String,
     deletes: bool,
-    /// What is written after any deletion.
+    /// The columns to upsert after any deletion, or `None` if the last record is a tombstone.
     cells: Option<Cells<'a>>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Changes {
 }
 
 impl Changes {
-    /// Fails with the reason why a record does not fit the table.
+    /// Reduces a batch to its changes. The error says why a record does not fit the table.
     pub(super) fn of(records: &[SinkRecord], table: &Table, sink: &Postgres) -> Result<Self, String> {
         let by_name: HashMap<_, _> = table
             .columns
@@ -63,7 +63,7 @@ impl Changes {
             let cells = change.cells.get_or_insert_with(|| vec![None; table.columns.len()]);
             for (name, value) in json::fields(value).ok_or("its value is not a JSON object")? {
                 match by_name.get(name.as_str()) {
-                    // The key decides which row it is.
+                    // Key columns come from the record key, so the value cannot change them.
                     Some(&index) if index < table.key_length => {}
                     Some(&index) => cells[index] = Some(cell(value, &table.columns[index])?),
                     None if sink.ignores_unknown_fields => {}
@@ -147,7 +147,7 @@ fn key_fields(key: &[u8], table: &Table, format: KeyFormat) -> Result<String, St
     Ok(["\"c0\":", &json].concat())
 }
 
-/// Makes a string of each value, so that `7` and `"7"` are one key.
+/// Converts a key column. Scalars become JSON strings, so that `7` and `"7"` are the same key.
 fn key_cell(value: &RawValue, column: &Column) -> Result<String, String> {
     match cell(value, column)? {
         Cow::Owned(converted) => Ok(converted),
@@ -157,7 +157,7 @@ fn key_cell(value: &RawValue, column: &Column) -> Result<String, String> {
     }
 }
 
-/// Converts an array of bytes, and milliseconds since the epoch.
+/// Returns the JSON for a column, converting byte arrays and epoch milliseconds to forms that PostgreSQL reads.
 fn cell<'a>(value: &'a RawValue, column: &Column) -> Result<Cow<'a, str>, String> {
     let json = value.get();
     let unfit = || {

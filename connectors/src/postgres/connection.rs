@@ -14,14 +14,14 @@ use crate::endpoint::{Endpoint, Server, UrlFormat};
 use crate::task::ConnectionTask;
 use crate::tls::{TlsFiles, is_tls_failure};
 
-/// The parameters decide about TLS, not the scheme.
+/// Both schemes allow TLS. The URL's parameters decide whether it is used.
 pub(super) const URL_FORMAT: UrlFormat = UrlFormat {
     system: "PostgreSQL",
     schemes: &[("postgres", 5432, true), ("postgresql", 5432, true)],
     variables: ["PGUSER", "PGPASSWORD"],
     parameters: &["application_name", "channel_binding", "options", "sslmode"],
 };
-/// Detects a dead host. Statements have no timeout, because they may wait for a lock.
+/// The TCP keepalive interval, which detects a dead host. Statements have no timeout, because they may wait for a lock.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 pub(super) struct Connection {
@@ -146,7 +146,7 @@ fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
     }
 }
 
-/// Leaves the server's message out, because it quotes the values.
+/// Describes a rejected row. Omits the server's message, because that quotes the values.
 fn rejection(response: &DbError) -> String {
     let code = response.code().code();
     let reason = match code {

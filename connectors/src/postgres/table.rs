@@ -10,7 +10,8 @@ use super::connection::Connection;
 
 const TABLE: &str = "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
-/// Omits what the server computes. `indkey` also lists the `INCLUDE` columns of the index, so it cannot identify the key.
+/// Lists the key columns and the other writable columns. The key is read from the constraint, because `indkey` also
+/// lists the `INCLUDE` columns of the index.
 const COLUMNS: &str = "SELECT attname::text, quote_ident(attname), format_type(atttypid, atttypmod), k.is_key,
         coalesce(nullif(typbasetype, 0), atttypid)::regtype::text
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid, LATERAL (SELECT EXISTS (
@@ -57,7 +58,7 @@ pub(super) struct Table {
     pub(super) quoted: String,
     /// The quoted name of the table of offsets.
     pub(super) offsets: String,
-    /// Those of the primary key come first.
+    /// The columns, starting with those of the primary key.
     pub(super) columns: Vec<Column>,
     pub(super) key_length: usize,
 }
@@ -92,7 +93,8 @@ impl Table {
         })
     }
 
-    /// The rows of the parameter as `r`, with these columns. Unlike a cast, this never truncates a string.
+    /// Returns a `FROM` item that expands the JSON parameter into rows `r` with these columns. Unlike a cast, it never
+    /// truncates a string.
     pub(super) fn rows(&self, columns: &[usize]) -> String {
         let types = self.list(columns, ", ", |index, column| format!("c{index} {}", column.sql_type));
         format!("json_to_recordset($1::json) AS r({types})")
@@ -110,7 +112,7 @@ impl Table {
         )
     }
 
-    /// `columns` starts with those of the key. It writes nothing unless `condition` holds.
+    /// Returns an upsert that writes only if `condition` holds. `columns` must start with the key columns.
     pub(super) fn upsert(&self, columns: &[usize], condition: &str) -> String {
         let names = |columns: &[usize]| self.list(columns, ", ", |_, column| column.quoted.clone());
         let (key, others) = columns.split_at(self.key_length);

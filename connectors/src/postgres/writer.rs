@@ -8,7 +8,9 @@ use super::connection::Connection;
 use super::table::Table;
 use super::{KeyFormat, Postgres};
 
-/// A writer that is paused in its transaction holds the lock on the offset, which its successor needs.
+/// Begins a transaction with an idle timeout. A writer that stalls in it would otherwise keep the lock on the offset
+/// row,
+/// which its successor needs.
 const BEGIN: &str = "BEGIN; SET LOCAL idle_in_transaction_session_timeout = '30s'";
 
 pub(super) struct Writer {
@@ -52,7 +54,9 @@ impl Writer {
         self.connection.query(&sql, &[None; 6]).await.map(drop)
     }
 
-    /// Returns a row only if the stored offset was the expected one. `$1` is reserved for the rows of an upsert.
+    /// Returns the SQL that advances the offset. It yields a row only if the stored offset was the expected one. `$1`
+    /// is
+    /// reserved for the rows of an upsert.
     fn offset_statement(&self) -> String {
         format!(
             "INSERT INTO {} AS o (name, topic_id, next_offset) VALUES ($2, $3, $4::bigint) ON CONFLICT (name)
@@ -125,7 +129,7 @@ impl Writer {
         })
     }
 
-    /// The server does not say which column a value does not fit, so this converts one column at a time.
+    /// Adds the offending column to an error. The server does not name it, so this converts one column at a time.
     async fn name_column(&self, changes: &Changes, error: ConnectError) -> ConnectError {
         for (columns, rows) in &changes.upserts {
             for &index in columns {
@@ -178,7 +182,7 @@ impl SinkWriter for Writer {
 }
 
 async fn create_offsets(connection: &Connection, name: &str) -> Result<(), ConnectError> {
-    // `IF NOT EXISTS` needs the right to create tables even if the table exists.
+    // Check first: `IF NOT EXISTS` needs the privilege to create tables even if the table exists.
     let find = "SELECT 1 WHERE to_regclass($1) IS NOT NULL";
     if !connection.query(find, &[Some(name)]).await?.is_empty() {
         return Ok(());
@@ -188,7 +192,7 @@ async fn create_offsets(connection: &Connection, name: &str) -> Result<(), Conne
     let Err(error) = connection.run(&create).await else {
         return Ok(());
     };
-    // Another writer may have been faster.
+    // Another writer may have created the table concurrently.
     if !connection.query(find, &[Some(name)]).await?.is_empty() {
         return Ok(());
     }

@@ -73,7 +73,7 @@ impl Topic {
         }
         let handshake = tokio::time::timeout(TIMEOUT, self.handshake(login.as_ref())).await;
         let max_message_bytes = handshake.map_err(|_| self.lost(format_args!("no response within {TIMEOUT:?}")))??;
-        // The runtime retries, and reports each failure.
+        // Client retries are minimal, because the runtime retries and reports each failure.
         let mut builder = pulsar::Pulsar::builder(self.endpoint.to_string(), TokioExecutor)
             .with_connection_retry_options(ConnectionRetryOptions {
                 max_retries: 0,
@@ -134,7 +134,7 @@ impl Topic {
         ConnectError::unavailable(format!("the connection to {self} failed: {cause}"))
     }
 
-    /// Reports only the code, because the broker's text can quote a token.
+    /// Classifies a broker error. Reports only its code, because the broker's text can quote a token.
     fn refused(&self, code: ServerError) -> ConnectError {
         let failure = format!("{self} responded with {}", code.as_str_name());
         let advice = match code {
@@ -162,7 +162,7 @@ impl fmt::Display for Topic {
 }
 
 impl Client {
-    /// Subscribing would create a misspelled topic, and wait forever.
+    /// Fails if the topic does not exist. Subscribing would create a misspelled topic and then wait forever.
     pub(super) async fn require_topic(&self) -> Result<(), ConnectError> {
         let Topic { namespace, name, .. } = &self.topic;
         let first_partition = format!("{name}-partition-0");
@@ -216,7 +216,7 @@ fn prepare_tls(files: &TlsFiles) -> Result<Vec<u8>, ConnectError> {
 
 enum Login {
     Token(String),
-    /// Read again whenever the broker asks, so a token can be renewed.
+    /// The path of a token file. It is read again for each authentication, so that the token can be renewed.
     TokenFile(String),
     Basic(String),
 }

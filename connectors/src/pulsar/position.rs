@@ -4,14 +4,14 @@ use std::fmt;
 
 use pulsar::proto::MessageIdData;
 
-/// Ordered like the messages of a partition. It is stored as the text `ledger:entry:index:publish time`.
+/// A message's position, which sorts in partition order. It is stored as the text `ledger:entry:index:publish time`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     /// The ledger and the entry in it. An entry is one message or one batch of a producer.
     pub(super) entry: (u64, u64),
-    /// The place in the batch.
+    /// The message's index in its batch.
     pub(super) index: u32,
-    /// Tells the message from one with the same ID in another cluster.
+    /// The publish time, which distinguishes the message from one with the same ID in another cluster.
     pub(super) published_at: u64,
 }
 

@@ -14,7 +14,7 @@ const BATCH_BYTES: usize = 512 << 10;
 
 pub(super) struct Writer {
     client: Client,
-    /// One for each partition. The client's own routing orders the partitions by which connects first.
+    /// One producer per partition. The client's own routing is unusable: it orders partitions by which connects first.
     producers: Vec<Producer<TokioExecutor>>,
     partition: SinkPartition,
 }
@@ -22,7 +22,7 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) async fn open(client: Client, partition: SinkPartition) -> Result<Self, ConnectError> {
         let options = ProducerOptions {
-            // Never reached, because `publish` ends each batch.
+            // This size is never reached, because `publish` ends each batch itself.
             batch_size: Some(BATCH_MESSAGES as u32 + 1),
             block_queue_if_full: true,
             ..ProducerOptions::default()

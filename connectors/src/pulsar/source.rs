@@ -19,9 +19,10 @@ use crate::filling::Filling;
 
 /// The flow permits, and the size of the client's queue.
 const PREFETCH: u32 = 4000;
-/// The client responds to no query while its queue is full, and only a read empties it.
+/// The timeout of backlog queries. The client handles none while its queue is full, and only a read empties the queue.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a batch of this size, the queue would probably fill during a query, so reads with messages skip it for a while.
+/// After a batch of this size, non-empty reads skip the backlog query for this long, because the client's queue would
+/// probably fill during it.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -31,7 +32,7 @@ pub(super) struct Reader {
     split: String,
     /// The last message that was returned, by this reader or an earlier one.
     position: Option<Position>,
-    /// Whether it has skipped messages, and has not yet seen the one at `position`.
+    /// Whether the reader has skipped redelivered messages and has not yet seen the one at `position`.
     is_skipping: bool,
     /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
     complete: Option<MessageIdData>,
@@ -132,7 +133,7 @@ impl Reader {
         Ok(statistics.first().is_some_and(|first| first.msg_backlog == Some(0)))
     }
 
-    /// Splits are fixed at start-up, so the messages of a new partition would remain unread.
+    /// Fails if the partition count has changed. Splits are fixed at start-up, so a new partition would remain unread.
     async fn check_partitions(&mut self) -> Result<(), ConnectError> {
         self.count_partitions_at = Instant::now() + PARTITIONS_INTERVAL;
         match self.client.partitions().await?.len() {
@@ -150,7 +151,7 @@ impl Reader {
         sent.map_err(|error| self.client.topic.lost(error))
     }
 
-    /// The client omits an entry that it cannot decode, and continues with the next.
+    /// Classifies a receive error. A decoding error is fatal, because the client would skip the entry and continue.
     fn not_received(&self, error: &Error) -> ConnectError {
         match error {
             Error::Consumer(ConsumerError::Io(_)) | Error::Connection(ConnectionError::Decoding(_)) => {

@@ -31,21 +31,22 @@ const RESOURCE_LOCKED: u16 = 405;
 const PRECONDITION_FAILED: u16 = 406;
 const NOT_ALLOWED: u16 = 530;
 
-/// Dropping it closes the connection. Calls have no timeout: heartbeats detect a dead server, and a server that is low on
-/// memory blocks publishers on purpose.
+/// A connection with one channel, closed on drop. Calls have no timeout: heartbeats detect a dead server, and a server
+/// that is low on memory blocks publishers on purpose.
 pub(super) struct Connection {
     pub(super) channel: Channel,
     pub(super) client: lapin::Connection,
     endpoint: Endpoint,
     /// A second handle of the client's socket.
     socket: Option<Socket>,
-    /// Tells the next consumer whether this direct connection has failed.
+    /// Set on drop if this connection has failed, so that the next consumer uses the relay. `None` unless this is a
+    /// consumer's direct connection.
     has_failed: Option<Arc<AtomicBool>>,
 }
 
 impl Drop for Connection {
-    /// A blocked client cannot send its request to close. Each retry of a write would keep a thread and a batch until
-    /// the server recovers.
+    /// Shuts down the socket of a blocked client, which cannot send its close request. Otherwise each retry of a write
+    /// would hold a thread and a batch until the server recovers.
     fn drop(&mut self) {
         if let Some(has_failed) = &self.has_failed {
             has_failed.fetch_or(!self.client.status().connected(), Relaxed);
@@ -61,8 +62,8 @@ impl Connection {
         Self::connect(server, false).await
     }
 
-    /// Goes through the [`relay`] after any failed connection, because the client does not tell every caller that the cause
-    /// was an unreadable message.
+    /// Opens a consumer's connection. After any connection failure it uses the [`relay`], because the client does not
+    /// report to every caller that the cause was an unreadable message.
     pub(super) async fn for_consumer(server: &Server, has_failed: &Arc<AtomicBool>) -> Result<Self, ConnectError> {
         let is_relayed = has_failed.load(Relaxed);
         let mut connection = Self::connect(server, is_relayed).await?;
@@ -175,7 +176,7 @@ fn classify(endpoint: &Endpoint, error: &lapin::Error) -> ConnectError {
         _ => return ConnectError::unavailable(format!("{endpoint}: {error}")),
     };
     let text = response.get_message().as_str();
-    // A refused topic is the key of a record.
+    // Omit the name of a denied topic, because it is the key of a record.
     let shown = text.split_inclusive("access to topic").next().unwrap_or_default();
     let message = format!("{endpoint} returned {shown}");
     match response.get_id() {

@@ -8,13 +8,17 @@ use serde_json::Value;
 
 use super::relay::UNREADABLE;
 
-/// The property `timestamp` has only seconds. RabbitMQ's own interceptor sets this header too.
+/// The header for a time in milliseconds; the property `timestamp` has only seconds. RabbitMQ's own interceptor sets
+/// this
+/// header too.
 const TIMESTAMP: &str = "timestamp_in_ms";
 const TOMBSTONE: &str = "tombstone";
 const PERSISTENT: u8 = 2;
-/// As seconds, this is after the year 5000. Many publishers put milliseconds in the property.
+/// A `timestamp` property from this value on is read as milliseconds, which many publishers use. As seconds, it would
+/// be
+/// after the year 5000.
 const FIRST_MILLISECOND: u64 = 100_000_000_000;
-/// More than the frame, the ID and the other properties take.
+/// An upper bound for the size of the frame overhead, the message ID and the other properties.
 const PROPERTY_BYTES: usize = 400;
 
 pub(super) fn from_delivery(delivery: Delivery) -> Message {

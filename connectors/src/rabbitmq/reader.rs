@@ -26,7 +26,7 @@ pub(super) struct Reader {
     received: VecDeque<Delivery>,
     /// The last delivery tag of each unacknowledged batch.
     unacknowledged: VecDeque<u64>,
-    /// A batch of this size leaves most of the prefetch free, so the server delivers during its commit.
+    /// The target batch size. It leaves most of the prefetch free, so the server keeps delivering during a commit.
     target: usize,
     /// The last count of the queue, minus the deliveries since.
     waiting: u32,
@@ -101,7 +101,9 @@ impl Reader {
         Ok(())
     }
 
-    /// The response waits behind all deliveries and acknowledgements in flight, so a busy reader counts rarely.
+    /// Counts the queue's messages if a count is due. A busy reader counts rarely, because the response is queued
+    /// behind
+    /// all deliveries and acknowledgements in flight.
     async fn count_if_due(&mut self) -> Result<Option<u32>, ConnectError> {
         let may_be_empty = self.unacknowledged.is_empty() && (self.waiting == 0 || self.received.is_empty());
         if !may_be_empty && self.counted_at.elapsed() < COUNT_INTERVAL {

@@ -23,7 +23,7 @@ const BASIC_DELIVER: [u8; 4] = [0, 60, 0, 60];
 /// The property flags of a message that has only headers.
 const ONLY_HEADERS: [u8; 2] = [0x20, 0];
 
-/// Returns the client's end. The relay ends when either side closes its connection.
+/// Starts the relay and returns the client's socket. The relay ends when either side closes its connection.
 pub(super) async fn start(runtime: &TokioRuntime, server: Box<dyn Socket>) -> io::Result<ClientSocket> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let client = runtime.tcp_connect_addr(listener.local_addr()?).await?;
@@ -57,7 +57,7 @@ async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
     Ok(())
 }
 
-/// The connection has one channel, so a content header belongs to the last delivery.
+/// Rewrites frames. The connection has one channel, so a content header always belongs to the last delivery.
 #[derive(Default)]
 struct Rewriter {
     /// The encoded exchange and routing key of that delivery.
@@ -66,7 +66,8 @@ struct Rewriter {
 }
 
 impl Rewriter {
-    /// Returns what follows the first frame, or `None` if it is incomplete.
+    /// Copies the first frame to `out`, rewritten if necessary. Returns the remaining input, or `None` if the frame is
+    /// incomplete.
     fn copy_frame<'a>(&mut self, input: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
         let (kind_and_channel, rest) = input.split_first_chunk::<3>()?;
         let (length, rest) = rest.split_first_chunk()?;

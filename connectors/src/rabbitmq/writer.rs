@@ -21,7 +21,8 @@ pub(super) struct Writer {
     exchange: ShortString,
     routing_key: Option<ShortString>,
     partition: SinkPartition,
-    /// The offsets that arrived as part of a rejected batch. The search for the bad record must not repeat them.
+    /// The offsets that were delivered as part of a rejected batch. The retries that isolate the bad record must not
+    /// repeat them.
     delivered: BTreeSet<i64>,
 }
 
@@ -78,7 +79,9 @@ impl Writer {
         outcomes
     }
 
-    /// Returns the failure of a batch, if any. A rejection comes first, because it closes the channel and so fails the rest.
+    /// Returns the failure of a batch, if any. A rejection takes precedence, because it can close the channel and so
+    /// fail
+    /// the other messages.
     fn failure(&self, outcomes: &[lapin::Result<Confirmation>]) -> Option<ConnectError> {
         let exchange = &self.exchange;
         let errors = outcomes.iter().filter_map(|outcome| match outcome {

@@ -63,7 +63,7 @@ impl Connection {
         result.map_err(|error| classify(&self.endpoint, &error))
     }
 
-    /// Sends the commands now. The task returns nothing after an error, and ends with the connection.
+    /// Sends the commands in a background task, which returns `None` on an error and ends with the connection.
     pub(super) fn query_ahead<T: FromRedisValue + Send + 'static>(&self, commands: Pipeline) -> JoinHandle<Option<T>> {
         let mut client = self.client.clone();
         tokio::spawn(async move { commands.query_async(&mut client).await.ok() })

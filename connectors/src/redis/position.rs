@@ -30,12 +30,13 @@ pub(super) struct Extent {
     pub(super) last_generated: EntryId,
 }
 
-/// Stored as `ID` or `ID COUNT`.
+/// A reader's position in a stream, stored as `ID` or `ID COUNT`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Position {
     /// The last entry that was read.
     pub(super) id: EntryId,
-    /// How many entries were ever added up to it. Unknown until a read finds either end of the stream.
+    /// The number of entries ever added up to and including `id`. Unknown until a read reaches either end of the
+    /// stream.
     count: Option<u64>,
 }
 
@@ -64,7 +65,8 @@ impl Position {
         extent.added.checked_sub(self.count?)
     }
 
-    /// Describes a loss, and moves past it. `rest` is the number of entries after the position, if a read reached the end.
+    /// Detects lost entries, advances past them and returns a description. `rest` is the number of entries after the
+    /// position, if a read reached the end.
     pub(super) fn find_loss(&mut self, extent: Extent, rest: Option<u64>) -> Option<String> {
         let present = rest.or((extent.first > self.id).then_some(extent.length));
         let recount = present.map(|present| extent.added.saturating_sub(present));

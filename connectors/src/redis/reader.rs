@@ -15,7 +15,7 @@ use super::{KEY, Layout, RedisStream, TOMBSTONE};
 /// The size of the first request, before the size of the entries is known.
 const FIRST_COUNT: usize = 16;
 
-/// From this size on, the next request is sent before a full response is converted.
+/// The minimum request size for read-ahead, which sends the next request before a full response is converted.
 const READ_AHEAD_COUNT: usize = 1_000;
 
 /// The information on the stream, and its entries.
@@ -29,7 +29,7 @@ pub(super) struct Reader {
     position: Position,
     /// The mean size of the latest entries. Redis limits a response only by count.
     entry_bytes: Option<usize>,
-    /// The request for the entries after this ID.
+    /// The in-flight read-ahead request, and the ID after which it starts.
     ahead: Option<(EntryId, JoinHandle<Option<Response>>)>,
 }
 
@@ -46,13 +46,13 @@ impl Reader {
         })
     }
 
-    /// Also checks the server's version and the user's permissions.
+    /// Returns whether the stream exists. Also checks the server's version and the user's permissions.
     pub(super) async fn exists(&mut self) -> Result<bool, ConnectError> {
         self.fetch(1).await?;
         self.connection.has_stream(&self.name).await
     }
 
-    /// Uses a transaction, so that the extent describes the stream that the entries came from.
+    /// Builds a read request. It is a transaction, so that the extent and the entries describe the same stream.
     fn request(&self, after: EntryId, count: usize) -> Pipeline {
         let mut commands = redis::pipe();
         // Not `atomic()`, which panics in a debug build if the server rejects MULTI.
@@ -67,8 +67,8 @@ impl Reader {
         commands
     }
 
-    /// Returns the response to the request that was sent ahead, if it is full and more entries follow. It is too old to show
-    /// where the stream ends.
+    /// Returns the read-ahead response if it is full and more entries follow. Any other is discarded, because it is too
+    /// old to show where the stream ends.
     async fn take_ahead(&mut self, count: usize) -> Option<Response> {
         let (_, request) = self.ahead.take().filter(|(after, _)| *after == self.position.id)?;
         let ((info, entries),) = request.await.ok()??;
@@ -92,7 +92,7 @@ impl Reader {
         let ((info, entries),) = result?;
         if let Some(last) = last_id(&entries, count).filter(|_| count >= READ_AHEAD_COUNT) {
             self.ahead = Some((last, self.connection.query_ahead(self.request(last, count))));
-            // A spawned task waits for the one that spawned it.
+            // Yield, because Tokio may not run the spawned task until this one does so.
             tokio::task::yield_now().await;
         }
         let parsed = extent(&info).zip(array(entries).and_then(|all| all.into_iter().map(entry).collect()));
@@ -103,7 +103,8 @@ impl Reader {
     }
 
     async fn read_available(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
-        // Rounded down, so that the count rarely changes and the whole response fits. Both let a request be sent ahead.
+        // Round down to a power of two, so that the count rarely changes and the whole response fits. Read-ahead needs
+        // both.
         let fitting = self
             .entry_bytes
             .map_or(FIRST_COUNT, |size| 1 << (limit.bytes / size).max(1).ilog2());

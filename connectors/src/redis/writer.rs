@@ -20,14 +20,14 @@ const MAX_FIELDS: usize = 3_000;
 /// The settings that limit a request, and the lowest value that they can have.
 const SIZE_LIMITS: ([&str; 2], usize) = (["proto-max-bulk-len", "client-query-buffer-limit"], 1 << 20);
 
-/// Adds the last entry of a batch, and sets the offset back if that fails. A transaction continues after a failed command,
-/// and whatever fails one `XADD` fails the later ones too. No other command of a batch can fail once it is queued.
+/// A script that adds the last entry of a batch, and rewinds the offset if that fails. A transaction continues after a
+/// failed command, but whatever fails one `XADD` fails the later ones too. No other command can fail once it is queued.
 const ADD_OR_REWIND: &str = "#!lua flags=no-cluster,allow-oom
 local reply = redis.pcall(unpack(ARGV, 2))
 if type(reply) == 'table' and reply.err then redis.call('SET', KEYS[1], ARGV[1]) end
 return reply";
 
-/// Where records go. Numbers are already text.
+/// The destination of the records. Numeric options are already formatted as command arguments.
 pub(super) enum Target {
     Keys {
         prefix: String,
@@ -51,7 +51,8 @@ impl Target {
         Ok(())
     }
 
-    /// Adds the commands for a batch, or says why a record has none. `offset` has the key and its current value.
+    /// Adds the commands for a batch, or returns why a record is invalid. `offset` is the offset key and its current
+    /// value.
     fn encode(&self, records: &[SinkRecord], offset: [&str; 2], commands: &mut Pipeline) -> Result<(), &'static str> {
         match self {
             Self::Keys {
@@ -204,10 +205,10 @@ impl Writer {
         })
     }
 
-    /// Returns false, and writes nothing, if the offset has changed.
+    /// Runs the transaction. Returns `false` and writes nothing if the stored offset has changed.
     async fn commit(&mut self, commands: &Pipeline) -> Result<bool, ConnectError> {
         let mut begin = redis::pipe();
-        // A request of its own, because the commands would run one by one if the server refused `MULTI`.
+        // Send `MULTI` in a separate request. If the server rejected it, pipelined commands would run one by one.
         begin.cmd("WATCH").arg(&self.offset_key).ignore();
         begin.get(&self.offset_key).cmd("MULTI").ignore();
         let (stored,): (Option<String>,) = self.connection.query_all(&begin).await?;
@@ -218,7 +219,9 @@ impl Writer {
         Ok(matches!(replies.last(), Some(Value::Array(_))))
     }
 
-    /// Redis closes the connection of an oversized request, so the record could never be skipped.
+    /// Rejects a request that exceeds the server's limits. Redis would close the connection instead, so the record
+    /// could
+    /// never be skipped.
     async fn check_size(&mut self, commands: &Pipeline) -> Result<(), ConnectError> {
         const FRAMING: usize = 16;
         let sizes = commands
@@ -232,7 +235,7 @@ impl Writer {
         if size < lowest {
             return Ok(());
         }
-        // Managed services deny CONFIG. Any other failure shows again in the write.
+        // Ignore errors: managed services deny `CONFIG`, and any other failure recurs in the write.
         let limits = self.connection.query(redis::cmd("CONFIG").arg("GET").arg(&names)).await;
         let limits: BTreeMap<String, usize> = limits.unwrap_or_default();
         match limits.into_iter().find(|(_, limit)| size > *limit) {

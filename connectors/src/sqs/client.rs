@@ -22,12 +22,13 @@ use crate::endpoint::Endpoint;
 use crate::tls::is_tls_failure;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// Ten messages of 1 MiB, in which JSON may escape every character.
+/// The response size limit: ten messages of 1 MiB, in which JSON may escape every character.
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
-/// Throttled requests are repeated here. A new writer would repeat its whole batch, and be throttled again.
+/// The backoffs for retrying throttled requests in the client. Failing instead would make a new writer resend its whole
+/// batch, and be throttled again.
 const BACKOFFS_MS: [u64; 7] = [25, 50, 100, 200, 400, 800, 1600];
 
-/// Cheap to clone.
+/// A client for one queue. It is cheap to clone.
 #[derive(Clone)]
 pub(super) struct Client(Arc<Inner>);
 
@@ -218,7 +219,7 @@ impl Inner {
         let request = Request::post(format!("{}/", self.origin))
             .header("content-type", "application/x-amz-json-1.0")
             .header("x-amz-target", format!("AmazonSQS.{action}"))
-            // Without it, the signer leaves the body unsigned, which only S3 accepts.
+            // Without this header, the signer leaves the body unsigned, which only S3 accepts.
             .header("x-amz-content-sha256", sha256_hex(body))
             .body(());
         let request = request.map_err(|_| ConnectError::fatal(format!("{} is not a valid URL", self.origin)))?;

@@ -91,7 +91,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// The error says why SQS would reject the record.
+    /// Converts a record, or returns the reason why SQS would reject it.
     pub(super) fn new(
         record: &SinkRecord,
         partition: &SinkPartition,
@@ -143,7 +143,8 @@ impl Outgoing {
     }
 }
 
-/// Records without a key keep the order of their partition.
+/// Returns the FIFO message group of a key. Records without a key share one group per partition, which keeps their
+/// order.
 fn group(key: Option<&[u8]>, partition: &SinkPartition) -> String {
     match key {
         Some(key) if key.len() <= MAX_GROUP_BYTES && key.iter().all(u8::is_ascii_graphic) => {
@@ -154,7 +155,7 @@ fn group(key: Option<&[u8]>, partition: &SinkPartition) -> String {
     }
 }
 
-/// SQS accepts only the characters of XML.
+/// Returns the bytes as text if SQS accepts them, which it does only for characters that are valid in XML.
 fn text(bytes: &[u8]) -> Option<&str> {
     let is_allowed = |c| matches!(c, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..);
     str::from_utf8(bytes).ok().filter(|text| text.chars().all(is_allowed))

@@ -22,9 +22,9 @@ const URL: UrlFormat = UrlFormat {
     parameters: &["region", "session_token"],
 };
 
-/// The most messages of one request.
+/// The maximum number of messages per request.
 const REQUEST_MESSAGES: usize = 10;
-/// The most requests of one kind that a reader or writer has in flight.
+/// The maximum number of requests of one kind that a reader or writer has in flight.
 const CONCURRENCY: usize = 16;
 
 /// A standard or FIFO queue of Amazon SQS, as a source or a sink.

@@ -12,7 +12,7 @@ use super::{CONCURRENCY, REQUEST_MESSAGES};
 
 /// The limit of a message, and of all messages of a request.
 const MAX_BYTES: usize = 1 << 20;
-/// Several messages share a request only up to the earlier limit, which other implementations still have.
+/// The size limit of a request with several messages. It is SQS's former limit, which other implementations still have.
 const SHARED_BYTES: usize = 256 << 10;
 
 pub(super) struct Writer {

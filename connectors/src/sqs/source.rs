@@ -22,14 +22,16 @@ use crate::filling::Filling;
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
 /// How long a read keeps collecting full responses.
 const COLLECT: Duration = Duration::from_millis(200);
-/// A held message blocks its FIFO group. With more polls or larger batches, the reader mostly waits for groups that it holds.
+/// The maximum number of concurrent polls of a FIFO queue. A held message blocks its group, so with more polls or
+/// larger
+/// batches the reader would mostly wait for groups that it holds itself.
 const FIFO_POLLS: usize = 4;
 const FIFO_BATCH: usize = 2 * FIFO_POLLS * REQUEST_MESSAGES;
 const COUNT_INTERVAL: Duration = Duration::from_secs(1);
-/// The visibility timeout has passed, so there is nothing left to extend or release.
+/// The error codes that mean that the visibility timeout has passed, so there is nothing left to extend or release.
 const EXPIRED: [&str; 3] = ["ReceiptHandleIsInvalid", "MessageNotInflight", "InvalidParameterValue"];
 
-/// The right to delete a message.
+/// The receipt handle of a received message, and when its visibility timeout was last renewed.
 struct Lease {
     receipt: String,
     renewed_at: Instant,
@@ -41,11 +43,12 @@ pub(super) struct Reader {
     client: Client,
     visibility_timeout: Duration,
     base64: bool,
-    /// The shortest long poll takes a second, so polls outlive a read.
+    /// The polls in flight. They outlive a read, because the shortest long poll takes a second.
     polls: JoinSet<Result<Received, ConnectError>>,
-    /// The number of polls to keep in flight. It grows with full responses, because SQS charges for empty ones too.
+    /// The number of polls to keep in flight. It grows only with full responses, because SQS charges for empty ones
+    /// too.
     width: usize,
-    /// Received, but not yet in a batch.
+    /// Messages that were received but are not in a batch yet.
     surplus: VecDeque<(Message, Lease)>,
     unacknowledged: VecDeque<Vec<Lease>>,
     count_at: Instant,
@@ -117,7 +120,9 @@ impl Reader {
         Ok(filling.finish())
     }
 
-    /// An empty poll proves nothing: the messages of a crashed reader are hidden, and so are their FIFO groups.
+    /// Sets the batch's backlog from the queue's attributes. An empty poll does not prove an empty queue: the messages
+    /// of
+    /// a crashed reader are hidden, and so are their FIFO groups.
     async fn count_backlog(&mut self, batch: &mut Batch) -> Result<(), ConnectError> {
         let attributes = self.client.attributes().await?;
         self.count_at = Instant::now() + COUNT_INTERVAL;
