@@ -10,7 +10,7 @@ use tokio::time::Instant;
 const LINGER: Duration = Duration::from_millis(5);
 
 /// A batch that is being read.
-pub(crate) struct Filling {
+pub(crate) struct BatchBuilder {
     limit: Limit,
     batch: Batch,
     bytes: usize,
@@ -18,7 +18,7 @@ pub(crate) struct Filling {
     pub(crate) deadline: Instant,
 }
 
-impl Filling {
+impl BatchBuilder {
     pub(crate) fn new(limit: Limit) -> Self {
         Self {
             limit,

@@ -68,41 +68,41 @@ impl Queue {
             (Some(username), Some(password)) => SaslProfile::Plain { username, password },
             _ => SaslProfile::Anonymous,
         };
-        let socket = self.in_time(socket::connect(&self.endpoint)).await??;
+        let socket = self.with_timeout(socket::connect(&self.endpoint)).await??;
         let builder = Connection::builder()
             .container_id(format!("millstream-{}", uuid::Uuid::new_v4()))
             .hostname(self.endpoint.host.as_str())
             .idle_time_out(TIMEOUT.as_millis() as u32)
             .sasl_profile(profile);
-        let opened = self.in_time(Box::pin(builder.open_with_stream(socket))).await?;
-        let mut connection = opened.map_err(|error| self.not_opened(error))?;
-        let session = self.in_time(Session::begin(&mut connection)).await?;
-        let session = session.map_err(|error| self.lost(error))?;
+        let opened = self.with_timeout(Box::pin(builder.open_with_stream(socket))).await?;
+        let mut connection = opened.map_err(|error| self.classify_open_error(error))?;
+        let session = self.with_timeout(Session::begin(&mut connection)).await?;
+        let session = session.map_err(|error| self.connection_error(error))?;
         Ok(Channel { session, connection })
     }
 
-    pub(super) async fn in_time<T>(&self, call: impl Future<Output = T>) -> Result<T, ConnectError> {
+    pub(super) async fn with_timeout<T>(&self, call: impl Future<Output = T>) -> Result<T, ConnectError> {
         let result = tokio::time::timeout(TIMEOUT, call).await;
-        result.map_err(|_| self.lost(format_args!("no response within {TIMEOUT:?}")))
+        result.map_err(|_| self.connection_error(format_args!("no response within {TIMEOUT:?}")))
     }
 
-    pub(super) fn lost(&self, cause: impl fmt::Display) -> ConnectError {
+    pub(super) fn connection_error(&self, cause: impl fmt::Display) -> ConnectError {
         ConnectError::unavailable(format!("the connection to {self} failed: {cause}"))
     }
 
     /// Classifies a broker error. Reports only its condition, because the description can quote a message.
-    pub(super) fn refused(&self, error: &definitions::Error) -> ConnectError {
+    pub(super) fn classify_broker_error(&self, error: &definitions::Error) -> ConnectError {
         let advice = match error.condition {
             ErrorCondition::AmqpError(AmqpError::UnauthorizedAccess) => "check the user's password and permissions",
             ErrorCondition::AmqpError(AmqpError::NotFound | AmqpError::ResourceDeleted) => "create the queue",
-            _ => return self.lost(format_args!("{:?}", error.condition)),
+            _ => return self.connection_error(format_args!("{:?}", error.condition)),
         };
         ConnectError::fatal(format!("{self} responded with {:?}; {advice}", error.condition))
     }
 
-    fn not_opened(&self, error: OpenError) -> ConnectError {
+    fn classify_open_error(&self, error: OpenError) -> ConnectError {
         let advice = match &error {
-            OpenError::RemoteClosedWithError(error) => return self.refused(error),
+            OpenError::RemoteClosedWithError(error) => return self.classify_broker_error(error),
             OpenError::SaslError {
                 code: SaslCode::Auth | SaslCode::SysPerm,
                 ..
@@ -113,7 +113,7 @@ impl Queue {
             OpenError::ProtocolHeaderMismatch(_) => "the port does not speak AMQP 1.0; check it and the URL's scheme",
             // In TLS 1.3, a client certificate is rejected after the handshake.
             OpenError::Io(cause) if is_tls_failure(cause) => "TLS failed; check `cert_file` and `key_file`",
-            _ => return self.lost(error),
+            _ => return self.connection_error(error),
         };
         ConnectError::fatal(format!("cannot connect to {self}: {advice}"))
     }

@@ -41,10 +41,10 @@ impl Writer {
             .name("millstream-sink")
             .target(target)
             .sender_settle_mode(SenderSettleMode::Unsettled);
-        let attached = queue.in_time(link.attach(&mut channel.session)).await?;
+        let attached = queue.with_timeout(link.attach(&mut channel.session)).await?;
         let sender = attached.map_err(|error| match error {
-            SenderAttachError::RemoteClosedWithError(error) => queue.refused(&error),
-            error => queue.lost(error),
+            SenderAttachError::RemoteClosedWithError(error) => queue.classify_broker_error(&error),
+            error => queue.connection_error(error),
         })?;
         Ok(Self {
             sender,
@@ -112,17 +112,17 @@ fn rejected(queue: &Queue, reason: &str) -> ConnectError {
 }
 
 fn closed(queue: &Queue) -> ConnectError {
-    queue.lost(
+    queue.connection_error(
         "it was closed during a write; if that repeats, set the URL's parameter `max_message_bytes` below the broker's \
          `wireFormat.maxFrameSize`",
     )
 }
 
-fn not_sent(queue: &Queue, error: SendError) -> ConnectError {
+fn classify_send_error(queue: &Queue, error: SendError) -> ConnectError {
     match error {
         SendError::MessageSizeExceeded(_) | SendError::MessageEncodeError => rejected(queue, &error.to_string()),
         SendError::LinkStateError(LinkStateError::RemoteClosedWithError(error))
-        | SendError::Detached(DetachError::RemoteClosedWithError(error)) => queue.refused(&error),
+        | SendError::Detached(DetachError::RemoteClosedWithError(error)) => queue.classify_broker_error(&error),
         _ => closed(queue),
     }
 }
@@ -137,9 +137,9 @@ fn require_accepted(queue: &Queue, outcome: Outcome) -> Result<(), ConnectError>
             | ErrorCondition::LinkError(LinkError::MessageSizeExceeded) => {
                 rejected(queue, &format!("{:?}", error.condition))
             }
-            _ => queue.refused(&error),
+            _ => queue.classify_broker_error(&error),
         }),
-        _ => Err(queue.lost("the broker did not accept a message")),
+        _ => Err(queue.connection_error("the broker did not accept a message")),
     }
 }
 
@@ -147,11 +147,11 @@ async fn send(queue: &Queue, sender: &mut Sender, messages: Vec<AmqpMessage>) ->
     let mut outcomes = Vec::with_capacity(messages.len());
     for message in messages {
         let sent = sender.send_batchable(message).await;
-        outcomes.push(sent.map_err(|error| not_sent(queue, error))?);
+        outcomes.push(sent.map_err(|error| classify_send_error(queue, error))?);
     }
     for outcome in outcomes {
         let outcome = outcome.await;
-        require_accepted(queue, outcome.map_err(|error| not_sent(queue, error))?)?;
+        require_accepted(queue, outcome.map_err(|error| classify_send_error(queue, error))?)?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{Channel, Queue, TIMEOUT};
 use super::message::incoming;
-use crate::filling::Filling;
+use crate::filling::BatchBuilder;
 
 /// The queue counts as empty once a responsive broker has sent nothing for this long. AMQP does not report its length.
 const QUIET: Duration = Duration::from_millis(500);
@@ -50,10 +50,10 @@ impl Reader {
             // Otherwise the broker may delete a message as it sends it.
             .sender_settle_mode(SenderSettleMode::Unsettled)
             .credit_mode(CreditMode::Manual);
-        let attached = queue.in_time(link.attach(&mut channel.session)).await?;
+        let attached = queue.with_timeout(link.attach(&mut channel.session)).await?;
         let receiver = attached.map_err(|error| match error {
-            ReceiverAttachError::RemoteClosedWithError(error) => queue.refused(&error),
-            error => queue.lost(error),
+            ReceiverAttachError::RemoteClosedWithError(error) => queue.classify_broker_error(&error),
+            error => queue.connection_error(error),
         })?;
         Ok(Self {
             queue: queue.clone(),
@@ -73,14 +73,20 @@ impl Link {
         if credit <= self.receiver.credit() {
             return Ok(());
         }
-        self.receiver.set_credit(credit).await.map_err(|e| queue.lost(e))
+        self.receiver
+            .set_credit(credit)
+            .await
+            .map_err(|e| queue.connection_error(e))
     }
 
     /// Checks that the broker responds. AMQP has no heartbeat request, so this begins and ends an empty session.
     async fn ping(&mut self, queue: &Queue) -> Result<(), ConnectError> {
-        let session = queue.in_time(Session::begin(&mut self.channel.connection)).await?;
-        let mut session = session.map_err(|error| queue.lost(error))?;
-        queue.in_time(session.end()).await?.map_err(|error| queue.lost(error))
+        let session = queue.with_timeout(Session::begin(&mut self.channel.connection)).await?;
+        let mut session = session.map_err(|error| queue.connection_error(error))?;
+        queue
+            .with_timeout(session.end())
+            .await?
+            .map_err(|error| queue.connection_error(error))
     }
 
     /// Receives the next message. This method is cancel safe.
@@ -95,8 +101,10 @@ impl Link {
                 message.error = Some("it is not a valid AMQP message".into());
                 Ok((error.info, message))
             }
-            Err(RecvError::LinkStateError(LinkStateError::RemoteClosedWithError(error))) => Err(queue.refused(&error)),
-            Err(error) => Err(queue.lost(error)),
+            Err(RecvError::LinkStateError(LinkStateError::RemoteClosedWithError(error))) => {
+                Err(queue.classify_broker_error(&error))
+            }
+            Err(error) => Err(queue.connection_error(error)),
         }
     }
 }
@@ -105,13 +113,16 @@ impl Link {
 impl SourceReader for Reader {
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError> {
         let queue = &self.queue;
-        let link = self.link.as_mut().ok_or_else(|| queue.lost("it is closed"))?;
+        let link = self
+            .link
+            .as_mut()
+            .ok_or_else(|| queue.connection_error("it is closed"))?;
         link.grant(queue, limit, self.value_bytes).await?;
         let is_quiet = self.quiet_since.is_some_and(|since| since.elapsed() >= QUIET);
         if self.quiet_since.is_some() {
             link.ping(queue).await?;
         }
-        let (mut filling, mut deliveries) = (Filling::new(limit), Vec::new());
+        let (mut filling, mut deliveries) = (BatchBuilder::new(limit), Vec::new());
         while filling.has_room() && link.receiver.credit() > 0 {
             let Ok(received) = timeout_at(filling.deadline, link.receive(queue)).await else {
                 break;
@@ -138,10 +149,13 @@ impl SourceReader for Reader {
     }
 
     async fn acknowledge(&mut self) -> Result<(), ConnectError> {
-        let link = self.link.as_mut().ok_or_else(|| self.queue.lost("it is closed"))?;
+        let link = self
+            .link
+            .as_mut()
+            .ok_or_else(|| self.queue.connection_error("it is closed"))?;
         let deliveries = self.unacknowledged.pop_front().unwrap_or_default();
         let accepted = link.receiver.accept_all(deliveries).await;
-        accepted.map_err(|error| self.queue.lost(error))
+        accepted.map_err(|error| self.queue.connection_error(error))
     }
 }
 

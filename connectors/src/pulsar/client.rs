@@ -72,7 +72,8 @@ impl Topic {
             require_disabled("pulsar::connection", log::Level::Trace)?;
         }
         let handshake = tokio::time::timeout(TIMEOUT, self.handshake(login.as_ref())).await;
-        let max_message_bytes = handshake.map_err(|_| self.lost(format_args!("no response within {TIMEOUT:?}")))??;
+        let max_message_bytes =
+            handshake.map_err(|_| self.connection_error(format_args!("no response within {TIMEOUT:?}")))??;
         // Client retries are minimal, because the runtime retries and reports each failure.
         let mut builder = pulsar::Pulsar::builder(self.endpoint.to_string(), TokioExecutor)
             .with_connection_retry_options(ConnectionRetryOptions {
@@ -114,28 +115,28 @@ impl Topic {
         };
         let mut frames = Framed::new(socket::connect(&self.endpoint).await?, Codec);
         let sent = frames.send(Message { command, payload: None }).await;
-        sent.map_err(|error| self.lost(error))?;
+        sent.map_err(|error| self.connection_error(error))?;
         let response = frames.next().await;
-        let response =
-            response.ok_or_else(|| self.lost("the server closed it; check the port and the URL's scheme"))?;
-        let response = response.map_err(|error| self.lost(error))?.command;
+        let response = response
+            .ok_or_else(|| self.connection_error("the server closed it; check the port and the URL's scheme"))?;
+        let response = response.map_err(|error| self.connection_error(error))?.command;
         match (response.connected, response.error) {
             (Some(connected), _) => Ok((connected.max_message_size).map_or(DEFAULT_MAX_MESSAGE_BYTES, |n| n as usize)),
-            (None, Some(error)) => Err(self.refused(error.error())),
-            (None, None) => Err(self.lost("the server sent an unexpected response")),
+            (None, Some(error)) => Err(self.classify_broker_error(error.error())),
+            (None, None) => Err(self.connection_error("the server sent an unexpected response")),
         }
     }
 
     pub(super) fn error(&self, error: &Error) -> ConnectError {
-        server_error(error).map_or_else(|| self.lost(error), |code| self.refused(code))
+        server_error(error).map_or_else(|| self.connection_error(error), |code| self.classify_broker_error(code))
     }
 
-    pub(super) fn lost(&self, cause: impl fmt::Display) -> ConnectError {
+    pub(super) fn connection_error(&self, cause: impl fmt::Display) -> ConnectError {
         ConnectError::unavailable(format!("the connection to {self} failed: {cause}"))
     }
 
     /// Classifies a broker error. Reports only its code, because the broker's text can quote a token.
-    fn refused(&self, code: ServerError) -> ConnectError {
+    fn classify_broker_error(&self, code: ServerError) -> ConnectError {
         let failure = format!("{self} responded with {}", code.as_str_name());
         let advice = match code {
             ServerError::AuthenticationError => "check the token or the password",
@@ -169,7 +170,7 @@ impl Client {
         let listed = self.pulsar.get_topics_of_namespace(namespace.clone(), Mode::Persistent);
         match listed.await {
             Ok(topics) if topics.contains(name) || topics.contains(&first_partition) => Ok(()),
-            Ok(_) => Err(self.topic.refused(ServerError::TopicNotFound)),
+            Ok(_) => Err(self.topic.classify_broker_error(ServerError::TopicNotFound)),
             // A role may be allowed to consume without being allowed to list.
             Err(error) if server_error(&error) == Some(ServerError::AuthorizationError) => Ok(()),
             Err(error) => Err(self.topic.error(&error)),

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::client::Client;
 use super::message::incoming;
 use super::position::Position;
-use crate::filling::Filling;
+use crate::filling::BatchBuilder;
 
 /// The flow permits, and the size of the client's queue.
 const PREFETCH: u32 = 4000;
@@ -148,11 +148,11 @@ impl Reader {
     async fn acknowledge_through(&mut self, entry: Option<MessageIdData>) -> Result<(), ConnectError> {
         let Some(entry) = entry else { return Ok(()) };
         let sent = self.consumer.cumulative_ack_with_id(&self.split, entry).await;
-        sent.map_err(|error| self.client.topic.lost(error))
+        sent.map_err(|error| self.client.topic.connection_error(error))
     }
 
     /// Classifies a receive error. A decoding error is fatal, because the client would skip the entry and continue.
-    fn not_received(&self, error: &Error) -> ConnectError {
+    fn classify_receive_error(&self, error: &Error) -> ConnectError {
         match error {
             Error::Consumer(ConsumerError::Io(_)) | Error::Connection(ConnectionError::Decoding(_)) => {
                 ConnectError::fatal(format!(
@@ -172,13 +172,13 @@ impl SourceReader for Reader {
         if Instant::now() >= self.count_partitions_at {
             self.check_partitions().await?;
         }
-        let mut filling = Filling::new(limit);
+        let mut filling = BatchBuilder::new(limit);
         while filling.has_room() {
             let Ok(next) = timeout_at(filling.deadline, self.consumer.next()).await else {
                 break;
             };
-            let next = next.ok_or_else(|| self.client.topic.lost("the consumer was closed"))?;
-            let message = next.map_err(|error| self.not_received(&error))?;
+            let next = next.ok_or_else(|| self.client.topic.connection_error("the consumer was closed"))?;
+            let message = next.map_err(|error| self.classify_receive_error(&error))?;
             if self.advance(message.message_id(), &message.payload)? {
                 let id = message.message_id();
                 let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());

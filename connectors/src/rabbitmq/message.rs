@@ -17,7 +17,7 @@ const PERSISTENT: u8 = 2;
 /// A `timestamp` property from this value on is read as milliseconds, which many publishers use. As seconds, it would
 /// be
 /// after the year 5000.
-const FIRST_MILLISECOND: u64 = 100_000_000_000;
+const MIN_MILLISECOND_TIMESTAMP: u64 = 100_000_000_000;
 /// An upper bound for the size of the frame overhead, the message ID and the other properties.
 const PROPERTY_BYTES: usize = 400;
 
@@ -27,9 +27,13 @@ pub(super) fn from_delivery(delivery: Delivery) -> Message {
     let id = properties.message_id().as_ref().filter(|id| !id.is_empty());
     message.id = id.map(|id| id.as_str().into());
     message.key = Some(String::from(delivery.routing_key).into_bytes()).filter(|key| !key.is_empty());
-    let time = properties
-        .timestamp()
-        .map(|time| if time < FIRST_MILLISECOND { time * 1000 } else { time });
+    let time = properties.timestamp().map(|time| {
+        if time < MIN_MILLISECOND_TIMESTAMP {
+            time * 1000
+        } else {
+            time
+        }
+    });
     message.timestamp = time.and_then(|time| time.try_into().ok());
     message.value = Some(delivery.data);
     for (name, value) in properties.headers().iter().flatten() {

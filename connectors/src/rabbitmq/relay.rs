@@ -79,7 +79,7 @@ impl Rewriter {
             _ => None,
         };
         match rewritten {
-            Some(payload) => out.extend([&kind_and_channel[..], &sized(&payload), &[FRAME_END]].concat()),
+            Some(payload) => out.extend([&kind_and_channel[..], &length_prefixed(&payload), &[FRAME_END]].concat()),
             None => out.extend(&input[..input.len() - rest.len()]),
         }
         Some(rest)
@@ -97,14 +97,14 @@ impl Rewriter {
     fn content_header(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let (class_and_size, properties) = payload.split_at_checked(12)?;
         (self.is_route_removed || parse_properties(properties).is_err()).then(|| {
-            let original = sized(&[&self.route[..], properties].concat());
+            let original = length_prefixed(&[&self.route[..], properties].concat());
             let header = [&[UNREADABLE.len() as u8], UNREADABLE.as_bytes(), b"x", &original].concat();
-            [class_and_size, &ONLY_HEADERS, &sized(&header)].concat()
+            [class_and_size, &ONLY_HEADERS, &length_prefixed(&header)].concat()
         })
     }
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
@@ -119,7 +119,7 @@ mod tests {
         for (position, byte) in (12..valid.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let (mut payload, mut out) = (valid.clone(), Vec::new());
             payload[position] = byte;
-            let frame = [&[CONTENT_HEADER, 0, 1][..], &sized(&payload), &[FRAME_END]].concat();
+            let frame = [&[CONTENT_HEADER, 0, 1][..], &length_prefixed(&payload), &[FRAME_END]].concat();
             assert_eq!(Rewriter::default().copy_frame(&frame[..position], &mut out), None);
             assert_eq!(Rewriter::default().copy_frame(&frame, &mut out), Some(&[][..]));
             let properties = &out[7 + 12..out.len() - 1];

@@ -126,7 +126,7 @@ impl Client {
             entries: &'a [T],
         }
         let response: BatchResponse = self.call(action, Entries { entries }).await?;
-        let mut codes = response.failed.iter().map(|entry| short(&entry.code));
+        let mut codes = response.failed.iter().map(|entry| short_error_code(&entry.code));
         if let Some(code) = codes.find(|code| !harmless.contains(code)) {
             return Err(self.error(action, code));
         }
@@ -162,7 +162,7 @@ impl Client {
             }
             // Only the code is reported, because the text can quote a message or the session token.
             let details: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
-            let code = details["__type"].as_str().map(short);
+            let code = details["__type"].as_str().map(short_error_code);
             let code = code.map_or_else(|| format!("HTTP {status}"), str::to_owned);
             let is_transient = status >= 500 || status == 429 || code.contains("Throttl");
             match backoffs.next().filter(|_| is_transient) {
@@ -245,7 +245,7 @@ impl Inner {
 }
 
 /// Removes the prefix of `com.amazonaws.sqs#QueueDoesNotExist` or `AWS.SimpleQueueService.NonExistentQueue`.
-fn short(code: &str) -> &str {
+fn short_error_code(code: &str) -> &str {
     code.rsplit(['#', '.']).next().unwrap_or(code)
 }
 

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::client::Client;
 use super::message::Incoming;
 use super::{CONCURRENCY, REQUEST_MESSAGES};
-use crate::filling::Filling;
+use crate::filling::BatchBuilder;
 
 /// After a full response, a read waits this long for the next one.
 const RESPONSE_GAP: Duration = Duration::from_millis(30);
@@ -47,7 +47,7 @@ pub(super) struct Reader {
     polls: JoinSet<Result<Received, ConnectError>>,
     /// The number of polls to keep in flight. It grows only with full responses, because SQS charges for empty ones
     /// too.
-    width: usize,
+    concurrency: usize,
     /// Messages that were received but are not in a batch yet.
     surplus: VecDeque<(Message, Lease)>,
     unacknowledged: VecDeque<Vec<Lease>>,
@@ -61,7 +61,7 @@ impl Reader {
             visibility_timeout,
             base64,
             polls: JoinSet::new(),
-            width: 1,
+            concurrency: 1,
             surplus: VecDeque::new(),
             unacknowledged: VecDeque::new(),
             count_at: Instant::now(),
@@ -69,7 +69,7 @@ impl Reader {
     }
 
     fn start_polls(&mut self, limit: Limit) {
-        while self.polls.len() < self.width.min(limit.messages.div_ceil(REQUEST_MESSAGES)) {
+        while self.polls.len() < self.concurrency.min(limit.messages.div_ceil(REQUEST_MESSAGES)) {
             let poll = receive(self.client.clone(), self.visibility_timeout, self.base64);
             self.polls.spawn(poll);
         }
@@ -80,9 +80,9 @@ impl Reader {
         let received = poll.map_err(|_| ConnectError::unavailable("a request to SQS was aborted"))??;
         let is_full = received.len() == REQUEST_MESSAGES;
         // A small limit keeps fewer polls in flight. A larger width would then only take longer to shrink.
-        let doubled = self.width.max(2 * (self.polls.len() + 1));
-        let widest = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
-        self.width = if is_full { doubled } else { self.width - 1 }.clamp(1, widest);
+        let doubled = self.concurrency.max(2 * (self.polls.len() + 1));
+        let max_concurrency = if self.client.is_fifo() { FIFO_POLLS } else { CONCURRENCY };
+        self.concurrency = if is_full { doubled } else { self.concurrency - 1 }.clamp(1, max_concurrency);
         self.surplus.extend(received);
         Ok(is_full)
     }
@@ -93,7 +93,7 @@ impl Reader {
         if self.client.is_fifo() {
             (limit.messages, collect) = (limit.messages.min(FIFO_BATCH), Duration::ZERO);
         }
-        let mut filling = Filling::new(limit);
+        let mut filling = BatchBuilder::new(limit);
         let mut collect_until = None;
         let mut was_full = self.surplus.len() >= REQUEST_MESSAGES;
         loop {
@@ -132,7 +132,7 @@ impl Reader {
         let backlog = stored.saturating_sub(read as u64).max(self.surplus.len() as u64);
         batch.backlog = Some(backlog);
         // The counts lag behind a burst, which full responses reveal.
-        batch.caught_up = backlog == 0 && self.width == 1;
+        batch.caught_up = backlog == 0 && self.concurrency == 1;
         Ok(())
     }
 }
