@@ -49,7 +49,8 @@ impl Format for AnyFormat {
             SchemaKind::Json => Reader::Json,
         })
     }
-    /// Only the schema tells whether there are message indexes, so those that are not in a header stay in the payload.
+    /// Splits nothing off: only the schema shows whether there are message indexes, so `read` finds those in the
+    /// payload.
     fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
         Ok(rest)
     }
@@ -82,7 +83,7 @@ fn invalid(error: impl ToString) -> SerdeError {
 
 fn descriptor(written: &Schema, references: &[(String, Schema)]) -> Result<FileDescriptor, SerdeError> {
     const NAME: &str = "millstream/written.proto";
-    // It starts with Google's well-known types, for which registries have no references.
+    // The global pool has Google's well-known types, for which registries have no references.
     let mut pool = DescriptorPool::global();
     let references = references.iter().map(|(name, schema)| (name.as_str(), schema));
     for (name, schema) in references.chain([(NAME, written)]) {
@@ -98,7 +99,7 @@ fn descriptor(written: &Schema, references: &[(String, Schema)]) -> Result<FileD
 
 fn message_at(file: &FileDescriptor, mut indexes: &[u8]) -> Option<MessageDescriptor> {
     let mut next = || usize::try_from(prost::encoding::decode_varint(&mut indexes).ok()? >> 1).ok();
-    // No indexes stand for the first message.
+    // An empty list of indexes means the first message.
     let count = next()?;
     let outermost = file.messages().nth(if count == 0 { 0 } else { next()? })?;
     (1..count).try_fold(outermost, |outer, _| outer.child_messages().nth(next()?))

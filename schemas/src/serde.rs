@@ -14,7 +14,7 @@ pub(crate) const CONFLUENT_IMPORTS: [&str; 2] = ["confluent/meta.proto", "conflu
 
 /// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
 pub trait Format: Send + Sync + 'static {
-    /// The type.
+    /// The type of the values.
     type Value;
     /// Prepared state for serializing with one schema.
     type Writer: Send + Sync + 'static;
@@ -43,14 +43,14 @@ pub trait Format: Send + Sync + 'static {
     fn choice(&self) -> &[u8] {
         &[]
     }
-    /// Splits that prefix from the payload.
+    /// Splits the `choice` prefix from the payload.
     ///
     /// # Errors
     /// Fails if the prefix is missing.
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
         Ok((&[], bytes))
     }
-    /// Returns that prefix from the bytes after the schema ID in a header.
+    /// Returns the `choice` prefix from the bytes that follow the schema ID in a header.
     #[doc(hidden)]
     fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
         Ok(self.split_choice(rest)?.0)
@@ -119,7 +119,9 @@ pub struct SchemaSerde<F: Format> {
     /// The writers for each topic's values and keys.
     topics: [Targets<F::Writer>; 2],
     state: OnceLock<Arc<Target<F::Writer>>>,
-    /// By schema ID, and by whether the bytes come from a topic, which may be in another context than state.
+    /// The readers by schema ID, and by whether the bytes come from a topic, whose schema context may differ from that
+    /// of
+    /// state.
     readers: Readers<F::Reader>,
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
@@ -127,7 +129,7 @@ pub struct SchemaSerde<F: Format> {
 
 type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 
-/// By topic.
+/// The resolved schema ID and writer of each topic.
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
 struct Target<W> {
@@ -226,7 +228,8 @@ impl<F: Format> SchemaSerde<F> {
         self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
     }
 
-    /// The source for bytes that end up in state. Keys contain the schema ID, so no setting may change it.
+    /// Returns the schema source for bytes that end up in state. Keys contain the schema ID, so the registry-wide
+    /// `use.latest.version` does not apply.
     fn own_source(&self) -> Source {
         let settings = self.registry.settings();
         let registers = settings.auto_register.unwrap_or(true);
@@ -242,7 +245,8 @@ impl<F: Format> SchemaSerde<F> {
         Ok(self.state.get_or_init(|| Arc::new(found)))
     }
 
-    /// Bytes of input records end up in state, where their schema IDs must mean the same.
+    /// Fails unless state uses the input's schema context. Input bytes end up in state, where their schema IDs must
+    /// identify the same schemas.
     fn check_state_context(&self) -> Result<(), SerdeError> {
         match self.input_subject.get().and_then(|subject| context_of(subject)) {
             Some(context) if Some(context) != self.state_subject.as_deref().and_then(context_of) => {
@@ -271,7 +275,8 @@ impl<F: Format> SchemaSerde<F> {
         if source == Source::Latest && existing(self.registry.latest(name))?.is_some() {
             return self.resolve(name, source, false);
         }
-        // Earlier releases used the bare name. It comes first, so that their keys keep their schema ID.
+        // Earlier releases used the type's name as the subject. It is tried first, so that their keys keep their schema
+        // ID.
         for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
             if let Some(registered) = existing(self.place(subject, Source::Found, false))? {
                 return Ok(self.target_of(&registered, writer));
@@ -393,7 +398,7 @@ fn unavailable(error: impl std::error::Error) -> SerdeError {
     SerdeError::unavailable(error.to_string())
 }
 
-/// The result of an optional lookup. The application may lack the permission for a subject that is not its own.
+/// Maps "not found" and "forbidden" to `None`. The application may lack permission for subjects that it does not own.
 fn existing(lookup: Result<Registered, RegistryError>) -> Result<Option<Registered>, SerdeError> {
     match lookup {
         Err(RegistryError::Missing { .. } | RegistryError::Refused { status: 403 | 404, .. }) => Ok(None),

@@ -2,7 +2,9 @@
 use super::schema::{Id, Kind, Types};
 use crate::value::{MAX_DEPTH, Mismatch, Result};
 
-/// Nulls and empty records take no bytes, so the length of a payload does not limit their number.
+/// How many items a payload may have beyond one per byte. Nulls and empty records take no bytes, so the payload's
+/// length
+/// does not limit their number.
 const MAX_EMPTY_VALUES: usize = 1 << 20;
 
 pub(super) fn put_long(number: i64, out: &mut Vec<u8>) {
@@ -39,7 +41,7 @@ pub(super) fn put_items<I: ExactSizeIterator>(
     Ok(())
 }
 
-/// The depth one level further down.
+/// Increments the nesting depth, and fails at the limit.
 #[inline]
 pub(super) fn deeper(depth: usize) -> Result<usize> {
     if depth >= MAX_DEPTH {
@@ -101,7 +103,7 @@ impl<'a> Input<'a> {
         Err(corrupt())
     }
 
-    /// A long that must fit a narrower type.
+    /// Reads a long that must fit a narrower type.
     pub(super) fn number<T: TryFrom<i64>>(&mut self) -> Result<T> {
         self.long()?.try_into().map_err(|_| corrupt())
     }
@@ -111,7 +113,7 @@ impl<'a> Input<'a> {
         choices.get(self.number::<usize>()?).ok_or_else(corrupt)
     }
 
-    /// The content of a fixed type, or of one with a length prefix.
+    /// Reads the bytes of a fixed type, or of a type with a length prefix.
     #[inline]
     pub(super) fn bytes(&mut self, kind: &Kind) -> Result<&'a [u8]> {
         let length = match kind {
@@ -126,11 +128,11 @@ impl<'a> Input<'a> {
         str::from_utf8(self.bytes(&Kind::String)?).map_err(|_| Mismatch::new("the string is not UTF-8"))
     }
 
-    /// The number of items in the next block of an array or a map; zero at the end.
+    /// Reads the number of items in the next block of an array or a map, which is zero at the end.
     pub(super) fn block(&mut self) -> Result<usize> {
         let count = self.long()?;
         if count < 0 {
-            // The size of the block in bytes.
+            // A negative count is followed by the block's size in bytes, which is not needed.
             self.long()?;
         }
         let count = usize::try_from(count.unsigned_abs()).map_err(|_| corrupt())?;

@@ -91,7 +91,7 @@ fn column_type(types: &Types, id: Id, depth: usize) -> Result<Type, Mismatch> {
     )
 }
 
-/// The depth is bounded, because [`column_type`] rejects recursive schemas.
+/// Decodes a value as JSON. The recursion is bounded, because [`column_type`] rejects recursive schemas.
 fn to_json(types: &Types, id: Id, input: &mut Input<'_>) -> Result<Value, Mismatch> {
     let float = |number: f64| non_finite(number).map_or(number.into(), Value::from);
     Ok(match &types[id].kind {

@@ -1,4 +1,6 @@
-//! Resolutions outside the specification, which succeed if the value fits. Existing state may depend on them.
+//! Type conversions that Avro's schema resolution does not specify. They succeed if the value fits, and existing state
+//! may
+//! depend on them.
 use serde_json::Value;
 
 use super::binary::Input;

@@ -14,13 +14,13 @@ type Names = &'static [&'static str];
 pub(super) struct Decoder<'a> {
     types: &'a Types,
     input: Input<'a>,
-    /// Whether a type that accepts anything gets a decimal as bytes instead of text.
+    /// Whether `deserialize_any` yields a decimal as bytes instead of text.
     raw_decimals: bool,
     /// The number of named union branches that were matched with an enum variant by position alone.
     pub(super) by_position: usize,
     /// Whether the names of variants are ignored.
     positional: bool,
-    /// Whether a name selected something other than the position would.
+    /// Whether matching by name selected another variant than matching by position would have.
     pub(super) reordered: bool,
 }
 
@@ -79,13 +79,13 @@ struct Item<'d, 'a> {
     decoder: &'d mut Decoder<'a>,
     id: Id,
     node: &'a Node,
-    /// The union that it is a branch of, or empty.
+    /// The branches of the enclosing union, or empty if the value is not in a union.
     union: &'a [Id],
     role: Role,
     depth: usize,
 }
 
-/// How much of a union the Rust type has accounted for.
+/// Which part of a union the Rust type has already matched.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Role {
     Plain,
@@ -162,7 +162,7 @@ fn too_long() -> Mismatch {
     Mismatch::new("the value has more elements than the Rust type")
 }
 
-/// `serde_json::Value` would turn a non-finite number into null.
+/// Visits a float. `serde_json::Value` gets a non-finite number as text, because it would turn the number into null.
 fn visit_float<'de, V: Visitor<'de>>(number: f64, visitor: V) -> Result<V::Value> {
     match non_finite(number) {
         Some(text) if is_json::<V::Value>() => visitor.visit_str(text),
@@ -375,7 +375,7 @@ impl<'de> VariantAccess<'de> for Item<'_, '_> {
     }
 }
 
-/// A tuple of one element has the schema of that element.
+/// Reads a value as a tuple of one element, which has the same schema as that element.
 struct Single<'d, 'a>(Option<Item<'d, 'a>>);
 
 impl<'de> SeqAccess<'de> for Single<'_, '_> {

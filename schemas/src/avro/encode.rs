@@ -10,7 +10,7 @@ pub(super) struct Encoder<'a> {
     /// The number of enum variants that were matched with a named union branch by position alone.
     pub(super) by_position: usize,
     pub(super) variants: Variants,
-    /// Whether a name selected something other than the position would.
+    /// Whether matching by name selected another branch than matching by position would have.
     pub(super) reordered: bool,
 }
 
@@ -66,7 +66,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Splits a collection of unannounced length as `apache-avro` does, so that keys keep their bytes.
+    /// Splits a collection of unknown length into blocks as `apache-avro` does, so that key bytes stay the same.
     fn sized_blocks(&self, kind: &Kind, item: Id, whole: &[u8], out: &mut Vec<u8>) -> Result<()> {
         const BLOCK_SIZE: usize = 1024;
         let mut input = Input::new(whole);
@@ -119,7 +119,7 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// `in_option`: an enclosing `Option` stands for the null branch.
+    /// Encodes a value as a union branch. `in_option` is whether an enclosing `Option` stands for the null branch.
     fn union(&mut self, branches: &[Id], datum: &Datum, in_option: bool, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
         let called = |name| types.branch_called(branches, name);

@@ -26,7 +26,7 @@ pub(super) enum Logical {
 }
 
 impl Logical {
-    /// The specification says to ignore a logical type that is unknown or invalid.
+    /// Parses a logical type. Returns `None` for an unknown or invalid one, which the specification says to ignore.
     pub(super) fn of(kind: &Kind, name: &str, json: &Value) -> Option<Self> {
         let name = json["logicalType"].as_str().unwrap_or(name);
         let local = name.starts_with("local-");

@@ -1,7 +1,8 @@
 //! Avro serdes.
 //!
-//! `apache-avro` only derives schemas. It resolves decoded values, which have lost the names of their types, so it
-//! confuses union branches and ignores aliases.
+//! `apache-avro` is used to derive schemas, but not to encode or decode. It resolves values after decoding, when their
+//! type
+//! names are lost, so it confuses union branches and ignores aliases.
 mod binary;
 mod connect;
 mod convert;
@@ -35,7 +36,7 @@ use rewrite::Plan;
 use schema::{Id, Kind, Types};
 use variants::Variants;
 
-/// Avro for one type.
+/// The Avro format for values of type `T`.
 pub struct Avro<T> {
     schema: Schema,
     needed: Vec<(String, Schema)>,
@@ -164,7 +165,7 @@ impl<T> Avro<T> {
     }
 }
 
-/// Returns whether a variant went to another branch than the one at its position.
+/// Encodes a value. Returns whether an enum variant was written to a union branch other than the one at its position.
 fn encode<T: Serialize + DeserializeOwned>(
     types: &Types,
     value: &T,
@@ -191,12 +192,12 @@ fn encode<T: Serialize + DeserializeOwned>(
     Ok(encoder.reordered)
 }
 
-/// The process-wide setting of `apache-avro`. The setter returns the value that is in force.
+/// Returns `apache-avro`'s process-wide setting. It is read through the setter, which returns the value in effect.
 fn is_human_readable() -> bool {
     apache_avro::util::set_serde_human_readable(apache_avro::util::DEFAULT_SERDE_HUMAN_READABLE)
 }
 
-/// Confluent's serializers write a top-level `bytes` without its length.
+/// Returns whether the schema is a top-level `bytes`, which Confluent's serializers write without its length.
 fn is_bare_bytes(types: &Types) -> bool {
     matches!(types[types.root].kind, Kind::Bytes) && types[types.root].logical.is_none()
 }

@@ -135,7 +135,7 @@ impl Rewriter<'_> {
             .try_for_each(|id| self.input.skip(&self.plan.writer, *id, depth))
     }
 
-    /// Copies the input that was passed over since `start`.
+    /// Copies the input that was consumed since `start`.
     fn copy_since(&mut self, start: &[u8]) {
         if start.len() > self.input.rest.len() {
             self.out
@@ -143,7 +143,7 @@ impl Rewriter<'_> {
         }
     }
 
-    /// Adjacent unchanged fields are copied together.
+    /// Rewrites a record whose fields keep their order. Adjacent unchanged fields are copied together.
     fn record(&mut self, record: &RecordStep, depth: usize) -> Result<()> {
         let (plan, mut uncopied, mut next) = (self.plan, self.input.rest, 0);
         for (name, source) in &record.fields {

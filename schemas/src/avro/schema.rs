@@ -16,7 +16,7 @@ pub struct Types {
     pub(super) nodes: Vec<Node>,
     named: HashMap<String, Id>,
     pub(super) root: Id,
-    /// The types of earlier schemas that the last one names.
+    /// The types of earlier schemas that the last added schema references.
     pub(super) mentioned: Vec<Id>,
 }
 
@@ -88,7 +88,7 @@ impl Node {
         matches!(self.kind, Kind::Null)
     }
 
-    /// Whether this is its full or its unqualified name.
+    /// Returns whether `name` is the type's full or unqualified name.
     pub(super) fn is_called(&self, name: &str) -> bool {
         self.name == name || unqualified(&self.name) == name
     }
@@ -133,7 +133,7 @@ impl Types {
         Ok(())
     }
 
-    /// The named branch of a union that a Rust name stands for, unless several have that name.
+    /// Returns the named union branch with this name, or `None` unless there is exactly one.
     pub(super) fn branch_called(&self, branches: &[Id], name: &str) -> Option<Id> {
         let mut called = branches
             .iter()
@@ -141,13 +141,14 @@ impl Types {
         called.next().copied().filter(|_| called.next().is_none())
     }
 
-    /// `T` of `["null", T]` or `[T]`.
+    /// Returns `T` if the union is `["null", T]` or `[T]`.
     pub(super) fn only_branch(&self, branches: &[Id]) -> Option<Id> {
         let mut others = branches.iter().filter(|id| !self[**id].is_null());
         others.next().copied().filter(|_| others.next().is_none())
     }
 
-    /// `first` is the first type of the text that is being parsed.
+    /// Parses a type. `first` is the ID of the first type of the schema being parsed; lower IDs belong to earlier
+    /// schemas.
     fn parse(&mut self, json: &Value, namespace: &str, first: Id) -> Result<Id> {
         let name = match json.get("type").unwrap_or(json) {
             Value::String(name) => name.as_str(),

@@ -46,7 +46,7 @@ fn columns(line: &str) -> [&str; 5] {
     line.split('\t').collect::<Vec<_>>().try_into().unwrap()
 }
 
-/// `MILLSTREAM_AVRO_PAIRS` names a larger output of the generator.
+/// Set `MILLSTREAM_AVRO_PAIRS` to the path of a larger generator output to check more pairs.
 #[test]
 fn resolution_gives_the_value_of_java_or_both_fail() {
     let pairs =

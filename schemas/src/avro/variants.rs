@@ -1,7 +1,8 @@
 //! Matches enum variants with union branches, by name or by position.
 //!
-//! Earlier releases matched by position. Their state has the same schema IDs as other producers' records, which stores
-//! also hold, so where both ways fit and disagree, only the user can say which one applies.
+//! Earlier releases matched by position. Stores hold both their state and other producers' records under the same
+//! schema
+//! IDs. So if both ways of matching succeed and disagree, only the user can say which one applies.
 use millstream::dsl::serde::SerdeError;
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -14,9 +15,9 @@ use crate::value::Mismatch;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Variants {
-    /// By name. State that would mean something else by position is an error.
+    /// Matches by name, but fails on state that would decode differently by position.
     Unspecified,
-    /// The unions follow the enums. A name counts only for the record of the variant itself.
+    /// The schema is derived, so each union is in the order of its enum. A name matches only the variant's own record.
     Derived,
     ByName,
     ByPosition,
@@ -99,7 +100,7 @@ impl<T: Serialize + DeserializeOwned> Avro<T> {
         matches!(self.variants, Variants::Unspecified | Variants::Derived)
     }
 
-    /// The record is not at fault, so no handler may skip it.
+    /// Returns the error for ambiguous state. The record is not at fault, so no handler may skip it.
     fn ambiguous(&self, by_name: Option<Mismatch>) -> SerdeError {
         let cause = by_name.map(|error| format!(" ({error})")).unwrap_or_default();
         SerdeError::unavailable(format!(

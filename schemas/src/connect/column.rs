@@ -107,7 +107,7 @@ impl<'a> Column<'a> {
         }
     }
 
-    /// The integer that a logical value stands for: a whole decimal, days, or milliseconds.
+    /// Converts a logical value to an integer: a whole decimal, days, or milliseconds.
     fn integer(self) -> Result<Option<i128>> {
         let millis = |nanos: i128| nanos.div_euclid(MILLIS.into());
         Ok(match self.of {
@@ -128,7 +128,7 @@ impl<'a> Column<'a> {
         })
     }
 
-    /// Passes the value as JSON has it.
+    /// Visits the JSON value without converting a logical type.
     fn plain<'de, V: Visitor<'de>>(self, names: Names, visitor: V) -> Result<V::Value> {
         match self.json.as_bytes().first() {
             None => Err(unchanged::unavailable()),
@@ -190,7 +190,7 @@ impl<'de> Deserializer<'de> for Column<'_> {
         let is_untyped = || std::any::type_name::<V::Value>().starts_with("serde");
         match self.of {
             Type::Decimal { .. } if self.is_number() && is_untyped() => self.plain(&[], visitor),
-            // Any other JSON column stays text, as in the rows that stores already hold.
+            // Other JSON columns stay text, for compatibility with the rows that stores already hold.
             Type::Document { .. } if is_json::<V::Value>() => self.deserialize_map(visitor),
             _ => self.deserialize_str(visitor),
         }
@@ -350,7 +350,7 @@ impl<'de> MapAccess<'de> for Object<'_> {
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let (name, parent) = (&*self.current.0, self.parent);
         seed.deserialize(parent.field(name, self.current.1)).map_err(|error| {
-            // Any other key may be payload.
+            // Errors name only columns. Any other key may be user data.
             let is_column = parent.complete || self.names.contains(&name) || parent.of.field(name).is_some();
             error.within(if is_column { name } else { "*" })
         })

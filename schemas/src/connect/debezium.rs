@@ -111,7 +111,7 @@ impl<R> DebeziumSerde<R> {
 }
 
 impl<R: Serialize + DeserializeOwned> Serde<Change<R>> for DebeziumSerde<R> {
-    /// Writes what has been read, without a schema.
+    /// Writes the change as plain JSON, without a schema.
     fn serialize(&self, change: &Change<R>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         write_plain(change, out)
     }

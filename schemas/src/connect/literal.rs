@@ -1,7 +1,9 @@
 //! Values in PostgreSQL's input syntax, for those that Connect's types or the JDBC sink cannot carry.
 use crate::value::{Datum, Mismatch, Result, non_finite};
 
-/// Returns `None` for null. `is_datetime`: strings are dates or times in ISO 8601.
+/// Formats a value as a PostgreSQL literal, or returns `None` for null. With `is_datetime`, strings are ISO 8601 dates
+/// or
+/// times.
 pub(super) fn literal(datum: &Datum, is_datetime: bool) -> Result<Option<String>> {
     Ok(Some(match datum {
         Datum::Null(_) => return Ok(None),
@@ -32,7 +34,9 @@ fn element(datum: &Datum, is_datetime: bool) -> Result<String> {
     })
 }
 
-/// PostgreSQL has no signed years and no year zero. Returns `None` for text without a year.
+/// Rewrites the year with `BC` where necessary, because PostgreSQL has no signed years and no year zero. Returns `None`
+/// for
+/// text without a year.
 fn with_era(text: &str) -> Option<String> {
     let (year, rest) = text.split_at(text.get(4..)?.find('-')? + 4);
     Some(match i64::from(year.parse::<i32>().ok()?) {

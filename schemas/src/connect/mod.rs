@@ -131,7 +131,7 @@ fn unwritable(error: &Mismatch) -> SerdeError {
 fn write_plain<T: Serialize + DeserializeOwned>(value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
     let start = out.len();
     serde_json::to_writer(&mut *out, &sorted(value)).map_err(|_| SerdeError::new("the value has no JSON form"))?;
-    // `serde_json` writes them as null, so other values need no second pass.
+    // `serde_json` writes NaN and infinity as null, so output without a null needs no second pass.
     if !out[start..].windows(4).any(|word| word == b"null") {
         return Ok(());
     }

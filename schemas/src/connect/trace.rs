@@ -8,7 +8,7 @@ use crate::value::{Mismatch, Result, is_json};
 
 type Names = &'static [&'static str];
 
-/// Types such as `Uuid` parse their string, so these are offered in turn.
+/// The sample strings, tried in turn, because types such as `Uuid` parse their string and reject most others.
 const SAMPLES: Names = &[
     "",
     "0",

@@ -5,7 +5,7 @@ use crate::value::{MICROS, MILLIS, Mismatch, NANOS, Result, Temporal};
 
 const DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
 pub(super) const JSON: &str = "io.debezium.data.Json";
-/// Stands for `string` in a traced schema, where the Rust value is a JSON document instead of its text.
+/// The placeholder for `string` in a traced schema, if the Rust value is a JSON document instead of its text.
 pub(super) const DOCUMENT: &str = "document";
 
 /// The part of a schema that affects how values are converted.
@@ -21,7 +21,8 @@ pub(crate) enum Type {
         scale: Option<i64>,
     },
     VariableDecimal,
-    /// `raw`: the serde wrote the column itself, so an integer keeps its unit instead of becoming milliseconds.
+    /// A date or time as an integer. `raw` means that the serde wrote the column itself, so the integer keeps its unit
+    /// instead of becoming milliseconds.
     Temporal {
         of: Temporal,
         raw: bool,
@@ -46,7 +47,7 @@ fn fields(schema: &Value) -> impl Iterator<Item = &Value> {
 }
 
 impl Type {
-    /// `own` is the corresponding part of the schema that the serde writes, or null.
+    /// Parses a Connect schema. `own` is the corresponding part of the schema that the serde writes, or null.
     pub(super) fn parse(schema: &Value, own: &Value) -> Self {
         let own = if own["name"] == schema["name"] {
             own

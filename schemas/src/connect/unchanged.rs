@@ -82,7 +82,7 @@ impl<K: Clone + 'static, R: Clone + DeserializeOwned + 'static> Processor<Option
             return Ok(context.forward(record.with_value(&update.row))?);
         }
         let json = match store.get(record.key)? {
-            // Only at-least-once delivery updates a deleted row, and it repeats the deletion as well.
+            // An update of a deleted row is an at-least-once replay, and the deletion will be replayed too.
             Some(previous) if previous == DELETED && update.op == Some(Operation::Update) => return Ok(()),
             Some(previous) if previous != DELETED => fill(&columns.json, &previous)?,
             _ => columns.json.clone(),

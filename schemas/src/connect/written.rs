@@ -15,7 +15,7 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
-    /// Also returns the schema.
+    /// Derives the envelope of `T`, and returns it together with the schema.
     pub(super) fn new<T: DeserializeOwned>(named: &[(&str, &str)]) -> Result<(Self, Value)> {
         let mut schema = trace::<T>()?;
         for (path, name) in named {
@@ -74,7 +74,7 @@ fn declare(field: &mut Value, declared: &Value) -> Result<()> {
         _ if traced == "array" => return declare(&mut field["items"], declared),
         _ if is_text => {}
         Type::Decimal { .. } | Type::VariableDecimal if is_integer || ["float", "double"].contains(&traced) => {}
-        // The converter goes by the name, and keys in existing state contain the traced width.
+        // Keep the traced integer width: keys in existing state contain it, and the converter reads only the name.
         Type::Temporal { .. } if is_integer => kind = traced.into(),
         Type::Iso(_) if is_integer => {}
         _ => {
@@ -111,7 +111,7 @@ fn convert(of: &Type, datum: Datum, is_state: bool) -> Result<Datum> {
         }
         (_, null @ Datum::Null(_)) => null,
         (_, Datum::Some(inner) | Datum::Newtype(_, inner)) => convert(of, *inner, is_state)?,
-        // Connect never reads state, so its range does not apply.
+        // Connect never reads state, so its integer range does not apply there.
         (Type::Plain, number @ Datum::Int(..)) if is_state => number,
         (Type::Literal { .. }, datum) if is_state => datum,
         (Type::Literal { is_datetime }, datum) => literal(&datum, *is_datetime)?.map_or(datum, Datum::Str),

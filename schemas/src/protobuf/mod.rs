@@ -19,7 +19,7 @@ const BUILT_IN: [&str; 2] = ["google/protobuf/", "google/type/"];
 const FIRST: &[u8] = &[0];
 const FIRST_IN_FULL: &[u8] = &[2, 0];
 
-/// Protocol Buffers for one message.
+/// The Protobuf format for messages of type `T`.
 pub struct Protobuf<T> {
     schema: Schema,
     needed: Vec<(String, Schema)>,

@@ -11,10 +11,10 @@ use crate::registry::{get, put};
 use crate::serde::SchemaSerde;
 
 type Result<T> = std::result::Result<T, SerdeError>;
-/// `None` stands for state.
+/// The topic context of a record, or `None` for a state store.
 type Place<'a> = Option<&'a SerdeContext<'a>>;
 type Read<E> = Box<dyn Fn(&[u8], Place<'_>) -> Result<E> + Send + Sync>;
-/// Returns `None` for another variant.
+/// Serializes one variant. Returns `None` if the value is another variant.
 type Write<E> = Box<dyn Fn(&E, Place<'_>, &mut Vec<u8>) -> Option<Result<()>> + Send + Sync>;
 
 /// A serde for an enum with one Protobuf message per variant. The message's full name selects the variant, and a

@@ -60,7 +60,7 @@ fn no_token(address: &str, cause: &dyn std::fmt::Display) -> RegistryError {
 }
 
 impl OAuth {
-    /// `chosen`: whether the settings name OAuth as the source of credentials.
+    /// Validates the settings. `chosen` is whether they name OAuth as the source of credentials.
     pub(super) fn checked(self, chosen: bool) -> Result<Option<Authorization>> {
         let given = [&self.endpoint, &self.client_id, &self.client_secret].map(|value| !value.is_empty());
         if !chosen && given.contains(&true) {

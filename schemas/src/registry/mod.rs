@@ -54,7 +54,7 @@ struct Inner {
     backend: Box<dyn Backend>,
     retry_timeout: Duration,
     settings: SerializerSettings,
-    /// By ID and context.
+    /// The cached schemas, by ID and schema context.
     schemas: RwLock<HashMap<(SchemaId, String), Arc<Schema>>>,
     missing: RwLock<HashMap<(SchemaId, String), Instant>>,
 }
@@ -172,7 +172,7 @@ impl SchemaRegistry {
         &self.0.settings
     }
 
-    /// IDs are scoped to the context of `subject`.
+    /// Returns the schema with this ID, which is scoped to the schema context of `subject`.
     pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
         let key = (id, context_of(subject).unwrap_or_default().to_owned());
         if let Some(known) = get(&self.0.schemas, &key) {
@@ -254,7 +254,7 @@ where
     map.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned()
 }
 
-/// Keeps the first value if two threads race.
+/// Caches a value and returns the cached one, which is the first if two threads race.
 pub(crate) fn put<K: Hash + Eq, V: Clone>(map: &RwLock<HashMap<K, V>>, key: K, value: V) -> V {
     let mut map = map.write().unwrap_or_else(PoisonError::into_inner);
     map.entry(key).or_insert(value).clone()

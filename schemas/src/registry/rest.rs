@@ -178,7 +178,7 @@ fn not_understood(what: &str) -> RegistryError {
     RegistryError::Schema(format!("the response of the schema registry lacks {what}"))
 }
 
-/// A subject may contain any character, including a slash.
+/// Returns the URL path of a subject. It is percent-encoded, because a subject may contain any character, even a slash.
 fn subject_path(subject: &str) -> String {
     let mut path = "/subjects/".to_owned();
     let _ = write!(path, "{}", utf8_percent_encode(subject, NON_ALPHANUMERIC));
@@ -214,7 +214,7 @@ impl Backend for Rest {
         )?)
     }
     fn version(&self, subject: &str, version: Option<u32>) -> Result<Registered> {
-        // Records outlive the versions that their schemas reference.
+        // Include soft-deleted versions: records outlive the versions that their schemas reference.
         let query = if version.is_some() { "?deleted=true" } else { "" };
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         let what = format!("version {version} of the subject `{subject}`");

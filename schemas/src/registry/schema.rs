@@ -22,7 +22,7 @@ impl SchemaKind {
             Self::Json => "JSON",
         }
     }
-    /// Registries omit the type for Avro.
+    /// Parses a `schemaType`. Registries omit it for Avro.
     pub(super) fn of(name: Option<&str>) -> Option<Self> {
         [Self::Avro, Self::Protobuf, Self::Json]
             .into_iter()

@@ -17,7 +17,7 @@ const UNSUPPORTED: [(&str, &str); 10] = [
     ("skip.known.types", "true"),
 ];
 
-/// The unsupported settings without which a valid record still has the same content. They only cause a warning.
+/// The unsupported settings that do not affect the content of a valid record. They cause only a warning.
 const DISPENSABLE: [&str; 4] = [
     "reference.subject.name.strategy",
     "json.fail.invalid.schema",
@@ -37,7 +37,7 @@ pub(crate) struct SerializerSettings {
 }
 
 impl SerializerSettings {
-    /// Applies a setting. Returns false if it is not one of a serializer.
+    /// Applies a setting. Returns `false` if it is not a serializer setting.
     pub(super) fn set(&mut self, name: &str, value: &str) -> Result<bool> {
         let flag = || {
             value

@@ -18,7 +18,7 @@ pub(crate) enum Datum {
     Null(Name),
     Some(Box<Datum>),
     Bool(bool),
-    /// With the name of the Avro type that the Rust type maps to.
+    /// An integer, with the name of the Avro type that its Rust type maps to.
     Int(i128, Name),
     U128(u128),
     F32(f32),
@@ -42,7 +42,7 @@ pub(crate) struct Variant {
 
 impl Datum {
     pub(crate) fn capture<T: Serialize>(value: &T, human_readable: bool) -> Result<Self> {
-        // Equal keys must have equal bytes.
+        // Sort map entries, because equal keys must have equal bytes.
         millstream::dsl::serde::sorted(value).serialize(Capture { human_readable })
     }
 

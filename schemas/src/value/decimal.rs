@@ -3,7 +3,7 @@ use bigdecimal::{BigDecimal, ToPrimitive, num_bigint::BigInt};
 
 use super::{Datum, Mismatch, Result};
 
-/// More than PostgreSQL allows. A larger exponent would turn a short record into a huge number.
+/// The scale limit, which is above PostgreSQL's. A larger exponent would turn a short record into a huge number.
 const MAX_SCALE: u64 = 200_000;
 
 fn checked(scale: i64) -> Result<i64> {
@@ -27,7 +27,7 @@ pub(crate) fn parse(text: &str) -> Result<BigDecimal> {
     Ok(decimal)
 }
 
-/// A float stands for the shortest decimal that identifies it.
+/// Converts a string or a number. A float becomes the shortest decimal that identifies it.
 pub(crate) fn from_datum(datum: &Datum) -> Result<BigDecimal> {
     match datum {
         Datum::Str(text) => parse(text),
@@ -57,7 +57,7 @@ pub(crate) fn to_integer(decimal: &BigDecimal) -> Result<i128> {
     integer.ok_or_else(|| Mismatch::new("the decimal does not fit an integer"))
 }
 
-/// The nearest float.
+/// Converts a decimal to the nearest float.
 pub(crate) fn to_float(decimal: &BigDecimal) -> Result<f64> {
     let float = decimal.to_string().parse().ok().filter(|float: &f64| float.is_finite());
     float.ok_or_else(|| Mismatch::new("the decimal does not fit a float"))

@@ -24,7 +24,7 @@ impl Mismatch {
         }))
     }
 
-    /// Adds the enclosing field. Never pass a map key, which is payload.
+    /// Prepends the enclosing field to the error's path. Never pass a map key, which is user data.
     #[cold]
     pub(crate) fn within(mut self, field: &str) -> Self {
         self.0.path.insert(0, field.to_owned());
