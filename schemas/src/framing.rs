@@ -4,8 +4,8 @@
 //! `__key_schema_id` or `__value_schema_id` holds the byte 1 and a 16-byte GUID, which is the same in every registry.
 use millstream::dsl::serde::SerdeError;
 
-const NUMBERED: u8 = 0;
-const UNIVERSAL: u8 = 1;
+const ID_MAGIC: u8 = 0;
+const GUID_MAGIC: u8 = 1;
 
 /// A schema identifier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -13,18 +13,18 @@ pub(crate) enum SchemaId {
     /// An ID that is local to one registry.
     Number(u32),
     /// A GUID.
-    Universal([u8; 16]),
+    Guid([u8; 16]),
 }
 
 impl SchemaId {
     pub(crate) fn put(self, out: &mut Vec<u8>) {
         match self {
             Self::Number(number) => {
-                out.push(NUMBERED);
+                out.push(ID_MAGIC);
                 out.extend_from_slice(&number.to_be_bytes());
             }
-            Self::Universal(id) => {
-                out.push(UNIVERSAL);
+            Self::Guid(id) => {
+                out.push(GUID_MAGIC);
                 out.extend_from_slice(&id);
             }
         }
@@ -33,10 +33,10 @@ impl SchemaId {
     /// Splits the identifier from the bytes that follow it.
     pub(crate) fn split(bytes: &[u8]) -> Result<(Self, &[u8]), SerdeError> {
         let split = match bytes.split_first() {
-            Some((&NUMBERED, rest)) => rest
+            Some((&ID_MAGIC, rest)) => rest
                 .split_first_chunk()
                 .map(|(number, rest)| (Self::Number(u32::from_be_bytes(*number)), rest)),
-            Some((&UNIVERSAL, rest)) => rest.split_first_chunk().map(|(id, rest)| (Self::Universal(*id), rest)),
+            Some((&GUID_MAGIC, rest)) => rest.split_first_chunk().map(|(id, rest)| (Self::Guid(*id), rest)),
             _ => None,
         };
         split.ok_or_else(|| {
@@ -52,7 +52,7 @@ impl std::fmt::Display for SchemaId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Number(number) => write!(f, "{number}"),
-            Self::Universal(id) => {
+            Self::Guid(id) => {
                 for (i, byte) in id.iter().enumerate() {
                     let dash = if matches!(i, 4 | 6 | 8 | 10) { "-" } else { "" };
                     write!(f, "{dash}{byte:02x}")?;
@@ -64,7 +64,7 @@ impl std::fmt::Display for SchemaId {
 }
 
 /// Parses a GUID in the registry's text form.
-pub(crate) fn universal(text: &str) -> Option<[u8; 16]> {
+pub(crate) fn guid(text: &str) -> Option<[u8; 16]> {
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     let number = u128::from_str_radix(&digits, 16).ok()?;
     (digits.len() == 32).then(|| number.to_be_bytes())
@@ -81,10 +81,10 @@ mod tests {
 
     #[test]
     fn schema_id_round_trips() {
-        let id = universal("00112233-4455-6677-8899-aabbccddeeff").unwrap_or_default();
+        let id = guid("00112233-4455-6677-8899-aabbccddeeff").unwrap_or_default();
         for (id, text) in [
             (SchemaId::Number(70_000), "70000"),
-            (SchemaId::Universal(id), "00112233-4455-6677-8899-aabbccddeeff"),
+            (SchemaId::Guid(id), "00112233-4455-6677-8899-aabbccddeeff"),
         ] {
             let mut bytes = Vec::new();
             id.put(&mut bytes);
@@ -99,6 +99,6 @@ mod tests {
         for bytes in [&b""[..], b"\0\0\0\x01", b"{\"a\":1}", b"\x01short"] {
             assert!(SchemaId::split(bytes).is_err());
         }
-        assert_eq!(universal("00112233-4455"), None);
+        assert_eq!(guid("00112233-4455"), None);
     }
 }

@@ -6,7 +6,7 @@ use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
 
 use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
-use crate::subject::{SubjectName, context_of, in_context_of, of_content};
+use crate::subject::{SubjectName, context_of, in_context_of, subject_of_content};
 
 /// Protobuf files that Confluent's registry has built in, so Java clients register no subject for them. Other
 /// registries may lack them, so they are still referenced if they have a subject or can be registered.
@@ -134,7 +134,7 @@ type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
 struct Target<W> {
     number: SchemaId,
-    universal: Option<SchemaId>,
+    guid: Option<SchemaId>,
     in_header: bool,
     writer: W,
 }
@@ -268,7 +268,7 @@ impl<F: Format> SchemaSerde<F> {
         ) {
             (Some(subject), _) => return self.resolve(subject, source, false),
             (_, Some(application)) => format!("{application}-{name}-state"),
-            _ if input.is_some() => of_content(name, &self.format.schema().text),
+            _ if input.is_some() => subject_of_content(name, &self.format.schema().text),
             _ => return self.resolve(name, source, false),
         };
         let writer = self.format.writer(None)?;
@@ -278,7 +278,7 @@ impl<F: Format> SchemaSerde<F> {
         // Earlier releases used the type's name as the subject. It is tried first, so that their keys keep their schema
         // ID.
         for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
-            if let Some(registered) = existing(self.place(subject, Source::Found, false))? {
+            if let Some(registered) = existing(self.register_or_find(subject, Source::Found, false))? {
                 return Ok(self.target_of(&registered, writer));
             }
         }
@@ -295,7 +295,7 @@ impl<F: Format> SchemaSerde<F> {
     fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
         if source != Source::Latest {
             let writer = self.format.writer(None)?;
-            let registered = self.place(subject, source, normalize).map_err(unavailable)?;
+            let registered = self.register_or_find(subject, source, normalize).map_err(unavailable)?;
             return Ok(self.target_of(&registered, writer));
         }
         let latest = self.registry.latest(subject).map_err(unavailable)?;
@@ -308,19 +308,19 @@ impl<F: Format> SchemaSerde<F> {
     fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
         Target {
             number: SchemaId::Number(registered.number),
-            universal: registered.universal.map(SchemaId::Universal),
+            guid: registered.guid.map(SchemaId::Guid),
             in_header: self.in_header,
             writer,
         }
     }
 
     /// Registers or finds the type's schema, after its references.
-    fn place(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
-        let mut placed: Vec<Reference> = Vec::new();
-        let with_places = |schema: &Schema, placed: &[Reference]| {
+    fn register_or_find(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
+        let mut references_so_far: Vec<Reference> = Vec::new();
+        let with_versions = |schema: &Schema, references_so_far: &[Reference]| {
             let mut schema = schema.clone();
             let names = schema.references.iter().map(|reference| &reference.name);
-            let found = names.filter_map(|name| placed.iter().find(|known| known.name == *name).cloned());
+            let found = names.filter_map(|name| references_so_far.iter().find(|known| known.name == *name).cloned());
             schema.references = found.collect();
             schema
         };
@@ -329,7 +329,7 @@ impl<F: Format> SchemaSerde<F> {
             _ => self.registry.found(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
-            let schema = with_places(schema, &placed);
+            let schema = with_versions(schema, &references_so_far);
             let qualified = in_context_of(subject, name);
             match resolve(&qualified, &schema) {
                 Err(RegistryError::Missing { .. }) if CONFLUENT_IMPORTS.contains(&name.as_str()) => continue,
@@ -341,13 +341,13 @@ impl<F: Format> SchemaSerde<F> {
                 .found(&qualified, &schema, normalize)?
                 .version
                 .unwrap_or(1);
-            placed.push(Reference {
+            references_so_far.push(Reference {
                 name: name.clone(),
                 subject: name.clone(),
                 version,
             });
         }
-        resolve(subject, &with_places(self.format.schema(), &placed))
+        resolve(subject, &with_versions(self.format.schema(), &references_so_far))
     }
 
     fn read_with(
@@ -438,7 +438,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         // The record may have inherited the schema ID header of its input record, which readers would trust.
         at.headers.remove(header(at.is_key));
         if target.in_header {
-            let id = target.universal.ok_or_else(|| {
+            let id = target.guid.ok_or_else(|| {
                 SerdeError::unavailable(
                     "the schema registry returns no schema GUID for a header: remove `id_in_header`",
                 )

@@ -40,6 +40,6 @@ pub(crate) fn in_context_of(parent: &str, subject: &str) -> String {
 }
 
 /// A subject that only ever holds this schema, so that unrelated applications cannot conflict in it.
-pub(crate) fn of_content(name: &str, schema: &str) -> String {
+pub(crate) fn subject_of_content(name: &str, schema: &str) -> String {
     format!("millstream-{:016x}-{name}-state", millstream::dsl::fnv::hash64(schema))
 }

@@ -97,7 +97,7 @@ enum Role {
 
 impl<'d, 'a> Item<'d, 'a> {
     fn called(&self, name: &str) -> Option<Id> {
-        self.decoder.types.branch_called(self.union, name)
+        self.decoder.types.branch_named(self.union, name)
     }
 
     fn unmatched(&self) -> Mismatch {
@@ -267,7 +267,7 @@ impl<'de> Deserializer<'de> for Item<'_, '_> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value> {
-        match self.node.only_field().filter(|_| self.node.is_called(name)) {
+        match self.node.only_field().filter(|_| self.node.has_name(name)) {
             Some(inner) => visitor.visit_newtype_struct(self.decoder.at(inner, self.depth)?),
             None => visitor.visit_newtype_struct(self),
         }
@@ -332,7 +332,7 @@ impl<'de, 'd, 'a> EnumAccess<'de> for Branch<'d, 'a> {
         }
         if let Some(name) = variants
             .iter()
-            .find(|name| item.node.is_called(name) && item.called(name).is_some())
+            .find(|name| item.node.has_name(name) && item.called(name).is_some())
         {
             item.decoder.reordered |= variants.get(index) != Some(name) || variants.len() > item.union.len();
             item.union = &[];

@@ -36,7 +36,7 @@ impl<'a> Encoder<'a> {
                 self.sized_blocks(&node.kind, *item, &whole, out)
             }
             (_, Datum::Newtype(name, inner)) => self.put(
-                node.only_field().filter(|_| node.is_called(name)).unwrap_or(id),
+                node.only_field().filter(|_| node.has_name(name)).unwrap_or(id),
                 inner,
                 out,
             ),
@@ -122,7 +122,7 @@ impl<'a> Encoder<'a> {
     /// Encodes a value as a union branch. `in_option` is whether an enclosing `Option` stands for the null branch.
     fn union(&mut self, branches: &[Id], datum: &Datum, in_option: bool, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
-        let called = |name| types.branch_called(branches, name);
+        let called = |name| types.branch_named(branches, name);
         let (variant, content) = match datum {
             Datum::Some(inner) => {
                 return match types.only_branch(branches) {
@@ -162,7 +162,7 @@ impl<'a> Encoder<'a> {
         let id = by_name.or(at_position).ok_or_else(unmatched)?;
         if self.variants == Variants::ByPosition
             && types[id].variant_content().is_some()
-            && !types[id].is_called(variant.name)
+            && !types[id].has_name(variant.name)
         {
             return Err(unmatched());
         }
@@ -232,8 +232,8 @@ fn is_own_type(node: &Node, datum: &Datum) -> bool {
             | Datum::Struct(name, _)
             | Datum::Tuple(name, _)
             | Datum::Newtype(name, _),
-        ) => node.is_called(name),
-        (Kind::Fixed(_), Datum::U128(_)) => node.is_called("u128"),
+        ) => node.has_name(name),
+        (Kind::Fixed(_), Datum::U128(_)) => node.has_name("u128"),
         (Kind::Float, Datum::F32(_))
         | (Kind::Double, Datum::F64(_))
         | (Kind::String, Datum::Str(_))

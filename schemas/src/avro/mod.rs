@@ -185,7 +185,7 @@ fn encode<T: Serialize + DeserializeOwned>(
             ));
         }
     }
-    if is_bare_bytes(types) {
+    if is_top_level_bytes(types) {
         let length = out[start..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
         out.drain(start..start + length);
     }
@@ -198,12 +198,12 @@ fn is_human_readable() -> bool {
 }
 
 /// Returns whether the schema is a top-level `bytes`, which Confluent's serializers write without its length.
-fn is_bare_bytes(types: &Types) -> bool {
+fn is_top_level_bytes(types: &Types) -> bool {
     matches!(types[types.root].kind, Kind::Bytes) && types[types.root].logical.is_none()
 }
 
 fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
-    if !is_bare_bytes(writer) {
+    if !is_top_level_bytes(writer) {
         return payload.into();
     }
     let mut bytes = Vec::new();

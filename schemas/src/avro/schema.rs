@@ -89,7 +89,7 @@ impl Node {
     }
 
     /// Returns whether `name` is the type's full or unqualified name.
-    pub(super) fn is_called(&self, name: &str) -> bool {
+    pub(super) fn has_name(&self, name: &str) -> bool {
         self.name == name || unqualified(&self.name) == name
     }
 
@@ -134,10 +134,10 @@ impl Types {
     }
 
     /// Returns the named union branch with this name, or `None` unless there is exactly one.
-    pub(super) fn branch_called(&self, branches: &[Id], name: &str) -> Option<Id> {
+    pub(super) fn branch_named(&self, branches: &[Id], name: &str) -> Option<Id> {
         let mut called = branches
             .iter()
-            .filter(|id| self[**id].is_named() && self[**id].is_called(name));
+            .filter(|id| self[**id].is_named() && self[**id].has_name(name));
         called.next().copied().filter(|_| called.next().is_none())
     }
 

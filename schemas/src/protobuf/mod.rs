@@ -52,7 +52,7 @@ impl SchemaRegistry {
             schema: schema(file),
             needed,
             name,
-            choice: written(&path),
+            choice: encode_indexes(&path),
             of: PhantomData,
         };
         Ok(SchemaSerde::new(self, format))
@@ -116,7 +116,7 @@ fn path(file: &FileDescriptorProto, name: &str) -> Option<Vec<i32>> {
 }
 
 /// Encodes the count and the indexes as zigzag varints.
-fn written(path: &[i32]) -> Vec<u8> {
+fn encode_indexes(path: &[i32]) -> Vec<u8> {
     if path == [0] {
         return FIRST.to_vec();
     }
@@ -180,7 +180,7 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
             return Err(SerdeError::new("the schema is not a Protobuf file"));
         }
         let path = path(&file(&written_with.text)?, &self.name);
-        path.map(|path| written(&path))
+        path.map(|path| encode_indexes(&path))
             .ok_or_else(|| SerdeError::new(format!("the schema has no message `{}`", self.name)))
     }
     fn choice(&self) -> &[u8] {

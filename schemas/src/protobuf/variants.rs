@@ -12,10 +12,10 @@ use crate::serde::SchemaSerde;
 
 type Result<T> = std::result::Result<T, SerdeError>;
 /// The topic context of a record, or `None` for a state store.
-type Place<'a> = Option<&'a SerdeContext<'a>>;
-type Read<E> = Box<dyn Fn(&[u8], Place<'_>) -> Result<E> + Send + Sync>;
+type TopicContext<'a> = Option<&'a SerdeContext<'a>>;
+type Read<E> = Box<dyn Fn(&[u8], TopicContext<'_>) -> Result<E> + Send + Sync>;
 /// Serializes one variant. Returns `None` if the value is another variant.
-type Write<E> = Box<dyn Fn(&E, Place<'_>, &mut Vec<u8>) -> Option<Result<()>> + Send + Sync>;
+type Write<E> = Box<dyn Fn(&E, TopicContext<'_>, &mut Vec<u8>) -> Option<Result<()>> + Send + Sync>;
 
 /// A serde for an enum with one Protobuf message per variant. The message's full name selects the variant, and a
 /// record of any other message is a deserialization error.
@@ -68,7 +68,7 @@ impl<E: 'static> ProtobufEnum<E> {
         self
     }
 
-    fn write(&self, value: &E, at: Place<'_>, out: &mut Vec<u8>) -> Result<()> {
+    fn write(&self, value: &E, at: TopicContext<'_>, out: &mut Vec<u8>) -> Result<()> {
         let written = self.variants.iter().find_map(|(_, write)| write(value, at, out));
         written.ok_or_else(|| {
             let name = std::any::type_name::<E>();
@@ -78,7 +78,7 @@ impl<E: 'static> ProtobufEnum<E> {
         })?
     }
 
-    fn read(&self, bytes: &[u8], at: Place<'_>) -> Result<E> {
+    fn read(&self, bytes: &[u8], at: TopicContext<'_>) -> Result<E> {
         let in_header = at.and_then(|at| at.headers.last(header(at.is_key))?.value);
         let framed = in_header.as_deref().unwrap_or(bytes);
         let (_, payload) = split_indexes(SchemaId::split(framed)?.1)?;

@@ -5,7 +5,7 @@ use millstream::prelude::BoxError;
 use serde_json::Value;
 use ureq::Agent;
 
-use super::builder::{basic, split_user, wrong};
+use super::builder::{basic, setting_error, split_user};
 use super::{RegistryError, Result};
 
 #[derive(Clone)]
@@ -68,10 +68,10 @@ impl OAuth {
         }
         if chosen && given.contains(&false) {
             let message = "OAUTHBEARER, bearer.auth.issuer.endpoint.url, .client.id and .client.secret belong together";
-            return Err(wrong("bearer.auth.credentials.source", message));
+            return Err(setting_error("bearer.auth.credentials.source", message));
         }
         if chosen && split_user(&self.endpoint).is_err() {
-            return Err(wrong(
+            return Err(setting_error(
                 "bearer.auth.issuer.endpoint.url",
                 "expected an http:// or https:// URL",
             ));
@@ -96,7 +96,7 @@ impl OAuth {
             (status @ (408 | 429 | 500..), _) => Err(no_token(address, &format!("HTTP {status}"))),
             (status, _) => {
                 let message = format!("no token was issued (HTTP {status}); check the client ID, secret and scope");
-                Err(wrong("bearer.auth.issuer.endpoint.url", &message))
+                Err(setting_error("bearer.auth.issuer.endpoint.url", &message))
             }
         }
     }

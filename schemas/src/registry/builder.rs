@@ -25,7 +25,7 @@ pub struct RegistryBuilder {
     authorization: Option<Authorization>,
     headers: Vec<(&'static str, String)>,
     serializer: SerializerSettings,
-    authorities: Option<Vec<u8>>,
+    ca_pem: Option<Vec<u8>>,
     identity: Option<(Vec<u8>, Vec<u8>)>,
     retry_timeout: Duration,
     timeout: Duration,
@@ -38,7 +38,7 @@ impl RegistryBuilder {
             authorization: None,
             headers: Vec::new(),
             serializer: SerializerSettings::default(),
-            authorities: None,
+            ca_pem: None,
             identity: None,
             retry_timeout: Duration::from_secs(60),
             timeout: Duration::from_secs(10),
@@ -80,7 +80,7 @@ impl RegistryBuilder {
     /// Trusts only these PEM-encoded CA certificates. Default: the operating system's trust store.
     #[must_use]
     pub fn ca_certificates(mut self, pem: impl Into<Vec<u8>>) -> Self {
-        self.authorities = Some(pem.into());
+        self.ca_pem = Some(pem.into());
         self
     }
 
@@ -133,7 +133,10 @@ impl RegistryBuilder {
             addresses.push(address);
         }
         if addresses.is_empty() {
-            return Err(wrong(URL, "an address is needed, for example http://localhost:8081"));
+            return Err(setting_error(
+                URL,
+                "an address is needed, for example http://localhost:8081",
+            ));
         }
         let mut config = Agent::config_builder()
             .http_status_as_error(false)
@@ -156,7 +159,7 @@ impl RegistryBuilder {
 
     fn tls(&self) -> Result<TlsConfig> {
         let provider = millstream::crypto_provider().map_err(|error| RegistryError::Setting(error.to_string()))?;
-        let authorities = match &self.authorities {
+        let roots = match &self.ca_pem {
             Some(pem) => certificates("the CA certificates of the schema registry", pem)?,
             None => {
                 let found = rustls_native_certs::load_native_certs().certs;
@@ -168,11 +171,11 @@ impl RegistryBuilder {
         };
         let mut tls = TlsConfig::builder()
             .unversioned_rustls_crypto_provider(provider)
-            .root_certs(RootCerts::Specific(Arc::new(authorities)));
+            .root_certs(RootCerts::Specific(Arc::new(roots)));
         if let Some((chain, key)) = &self.identity {
             let chain = certificates("the certificate for the schema registry", chain)?;
             let key = PrivateKey::from_pem(key).map_err(|_| {
-                wrong(
+                setting_error(
                     "the key for the schema registry",
                     "there is no private key in the PEM text",
                 )
@@ -206,19 +209,21 @@ impl RegistryBuilder {
                 "bearer.auth.credentials.source" if value == "OAUTHBEARER" => use_oauth = true,
                 "basic.auth.credentials.source" | "bearer.auth.credentials.source" => known_source(name, value)?,
                 "request.timeout.ms" if name.starts_with(PREFIX) => {
-                    let time = value.parse().map_err(|_| wrong(name, "milliseconds are expected"))?;
+                    let time = value
+                        .parse()
+                        .map_err(|_| setting_error(name, "milliseconds are expected"))?;
                     builder.timeout = Duration::from_millis(time);
                 }
-                "ssl.ca.location" if name.starts_with(PREFIX) => builder.authorities = Some(read(name, value)?),
+                "ssl.ca.location" if name.starts_with(PREFIX) => builder.ca_pem = Some(read(name, value)?),
                 "ssl.certificate.location" if name.starts_with(PREFIX) => chain = Some(read(name, value)?),
                 "ssl.key.location" if name.starts_with(PREFIX) => key = Some(read(name, value)?),
                 other if name.starts_with(PREFIX) && other.contains("store.") => {
                     let message = "Java keystores cannot be read: save the certificates as PEM and name the files in \
                          schema.registry.ssl.ca.location, .ssl.certificate.location and .ssl.key.location";
-                    return Err(wrong(name, message));
+                    return Err(setting_error(name, message));
                 }
                 other if builder.serializer.set(other, value)? => {}
-                _ if name.starts_with(PREFIX) => return Err(wrong(name, "this setting is not known")),
+                _ if name.starts_with(PREFIX) => return Err(setting_error(name, "this setting is not known")),
                 _ => {}
             }
         }
@@ -239,18 +244,18 @@ fn known_source(name: &str, value: &str) -> Result<()> {
     if ["URL", "USER_INFO", "STATIC_TOKEN"].contains(&value) {
         return Ok(());
     }
-    Err(wrong(
+    Err(setting_error(
         name,
         "only URL, USER_INFO, STATIC_TOKEN and OAUTHBEARER are supported",
     ))
 }
 
-pub(super) fn wrong(name: &str, message: &str) -> RegistryError {
+pub(super) fn setting_error(name: &str, message: &str) -> RegistryError {
     RegistryError::Setting(format!("{name}: {message}"))
 }
 
 fn read(name: &str, path: &str) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| wrong(name, &format!("{path}: {error}")))
+    fs::read(path).map_err(|error| setting_error(name, &format!("{path}: {error}")))
 }
 
 pub(super) fn basic(user: &str) -> String {
@@ -265,7 +270,7 @@ fn certificates(what: &str, pem: &[u8]) -> Result<Vec<Certificate<'static>>> {
         })
         .collect();
     if found.is_empty() {
-        return Err(wrong(what, "there is no certificate in the PEM text"));
+        return Err(setting_error(what, "there is no certificate in the PEM text"));
     }
     Ok(found)
 }
@@ -279,7 +284,7 @@ pub(super) fn split_user(address: &str) -> Result<(String, Option<String>)> {
     else {
         // The part before an `@` may be a password.
         let shown = address.rsplit('@').next().unwrap_or_default();
-        return Err(wrong(
+        return Err(setting_error(
             URL,
             &format!("`{shown}` does not begin with http:// or https://"),
         ));

@@ -5,17 +5,17 @@ use super::{Backend, Registered, RegistryError, Result, Schema};
 use crate::framing::SchemaId;
 
 #[derive(Default)]
-pub(super) struct Memory(Mutex<Kept>);
+pub(super) struct Memory(Mutex<Contents>);
 
 #[derive(Default)]
-struct Kept {
+struct Contents {
     /// A schema's ID is its index plus one.
     schemas: Vec<Schema>,
     /// Subjects and schema IDs, in registration order.
     versions: Vec<(String, u32)>,
 }
 
-impl Kept {
+impl Contents {
     fn schema(&self, number: u32) -> Option<&Schema> {
         self.schemas.get(usize::try_from(number).ok()?.checked_sub(1)?)
     }
@@ -31,7 +31,7 @@ impl Kept {
         let version = self.numbers(subject).position(|known| known == number);
         Registered {
             number,
-            universal: Some(universal(number)),
+            guid: Some(guid(number)),
             version: version.and_then(|place| u32::try_from(place + 1).ok()),
             schema: self.schema(number).cloned(),
         }
@@ -39,7 +39,7 @@ impl Kept {
 }
 
 /// Returns a GUID that is unique for each ID.
-fn universal(number: u32) -> [u8; 16] {
+fn guid(number: u32) -> [u8; 16] {
     u128::from(number).to_be_bytes()
 }
 
@@ -50,7 +50,7 @@ fn missing(subject: &str) -> RegistryError {
 }
 
 impl Memory {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
+    fn lock(&self) -> MutexGuard<'_, Contents> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -62,7 +62,7 @@ impl Backend for Memory {
     fn by_id(&self, id: SchemaId, _: &str) -> Result<Schema> {
         let number = match id {
             SchemaId::Number(number) => Some(number),
-            SchemaId::Universal(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
+            SchemaId::Guid(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
         };
         let kept = self.lock();
         let found = number.and_then(|number| kept.schema(number));

@@ -221,14 +221,14 @@ impl SchemaRegistry {
 
     /// Retries transient errors until the timeout. Blocks the caller, which cannot read or write a record without its
     /// schema.
-    fn with_retries<T>(&self, ask: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
-        let (start, mut pause) = (Instant::now(), RETRY_BACKOFF.start);
+    fn with_retries<T>(&self, request: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
+        let (start, mut backoff) = (Instant::now(), RETRY_BACKOFF.start);
         loop {
-            match ask(&*self.0.backend) {
-                Err(error) if error.is_temporary() && start.elapsed() + pause < self.0.retry_timeout => {
+            match request(&*self.0.backend) {
+                Err(error) if error.is_temporary() && start.elapsed() + backoff < self.0.retry_timeout => {
                     tracing::warn!(%error, retry_timeout = ?self.0.retry_timeout, "retrying a request to the schema registry");
-                    thread::sleep(pause);
-                    pause = (pause * 2).min(RETRY_BACKOFF.end);
+                    thread::sleep(backoff);
+                    backoff = (backoff * 2).min(RETRY_BACKOFF.end);
                 }
                 other => return other,
             }

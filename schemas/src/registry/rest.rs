@@ -31,7 +31,7 @@ pub(super) struct Rest {
 
 impl Rest {
     /// Tries each URL in turn, starting with the one that responded last.
-    fn ask(&self, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
+    fn request_with_failover(&self, what: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         let first = self.current.load(Ordering::Relaxed);
         let mut last = None;
         for place in (first..first + self.addresses.len()).map(|place| place % self.addresses.len()) {
@@ -156,15 +156,15 @@ fn schema(reply: &Value) -> Result<Schema> {
     });
     Ok(Schema {
         kind,
-        text: text(&reply["schema"]).ok_or_else(|| not_understood("a schema"))?,
+        text: text(&reply["schema"]).ok_or_else(|| incomplete_response("a schema"))?,
         references: references.collect(),
     })
 }
 
 fn registered(reply: &Value) -> Result<Registered> {
     Ok(Registered {
-        number: number(&reply["id"]).ok_or_else(|| not_understood("the schema ID"))?,
-        universal: reply["guid"].as_str().and_then(framing::universal),
+        number: number(&reply["id"]).ok_or_else(|| incomplete_response("the schema ID"))?,
+        guid: reply["guid"].as_str().and_then(framing::guid),
         version: number(&reply["version"]),
         schema: reply["schema"].is_string().then(|| schema(reply)).transpose()?,
     })
@@ -174,7 +174,7 @@ fn number(value: &Value) -> Option<u32> {
     value.as_u64().and_then(|number| u32::try_from(number).ok())
 }
 
-fn not_understood(what: &str) -> RegistryError {
+fn incomplete_response(what: &str) -> RegistryError {
     RegistryError::Schema(format!("the response of the schema registry lacks {what}"))
 }
 
@@ -196,18 +196,18 @@ impl Backend for Rest {
                 utf8_percent_encode(subject, NON_ALPHANUMERIC)
             ),
             SchemaId::Number(number) => format!("/schemas/ids/{number}"),
-            SchemaId::Universal(_) => format!("/schemas/guids/{id}"),
+            SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
         };
-        schema(&self.ask("a schema with this ID", &path, None)?)
+        schema(&self.request_with_failover("a schema with this ID", &path, None)?)
     }
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("to register this schema under the subject `{subject}`");
         let path = format!("{}/versions", subject_path(subject));
-        registered(&self.ask(&what, &normalized(path, normalize), Some(&body(schema)))?)
+        registered(&self.request_with_failover(&what, &normalized(path, normalize), Some(&body(schema)))?)
     }
     fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("this schema under the subject `{subject}`");
-        registered(&self.ask(
+        registered(&self.request_with_failover(
             &what,
             &normalized(subject_path(subject), normalize),
             Some(&body(schema)),
@@ -219,6 +219,6 @@ impl Backend for Rest {
         let version = version.map_or_else(|| "latest".to_owned(), |version| version.to_string());
         let what = format!("version {version} of the subject `{subject}`");
         let path = format!("{}/versions/{version}{query}", subject_path(subject));
-        registered(&self.ask(&what, &path, None)?)
+        registered(&self.request_with_failover(&what, &path, None)?)
     }
 }

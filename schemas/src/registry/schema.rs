@@ -57,7 +57,7 @@ pub struct Schema {
 pub(crate) struct Registered {
     pub(crate) number: u32,
     /// The GUID, which older registries omit.
-    pub(crate) universal: Option<[u8; 16]>,
+    pub(crate) guid: Option<[u8; 16]>,
     /// Absent from the response to a registration.
     pub(crate) version: Option<u32>,
     /// Absent from the response to a registration, where it equals the schema sent.

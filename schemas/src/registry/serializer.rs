@@ -1,6 +1,6 @@
 //! The settings of Confluent's serializers. Each one that affects a record is applied, rejected or logged.
 use super::Result;
-use super::builder::wrong;
+use super::builder::setting_error;
 use crate::subject::SubjectName;
 
 /// Settings for features that are not implemented, with the value that turns each off.
@@ -18,7 +18,7 @@ const UNSUPPORTED: [(&str, &str); 10] = [
 ];
 
 /// The unsupported settings that do not affect the content of a valid record. They cause only a warning.
-const DISPENSABLE: [&str; 4] = [
+const WARN_ONLY: [&str; 4] = [
     "reference.subject.name.strategy",
     "json.fail.invalid.schema",
     "avro.remove.java.properties",
@@ -43,7 +43,7 @@ impl SerializerSettings {
             value
                 .to_lowercase()
                 .parse::<bool>()
-                .map_err(|_| wrong(name, "expected `true` or `false`"))
+                .map_err(|_| setting_error(name, "expected `true` or `false`"))
         };
         let class = value.rsplit('.').next().unwrap_or(value);
         let is_key = usize::from(name.starts_with("key."));
@@ -61,7 +61,7 @@ impl SerializerSettings {
                     "HeaderSchemaIdSerializer" => true,
                     "PrefixSchemaIdSerializer" => false,
                     _ => {
-                        return Err(wrong(
+                        return Err(setting_error(
                             name,
                             "expected HeaderSchemaIdSerializer or PrefixSchemaIdSerializer",
                         ));
@@ -71,13 +71,13 @@ impl SerializerSettings {
             _ => match UNSUPPORTED.iter().find(|(known, _)| *known == name) {
                 None => return Ok(false),
                 Some((_, off)) if off.eq_ignore_ascii_case(class) => {}
-                Some(_) if DISPENSABLE.contains(&name) => {
+                Some(_) if WARN_ONLY.contains(&name) => {
                     tracing::warn!(
                         setting = name,
                         "this serializer setting is not supported and has no effect"
                     );
                 }
-                Some(_) => return Err(wrong(name, "this setting is not supported; remove it")),
+                Some(_) => return Err(setting_error(name, "this setting is not supported; remove it")),
             },
         }
         Ok(true)
@@ -89,7 +89,7 @@ fn strategy(name: &str, class: &str) -> Result<SubjectName> {
         "TopicNameStrategy" => Ok(SubjectName::Topic),
         "RecordNameStrategy" => Ok(SubjectName::Record),
         "TopicRecordNameStrategy" => Ok(SubjectName::TopicRecord),
-        _ => Err(wrong(
+        _ => Err(setting_error(
             name,
             "expected TopicNameStrategy, RecordNameStrategy or TopicRecordNameStrategy",
         )),
