@@ -13,12 +13,12 @@ fn open(spec: StoreSpec) -> TaskState {
     TaskState::new(database, Rc::new(NoChangelog), 0)
 }
 
-/// Allocations of a thousand calls.
+/// Counts the allocations of a thousand calls.
 fn allocations(mut one: impl FnMut(i64)) -> u64 {
     allocation_counter::measure(|| (0..1_000).for_each(&mut one)).count_total
 }
 
-/// The key, the value and the amortised growth of the collections.
+/// The allocations for a new row: its key and its value. `GROWTH` allows for the growth of the collections.
 const NEW_ROW: u64 = 2;
 const GROWTH: u64 = 60;
 

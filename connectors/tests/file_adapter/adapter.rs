@@ -134,7 +134,7 @@ fn locked(path: &Path) -> io::Result<File> {
 struct Writer {
     path: PathBuf,
     topic_id: String,
-    /// Another length means that another writer has written.
+    /// The expected file length. A different one means that another writer has appended.
     length: u64,
     next_offset: Option<i64>,
 }

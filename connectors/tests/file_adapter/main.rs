@@ -1,4 +1,4 @@
-//! The runtime and the harness on real Kafka, with an adapter that needs no server.
+//! Tests the connector runtime and the harness on real Kafka, with a file adapter that needs no server.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod adapter;
@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use self::adapter::{Files, LOG};
 
-/// The system is down while its directory has another name.
+/// A directory that acts as the external system. Renaming it simulates an outage.
 struct Directory<const STORES_OFFSETS: bool = true>(TempDir);
 
 impl<const STORES_OFFSETS: bool> Directory<STORES_OFFSETS> {
@@ -115,7 +115,7 @@ mod extended {
         let (kafka, mut target) = (Kafka::start(ServerConfig::new(1), 2), <Directory>::start().await);
         let test = concat!(module_path!(), "::memory_stays_flat_while_the_target_is_down");
         let mut instance = kafka.spawn(test, 0, &target.url(), None);
-        // The keys are the ballast, 16 MB per round, because the target does not keep them.
+        // Pad the keys to 16 MB per round. The target does not store keys, so its files stay small.
         let write = |round: u64| {
             let records = (round * RECORDS_PER_ROUND..(round + 1) * RECORDS_PER_ROUND).map(harness::record);
             let records = records.map(|(key, value)| (format!("{key:8000}"), value));

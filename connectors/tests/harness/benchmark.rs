@@ -1,4 +1,5 @@
-//! The rate of an adapter through the runtime, against a bare loop without Kafka on the same server.
+//! Compares an adapter's throughput in the runtime with a *bare loop*: its client alone, on the same server, without
+//! Kafka.
 
 use std::{
     sync::{Arc, Mutex},
@@ -33,7 +34,7 @@ fn messages<S: Server>() -> usize {
     std::env::var("MILLSTREAM_BENCH_MESSAGES").map_or(S::BACKLOG, |count| count.parse().unwrap())
 }
 
-/// Each round has numbers of its own, so that no round overwrites the rows of another.
+/// Returns the records of a round. Each round has its own keys, so that it overwrites no rows of another.
 fn records<S: Server>(round: usize) -> Vec<(String, String)> {
     let numbers = round * messages::<S>()..(round + 1) * messages::<S>();
     numbers.map(|number| record(number as u64)).collect()
@@ -118,11 +119,11 @@ fn report<S: Server>(name: &str, runtime: Duration, client: Option<Duration>) {
     println!("\n| {name} | {} | {} | {share:.0} % |", rate(runtime), rate(client));
 }
 
-/// Holds the adapter back while a backlog is prepared, and times it from then until its last acknowledgement or write.
+/// Blocks the adapter while a backlog is prepared, and then times it until its last acknowledgement or write.
 #[derive(Default)]
 struct Meter {
     gate: tokio::sync::RwLock<()>,
-    /// When the first reader of the round had connected. A bare loop does not count that time either.
+    /// When the round's first reader connected. Connection time is excluded, as it is for the bare loop.
     opened: Mutex<Option<Instant>>,
     done: Mutex<(usize, Option<Instant>)>,
 }
@@ -181,7 +182,8 @@ impl<S: Source> Source for Metered<Arc<S>> {
     }
 }
 
-/// Is disconnected while a backlog is published, because the client would prefetch it before the round starts.
+/// A reader that disconnects while a backlog is published, because the client would prefetch it before the round
+/// starts.
 struct MeteredReader {
     source: Arc<dyn Source>,
     meter: Arc<Meter>,

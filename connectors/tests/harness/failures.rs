@@ -21,7 +21,7 @@ const SIGABRT: i32 = 6;
 const SOURCE_FAILPOINTS: &[&str] = &["source-read", "source-sent", "source-committed", "source-acknowledged"];
 const SINK_FAILPOINTS: &[&str] = &["sink-written", "sink-committed"];
 
-/// The two ends of an application.
+/// The input and the output of the application under test.
 trait Ends {
     async fn send(&mut self, numbers: Range<u64>);
     async fn arrived(&mut self) -> Vec<u64>;
@@ -122,13 +122,13 @@ impl<'a, E: Ends> Run<'a, E> {
         }
         let mut instances = self.spawn(None);
         self.until_all_arrived(&mut instances).await;
-        // No wait, so that the server dies with messages in flight.
+        // Restart without waiting, so that the server dies with messages in flight.
         self.send(share).await;
         self.ends.server().restart().await;
         self.note("restarted the server");
         self.send(MESSAGES.saturating_sub(self.sent).max(share)).await;
         self.until_all_arrived(&mut instances).await;
-        // A duplicate would come last.
+        // Wait for duplicates, which would arrive last.
         sleep(seconds(1)).await;
         for instance in instances {
             instance.close().await;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 pub(crate) const INPUT: &str = "input";
 pub(crate) const OUTPUT: &str = "output";
-/// Generous, because a loaded machine starts processes slowly and SQS redelivers late.
+/// The timeout is generous, because a loaded machine starts processes slowly and SQS redelivers late.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const TICK: Duration = Duration::from_millis(50);
 
@@ -54,7 +54,8 @@ impl Kafka {
     }
 }
 
-/// In a child process, copies `INPUT` to `OUTPUT` until the parent closes its pipe, and exits. In the parent, returns at once.
+/// In a child process, copies `INPUT` to `OUTPUT` until the parent closes its pipe, and exits. Does nothing in the
+/// parent.
 pub(crate) async fn serve_if_child(attach: impl FnOnce(KafkaStreamsBuilder, String) -> KafkaStreamsBuilder) {
     let Ok(url) = env::var(URL) else { return };
     tracing_subscriber::fmt().with_ansi(false).init();

@@ -35,7 +35,7 @@ pub(crate) trait Server {
     /// Starts the server, and creates the empty queue, stream or table.
     async fn start() -> Self;
 
-    /// Returns all that another process needs to build the adapter.
+    /// Returns everything that another process needs to build the adapter.
     fn url(&self) -> String;
 
     /// Kills the server and starts it again, with its data and on its port.
@@ -139,7 +139,7 @@ pub(crate) async fn check_sink<S: SinkSystem>() {
     millstream::testing::check_sink(&S::sink(url), read_back).await.unwrap();
 }
 
-/// The publisher need not set a key or a time.
+/// Returns source options that accept messages without a key or a timestamp.
 pub(crate) fn source_options(source: impl Source) -> SourceOptions {
     SourceOptions::new(source).allow_null_keys().arrival_time()
 }

@@ -1,4 +1,4 @@
-//! ActiveMQ Classic.
+//! Tests of the ActiveMQ adapter against ActiveMQ Classic.
 
 use std::time::{Duration, Instant};
 

@@ -4,12 +4,12 @@ use millstream::connect::{Sink, Source, SourceOptions};
 
 use crate::support::application::{Application, DEAD, TOPIC};
 
-/// Passes the `log` records of the client crates to the search for secrets.
+/// Forwards the `log` records of the client crates to the check for leaked secrets.
 struct Bridge;
 
 impl log::Log for Bridge {
     fn enabled(&self, metadata: &log::Metadata) -> bool {
-        // The Pulsar source requires this filter. Without it, the level `trace` tests its rejection.
+        // The Pulsar source requires this filter. At the level `trace` it is lifted, to test that start-up then fails.
         metadata.target() != "pulsar::consumer::engine"
             || metadata.level() < log::Level::Debug
             || log::max_level() == log::LevelFilter::Trace
@@ -39,12 +39,12 @@ pub(crate) async fn fails_to_start(source: impl Source, text: &str) {
     app.fails_to_start(app.builder().source(TOPIC, source), text).await;
 }
 
-/// The source has an invalid message for each reason, in that order, and then the valid message `good`.
+/// Expects the source to have an invalid message for each reason, in order, and then the valid message `good`.
 pub(crate) async fn invalid_messages_stop_it_or_become_dead_letters(source: impl Source + Clone, reasons: &[&str]) {
     let app = application();
     app.stops(app.builder().source(TOPIC, source.clone()), reasons[0]).await;
     assert!(app.values().is_empty());
-    // The second run would find a message that the system keeps delivering.
+    // Run twice, to detect a message that the system keeps redelivering.
     for _ in 0..2 {
         let lenient = SourceOptions::new(source.clone()).dead_letter_topic(DEAD);
         app.run(app.builder().source(TOPIC, lenient)).await;

@@ -1,4 +1,4 @@
-//! Pulsar standalone.
+//! Tests of the Pulsar adapters against a standalone server.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -266,7 +266,7 @@ async fn a_reader_resumes_inside_a_batch(broker: &mut Single) {
         .unwrap();
     assert_eq!((batch.messages.len(), batch.caught_up), (4, false));
     reader.acknowledge().await.unwrap();
-    // This gives a wrong acknowledgement of the whole batch time to arrive.
+    // Opening a second consumer takes long enough for an erroneous acknowledgement of the whole batch to arrive.
     assert_fails(
         source.open(&source.splits().await.unwrap()[0], None).await,
         Unavailable,

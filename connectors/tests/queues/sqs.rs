@@ -1,4 +1,4 @@
-//! SQS, as ElasticMQ implements it. The URLs have dummy credentials, so the credential chain is never built.
+//! Tests of the SQS adapter against ElasticMQ. The URLs have dummy credentials, so the credential chain is never built.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -19,7 +19,7 @@ use crate::support::application::MAX_BYTES;
 use crate::support::{SECRET, assert_fails};
 use crate::system::{System, TIMEOUT, bytes, consume, limit, now, open, read_all, record, trust, write};
 
-/// As many as the adapter has.
+/// The number of threads of the bare loop, which equals the adapter's concurrency.
 const THREADS: usize = 16;
 
 struct ElasticMq<const FIFO: bool>(System);
@@ -43,7 +43,7 @@ impl<const FIFO: bool> ElasticMq<FIFO> {
         queue(self.url_of(name))
     }
 
-    /// Times `work` on several threads. It gets its number, and a function that signs and sends a request.
+    /// Times `work` on several threads. It receives the thread's number and a function that signs and sends a request.
     fn bare_loop(&self, work: impl Fn(usize, &dyn Fn(&str, Value) -> Value) + Sync) -> Duration {
         let origin = format!("http://127.0.0.1:{}/", self.0.server.port());
         let config = ureq::Agent::config_builder().proxy(None).max_idle_connections(THREADS);
@@ -301,7 +301,7 @@ async fn held_messages_stay_hidden_and_prevent_catching_up(server: &mut Standard
         let batch = other.read(limit()).await.unwrap();
         assert!(batch.messages.is_empty() && !batch.caught_up);
     }
-    // The holder now does nothing, like a crashed one.
+    // The holder now stops renewing its messages, like a crashed reader.
     assert_eq!(read_all(&mut *other).await.unwrap().len(), 1);
     holder.keep_alive().await.unwrap();
     assert_fails(holder.acknowledge().await, Unavailable, "ReceiptHandleIsInvalid");

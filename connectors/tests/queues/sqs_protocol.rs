@@ -1,4 +1,5 @@
-//! What ElasticMQ lacks, against a scripted server on loopback: signatures, throttling and partial failures.
+//! Tests SQS behaviour that ElasticMQ lacks against a scripted local server: signatures, throttling and partial
+//! failures.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -1,4 +1,4 @@
-//! A server with its Java client, and what the tests of all three systems do with an adapter.
+//! A queue server with its Java client, and helpers that the ActiveMQ, Pulsar and SQS tests share.
 #![allow(dead_code, reason = "a feature may be off")]
 
 use std::time::{Duration, Instant, SystemTime};

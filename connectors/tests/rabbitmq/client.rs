@@ -71,7 +71,7 @@ impl Client {
     }
 }
 
-/// The text is both the ID and the body.
+/// Returns a message whose ID and body are both `text`.
 pub(crate) fn identified(text: String) -> (BasicProperties, String) {
     (BasicProperties::default().with_message_id(&text).finish(), text)
 }

@@ -164,7 +164,7 @@ impl<const KIND: u8> SinkSystem for System<KIND> {
 
 sink_tests!(redis_stream_sink, System<STREAM>);
 
-/// The default tier has time to kill the instances of only one adapter.
+/// Runs only the contract checks, because the default test tier has time for the failure tests of just one adapter.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_other_adapters_keep_the_contract() {
     harness::check_source::<System<STREAM>>().await;

@@ -1,4 +1,4 @@
-//! What the source makes of entries, and of those that are gone.
+//! How the source converts entries, and how it reports trimmed or deleted ones.
 
 use millstream::connect::{ConnectErrorKind::*, Message, Source};
 use millstream_connectors::{Redis, RedisStream};

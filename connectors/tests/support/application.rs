@@ -1,4 +1,4 @@
-//! An adapter inside an application on the in-process cluster, with a search for secrets in all that it logs.
+//! Runs an adapter in an application on the in-process cluster, and checks all log output for leaked secrets.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};

@@ -16,7 +16,7 @@ pub(crate) fn limit(messages: usize) -> Limit {
     Limit::new(messages, 1 << 20, Duration::from_millis(100))
 }
 
-/// Numbers its records.
+/// A sink writer that assigns consecutive offsets to its records.
 pub(crate) struct Output {
     pub(crate) writer: Box<dyn SinkWriter>,
     offset: i64,
@@ -46,7 +46,7 @@ impl Output {
     }
 }
 
-/// Also asserts that the message has no secret.
+/// Asserts that the result is an error of this kind that contains `text` and no secret.
 #[track_caller]
 pub(crate) fn assert_fails<T>(result: Result<T, ConnectError>, kind: ConnectErrorKind, text: &str) {
     let Err(error) = result else {

@@ -17,7 +17,7 @@ struct Order {
 const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[
         {"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":12,"scale":2}}]}"#;
 
-/// As `connect_json` reads a decimal.
+/// This matches how `connect_json` reads a decimal.
 #[test]
 fn an_avro_decimal_is_read_as_text() -> Outcome {
     let read = avro::<Order>(ORDER, ORDER, &[4, 4, 226]);

@@ -184,7 +184,7 @@ fn arbitrary_bytes_are_rejected_without_panic() {
             } else {
                 protobuf.deserialize(cut).is_ok()
             };
-            // Protobuf's fields may all be missing.
+            // A truncated Protobuf record may be valid, because all its fields are optional.
             assert!(!read || of == 1, "{length} bytes of an Avro record");
         }
         for place in 5..bytes.len() {

@@ -46,7 +46,7 @@ fn the_last_day_of_9999_is_a_timestamp() -> Outcome {
     Ok(())
 }
 
-/// As a `timestamp` is.
+/// This matches how a `timestamp` column is read.
 #[test]
 fn a_timestamptz_is_read_as_milliseconds() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -100,7 +100,7 @@ fn an_infinite_float_is_read() -> Outcome {
     Ok(())
 }
 
-/// `decimal.format=NUMERIC`
+/// Covers the converter setting `decimal.format=NUMERIC`.
 #[test]
 fn a_decimal_in_numeric_format_is_read_as_text() -> Outcome {
     #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -53,7 +53,7 @@ fn driver_of_rows() -> Outcome<TopologyTestDriver> {
     Ok(TopologyTestDriver::new(&builder.build()?)?)
 }
 
-/// It must not be mistaken for a TRUNCATE.
+/// A change without a key must not be mistaken for a `TRUNCATE`.
 #[test]
 fn a_row_without_a_primary_key_is_an_error() -> Outcome {
     let driver = driver_of_rows()?;

@@ -16,18 +16,18 @@ use millstream_state::{StateEngine, StoreSpec, TaskDatabase, TaskState};
 use proptest::prelude::*;
 use support::{Changelog, Logged, STORE};
 
-/// Histories for each kind of store. `cargo xtask test --quick` builds without RocksDB and runs fewer.
+/// The number of random histories per kind of store. `cargo xtask test --quick` builds without RocksDB and runs fewer.
 const HISTORIES: u32 = if cfg!(feature = "rocksdb") { 300 } else { 60 };
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// `ahead` is relative to the newest time so far.
+    /// Writes or deletes a row. `ahead` is its time relative to the newest time so far.
     Put {
         key: u8,
         value: Option<u16>,
         ahead: i16,
     },
-    /// Reads of one key about one time, and over all keys.
+    /// Reads one key around one time, and then all keys.
     Read {
         key: u8,
         back: i16,
@@ -66,7 +66,7 @@ fn key(k: u8) -> Vec<u8> {
 trait Kind: Copy {
     type Model: Clone + Default;
     fn spec(&self) -> StoreSpec;
-    /// Puts into both.
+    /// Puts a row into both the store and the model.
     fn put(&self, state: &TaskState, model: &mut Self::Model, key: &[u8], value: Option<&[u8]>, time: i64);
     /// Compares reads of the store and the model. A read may update the model.
     fn read(&self, state: &TaskState, model: &mut Self::Model, key: &[u8], time: i64, reverse: bool);

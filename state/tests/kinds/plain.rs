@@ -1,4 +1,4 @@
-//! Key-value stores against a map.
+//! Compares key-value stores with a map.
 use std::collections::BTreeMap;
 
 use millstream_state::{StoreKind, StoreSpec, TaskState};

@@ -1,4 +1,4 @@
-//! Window and session stores against a map with an observed time.
+//! Compares window and session stores with a map that tracks the observed time.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::{CachedUpdate, StoreKind, StoreSpec, TaskState};
@@ -14,7 +14,7 @@ type Row = (Vec<u8>, i64, i64);
 
 #[derive(Clone)]
 pub(crate) struct Model {
-    /// By key and time; more than one value only with duplicates.
+    /// The values by key and time. A row has more than one only in a store with duplicates.
     rows: BTreeMap<Row, Vec<Vec<u8>>>,
     observed: i64,
     /// The multiplier for the segment length.
@@ -38,7 +38,7 @@ impl Default for Model {
 }
 
 impl Model {
-    /// Whether the segment of that time is still there.
+    /// Advances the observed time, and returns whether the segment of `time` is still live.
     fn observe(&mut self, time: i64) -> bool {
         self.observed = self.observed.max(time);
         let (retention, segment) = (RETENTION_MS * self.scale, SEGMENT_MS * self.scale);
@@ -62,7 +62,7 @@ impl Model {
         }
     }
 
-    /// Applies a put, and checks `kept`, which is what the store answered.
+    /// Applies a put to the model, and checks `kept`, the result of the store's put.
     fn follow_put(&mut self, kept: bool, row: Row, value: Option<&[u8]>, caching: bool, duplicates: bool) {
         if caching {
             assert!(kept);
@@ -172,7 +172,7 @@ impl Kind for Windows {
         let store = state.window("windows").unwrap();
         let put = store.put(key, value, time, time, &context(time)).unwrap();
         if self.duplicates && value.is_none() {
-            // The observed time does not advance either.
+            // With duplicates, a deletion changes no row and does not advance the observed time.
             assert!(put);
             return;
         }

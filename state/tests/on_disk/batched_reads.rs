@@ -1,4 +1,4 @@
-//! Batched reads and writes without a read give the results of single reads.
+//! Batched reads, and writes that skip reading the old value, give the same results as single reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Large enough for the row cache to hold only a few.
+/// Returns a value so large that the row cache holds only a few.
 fn value(byte: u8) -> Vec<u8> {
     vec![byte; 12_000]
 }
@@ -53,7 +53,7 @@ fn check(steps: &[Step]) {
         state
     };
     let mut state = open(engine.open_task("0_0", &[spec]).unwrap());
-    // The store, and what a reader of its flushed updates has.
+    // The expected rows of the store, and the rows that a downstream operator has received from its flushes.
     let (mut rows, mut downstream, mut is_staged) = (BTreeMap::new(), BTreeMap::new(), false);
     for step in steps {
         let store = state.key_value("kv").unwrap();

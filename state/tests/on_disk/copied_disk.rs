@@ -12,7 +12,7 @@ fn copy_on_another_host_keeps_state_with_new_process_id() {
     let first = open().process_id().to_owned();
     let task = root.path().join("app").join("0_1");
     fs::create_dir(&task).unwrap();
-    // As if it had been on a host with another name.
+    // Pretend that the directory was last used on a host with another name.
     let home = root.path().join("app").join("millstream-home");
     let mut known: serde_json::Value = serde_json::from_slice(&fs::read(&home).unwrap()).unwrap();
     known["host"] = "the-first-host".into();

@@ -1,7 +1,7 @@
-//! A process that dies in the middle of a commit, a flush or a wipe leaves rows and offset that agree.
+//! Rows and offset agree after a process crashes in the middle of a commit, a flush or a wipe.
 //!
-//! A second thread of the child waits until the step has begun, then a little, and aborts the process if it is still
-//! inside.
+//! A second thread of the child process waits until the step has begun, then for a short delay, and aborts the process
+//! if the step is still running.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::path::Path;
@@ -23,7 +23,7 @@ const WIPE: u32 = 3;
 static PHASE: AtomicU32 = AtomicU32::new(OUTSIDE);
 
 fn engine(dir: &Path) -> StateEngine {
-    // Little memory: tables are written in the background all the time.
+    // The memory budget is small, so that memtables are constantly flushed in the background.
     StateEngine::rocksdb(dir, "app", 1 << 20).unwrap()
 }
 
@@ -34,7 +34,7 @@ fn inside<R>(step: u32, f: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Aborts the process inside of the step, `after` its beginning, from the third time on.
+/// Aborts the process if the step is still running `after` its beginning. The first two runs of the step are spared.
 fn die_inside(step: u32, after: Duration) {
     std::thread::spawn(move || {
         let mut entered = 0;
@@ -49,7 +49,7 @@ fn die_inside(step: u32, after: Duration) {
                 std::process::abort();
             }
             while PHASE.load(Ordering::SeqCst) == step {}
-            // The step is too short for that delay.
+            // Give up: the step always finishes before the delay has passed.
             if entered > 40 {
                 std::process::exit(0);
             }

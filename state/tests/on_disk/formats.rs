@@ -1,7 +1,9 @@
 //! Every version must read the on-disk formats of all earlier versions.
 //!
-//! `formats/<n>/` holds what the first version with on-disk format `n` wrote: the database of a task, its changelog records and the
-//! rows they stand for. It is never changed. A version that writes other bytes raises the format in `layout.rs`, and adds a directory:
+//! `formats/<n>/` holds the output of the first version with format `n`: a task's database, its changelog records and
+//! the
+//! expected rows. It is never changed. A version that writes other bytes raises the format in `layout.rs` and adds a
+//! directory:
 //! `MILLSTREAM_WRITE_FORMAT=3 cargo test -p millstream-state --test on_disk`.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 

@@ -22,7 +22,7 @@ fn window(segment_interval_ms: i64) -> StoreSpec {
     spec("store", kind)
 }
 
-/// A row and an offset in a store of that kind.
+/// Commits a row and an offset to a store with this spec.
 fn fill(engine: &StateEngine, spec: StoreSpec) {
     let state = open_task(engine, spec);
     if let Some(store) = state.key_value("store") {

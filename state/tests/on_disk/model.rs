@@ -155,7 +155,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
     #[test]
     fn memory_matches_map(steps in prop::collection::vec(step(), 1..120)) {
-        // Memory does not survive being closed.
+        // In-memory state does not survive reopening, so skip those steps.
         let steps: Vec<Step> = steps.into_iter().filter(|step| !matches!(step, Step::Reopen)).collect();
         check(StateEngine::in_memory(), &steps);
     }

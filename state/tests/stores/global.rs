@@ -161,7 +161,7 @@ fn positions_are_persisted_and_reset_with_the_rows() {
         globals.set_position(StoreIndex(1), "volatile", 0, 3).unwrap();
         globals.commit().unwrap();
         globals.set_position(STORE, "topic", 0, 8).unwrap();
-        // Not committed.
+        // Closing discards the uncommitted writes.
         globals.close(false).unwrap();
         let globals = GlobalState::open(&engine, &specs()).unwrap();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Stores and their changelogs, in memory too.
+//! Tests of the store types and their changelogs.
 
 mod global;
 mod kept_headers;

@@ -142,7 +142,7 @@ fn duplicates_are_numbered_and_a_null_is_only_logged() {
     assert_eq!(sequences, [1, 2, 3]);
 }
 
-/// A task is revoked and reassigned. Its log has its own writes, and the rest is restored.
+/// A task is revoked and reassigned. Its own earlier writes are in the store's log, and the later rows are restored.
 #[test]
 fn rows_of_a_join_are_complete_when_a_standby_takes_over() {
     let (first, second) = (Changelog::new(), Changelog::new());

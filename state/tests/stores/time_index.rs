@@ -1,4 +1,4 @@
-//! The time index against a `BTreeMap`, through commits, aborts, reopening and restoration.
+//! Compares the time index with a `BTreeMap` through commits, aborts, reopening and restoration.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use millstream_state::{
 use crate::support::{Changelog, STORE, context, key_value, random::Rng, spec};
 
 const INDEX: StoreIndex = StoreIndex(1);
-/// A negative time is on the second timeline.
+/// The time of each key. A negative time is on the second timeline.
 type Model = BTreeMap<Vec<u8>, i64>;
 
 fn put(store: &KeyValueStore, key: &[u8], time: Option<i64>) {

@@ -106,7 +106,7 @@ impl Changelog {
         Rc::default()
     }
 
-    /// The records as restore reads them; offsets are positions.
+    /// Passes the records to `f` in the form that restoration reads. Each record's offset is its index.
     pub fn with_records<R>(&self, f: impl FnOnce(&[ChangelogRecord<'_>]) -> R) -> R {
         let records = self.records.borrow();
         let lent: Vec<ChangelogRecord<'_>> = (0..)

@@ -1,4 +1,4 @@
-//! A cluster whose producers stop for good after some requests, as those of a killed process do.
+//! A cluster whose producers fail permanently after a number of requests, which simulates a killed process.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
@@ -11,13 +11,14 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// Counts records and commits.
+/// Triggers the simulated crash once a budget of records and commits is used up.
 #[derive(Default)]
 pub(super) struct Fuse {
     pub(super) left: AtomicI64,
-    /// Whether it counts. The first row that is sent to another partition of `counts` sets this.
+    /// Whether requests count against the budget. The first row that is sent to another partition of `counts` sets
+    /// this.
     pub(super) is_lit: AtomicBool,
-    /// Unless it is 0, it blows as soon as a task of the clicks has committed this phase of its move.
+    /// If not 0, the crash happens as soon as a task of the clicks has committed this phase of its move.
     pub(super) phase: AtomicI64,
 }
 
@@ -98,7 +99,7 @@ impl Producer for CrashingProducer {
             .is_lit
             .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);
         if let Err(crash) = self.fuse.spend(1) {
-            // The records before this one have reached the brokers.
+            // Flush first, so that the records before this one reach the brokers.
             while matches!(self.inner.poll_flush(), Ok(Step::Pending)) {}
             return Err(crash);
         }

@@ -1,4 +1,4 @@
-//! State that commit cd8736c wrote with the keys of other producers continues with this version.
+//! This version continues from the state that commit cd8736c wrote with keys from other producers.
 use std::path::{Path, PathBuf};
 
 use millstream::{ErrorKind, prelude::*};

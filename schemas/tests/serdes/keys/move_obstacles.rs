@@ -47,7 +47,8 @@ fn contents(cluster: &MemoryCluster) -> Outcome<Vec<u8>> {
     Ok(serde_json::to_vec(&Snapshot::of(cluster))?)
 }
 
-/// Returns the cluster and the format after the previous schema has counted one click of each key.
+/// Asserts that the move fails with `cause` and changes nothing, so that the previous schema still works. Returns the
+/// cluster and the key format.
 async fn is_refused(dir: &Path, build: Build, cause: &str) -> Outcome<(MemoryCluster, Format)> {
     let (cluster, [_, (_, avro)]) = (new_cluster(), Format::all());
     let start = |encoding| instance(dir).start_on(cluster.clone(), counting(&avro.serde(encoding), build));

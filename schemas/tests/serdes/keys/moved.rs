@@ -21,7 +21,7 @@ const PROTOCOLS: [GroupProtocol; 2] = [GroupProtocol::Streams, GroupProtocol::Cl
 /// The sorted values of each kind of result and key.
 type Results = BTreeMap<String, Vec<String>>;
 
-/// What the previous version has left.
+/// The topics and the state directory that the previous version left behind.
 pub(super) struct Previous {
     pub(super) format: Format,
     pub(super) snapshot: Snapshot,
@@ -29,7 +29,7 @@ pub(super) struct Previous {
 }
 
 impl Previous {
-    /// It repartitioned the JSON keys of another producer.
+    /// The earlier release, which repartitioned the JSON keys of another producer.
     pub(super) fn release() -> Outcome<Self> {
         let (folder, state) = (
             Path::new("tests/files/keys-cd8736c/repartitioned"),
@@ -45,7 +45,7 @@ impl Previous {
         })
     }
 
-    /// It had another Avro schema.
+    /// A previous version with another Avro key schema.
     async fn schema() -> Outcome<Self> {
         let ([_, (_, format)], state) = (Format::all(), tempfile::tempdir()?);
         let snapshot = before_upgrade(&format, &format.serde(1), state.path()).await;
@@ -243,7 +243,7 @@ async fn input_that_waits_during_the_move_finds_its_rows() -> Outcome {
     Ok(app.close(CloseOptions::default()).await?)
 }
 
-/// Runs an instance until all rows have moved, or returns true if it crashes before.
+/// Runs an instance until all rows have moved. Returns `true` if it crashes first.
 async fn crashes(
     builder: KafkaStreamsBuilder,
     previous: &Previous,

@@ -60,7 +60,7 @@ async fn failure(
         .unwrap_err())
 }
 
-/// Fails after a number of keys, which stops the application without a commit.
+/// A serde that fails after a number of keys, which stops the application without a commit.
 struct Failing(SharedSerde<Key>, AtomicI64);
 impl Serde<Key> for Failing {
     fn serialize(&self, key: &Key, out: &mut Vec<u8>) -> Result<(), SerdeError> {

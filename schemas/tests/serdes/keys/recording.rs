@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 const APP: &str = "keys";
 const PARTITIONS: i32 = 2;
 pub(super) const IDS: std::ops::Range<i64> = 0..4;
-/// Far in the future, so that retention deletes nothing.
+/// The base timestamp. It is far in the future, so that retention deletes nothing.
 pub(super) const T0: i64 = 4_000_000_020_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -165,7 +165,7 @@ pub(super) fn append(cluster: &MemoryCluster, topic: &str, partition: i32, rows:
     while matches!(producer.poll_flush().unwrap(), Step::Pending) {}
 }
 
-/// Gaps, which purging leaves, are filled with empty records.
+/// Reads a partition. Offset gaps, which purging leaves, are filled with empty records.
 fn read(cluster: &MemoryCluster, topic: &str, partition: i32) -> Vec<Row> {
     let config = ConsumerConfig {
         client_id: "test".into(),
@@ -243,7 +243,7 @@ impl Snapshot {
         }
     }
 
-    /// Leaves the output topic empty.
+    /// Creates a cluster from the snapshot, with an empty output topic.
     pub(super) fn cluster(&self) -> MemoryCluster {
         let cluster = MemoryCluster::new();
         for (name, topic) in &self.topics {

@@ -1,4 +1,4 @@
-//! An application with every kind of store behind a repartition topic, and its state before an upgrade.
+//! An application with every kind of store downstream of a repartition topic, and its state before an upgrade.
 //!
 //! `files/keys-cd8736c/repartitioned/` is never changed. It was written by calling [`record`] in a checkout of that commit.
 use std::{fs, path::Path};
@@ -93,7 +93,7 @@ pub(super) fn topology(keys: &SharedSerde<Key>) -> Topology {
     builder.build().unwrap()
 }
 
-/// Without caches, every update is a result.
+/// Configures an instance without record caches, so that every update is emitted.
 pub(super) fn instance(dir: &Path) -> KafkaStreamsBuilder {
     let builder = application(dir).record_cache_bytes(0);
     builder.processing_guarantee(ProcessingGuarantee::AtLeastOnce)
