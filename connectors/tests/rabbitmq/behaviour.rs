@@ -33,7 +33,7 @@ async fn adapters_work_with_a_secured_server() {
     a_rejected_record_leaves_the_writer_usable(&client, &url).await;
     a_full_queue_is_retried(&client, &url).await;
     a_queue_has_one_reader(&client, &plain).await;
-    a_stream_is_refused(&client, &plain).await;
+    a_stream_is_rejected(&client, &plain).await;
 
     assert_fails(
         splits(&url.replace("ca.crt", "other.crt"), "q").await,
@@ -239,7 +239,7 @@ async fn a_queue_has_one_reader(client: &Client, url: &str) {
     );
 }
 
-async fn a_stream_is_refused(client: &Client, url: &str) {
+async fn a_stream_is_rejected(client: &Client, url: &str) {
     client.declare("log", "stream").await;
     let mut reader = RabbitMq::queue(url, "log").open("log", None).await.unwrap();
     let mut output = Output::open(&RabbitMq::exchange(url, "log")).await;

@@ -110,11 +110,11 @@ impl<K: Kind> Pair<K> {
             staged: None,
             now: 0,
         };
-        pair.state = Some(pair.live_on(database));
+        pair.state = Some(pair.open_live_state(database));
         pair
     }
 
-    fn live_on(&self, database: TaskDatabase) -> TaskState {
+    fn open_live_state(&self, database: TaskDatabase) -> TaskState {
         TaskState::new(database, Rc::clone(&self.changelog) as Rc<_>, 1 << 20)
     }
 
@@ -141,7 +141,7 @@ impl<K: Kind> Pair<K> {
             }
             Step::Discard => {
                 state.discard();
-                self.lose();
+                self.discard_uncommitted();
             }
             Step::Reopen => {
                 self.state = None;
@@ -152,10 +152,10 @@ impl<K: Kind> Pair<K> {
                 } else {
                     database
                 };
-                self.lose();
+                self.discard_uncommitted();
                 let offset = (self.committed_records > 0).then_some(self.committed_records as i64);
                 assert_eq!(database.offset(STORE), offset);
-                self.state = Some(self.live_on(database));
+                self.state = Some(self.open_live_state(database));
             }
             Step::Restore => self.restore(&state),
         }
@@ -181,7 +181,7 @@ impl<K: Kind> Pair<K> {
     }
 
     /// Discards the uncommitted writes and their changelog records.
-    fn lose(&mut self) {
+    fn discard_uncommitted(&mut self) {
         self.staged = None;
         self.live = self.committed.clone();
         self.kind.forget(&mut self.live);

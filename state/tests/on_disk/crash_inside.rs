@@ -109,7 +109,7 @@ fn crashes(test: &str, step: u32, delays_micros: &[u64], check: impl Fn(&Path)) 
 }
 
 /// Asserts that every row belongs to the round that the offset names.
-fn is_whole(dir: &Path) {
+fn assert_consistent(dir: &Path) {
     let database = engine(dir).open_task("0_0", &[key_value()]).unwrap();
     let offset = database.offset(STORE);
     let state = TaskState::new(database, Changelog::new(), 0);
@@ -126,13 +126,18 @@ fn is_whole(dir: &Path) {
 #[test]
 fn a_commit_is_whole_or_not_at_all() {
     let delays = [0, 20, 100, 300, 500, 800, 1_200, 2_000];
-    let died = crashes("a_commit_is_whole_or_not_at_all", COMMIT, &delays, is_whole);
+    let died = crashes("a_commit_is_whole_or_not_at_all", COMMIT, &delays, assert_consistent);
     assert!(died >= 4, "only {died} died inside of a commit");
 }
 
 #[test]
 fn a_flush_that_dies_loses_nothing() {
-    let died = crashes("a_flush_that_dies_loses_nothing", FLUSH, &[0, 10, 50, 200], is_whole);
+    let died = crashes(
+        "a_flush_that_dies_loses_nothing",
+        FLUSH,
+        &[0, 10, 50, 200],
+        assert_consistent,
+    );
     assert!(died >= 2, "only {died} died inside of a flush");
 }
 
@@ -143,7 +148,7 @@ fn a_wipe_that_dies_leaves_no_offset_for_rows_that_are_gone() {
         "a_wipe_that_dies_leaves_no_offset_for_rows_that_are_gone",
         WIPE,
         &delays,
-        is_whole,
+        assert_consistent,
     );
     assert!(died >= 3, "only {died} died inside of a wipe");
 }

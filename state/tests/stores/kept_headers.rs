@@ -119,7 +119,7 @@ fn headers_survive_reads_and_restoration() {
 }
 
 #[test]
-fn a_row_without_its_headers_is_an_error_and_no_wrong_value() {
+fn a_row_without_its_headers_is_an_error() {
     let database = StateEngine::in_memory().open_task("0_0", &specs()).unwrap();
     let state = TaskState::new(database, Rc::new(FullChangelog::default()), 0);
     let keys = state.key_value("kv").unwrap();

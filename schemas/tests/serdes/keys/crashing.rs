@@ -17,20 +17,20 @@ pub(super) struct Fuse {
     pub(super) left: AtomicI64,
     /// Whether requests count against the budget. The first row that is sent to another partition of `counts` sets
     /// this.
-    pub(super) is_lit: AtomicBool,
+    pub(super) is_armed: AtomicBool,
     /// If not 0, the crash happens as soon as a task of the clicks has committed this phase of its move.
     pub(super) phase: AtomicI64,
 }
 
 impl Fuse {
-    pub(super) fn has_blown(&self) -> bool {
+    pub(super) fn has_crashed(&self) -> bool {
         self.left.load(SeqCst) < 0
     }
 
     fn spend(&self, requests: i64) -> Result<()> {
         self.left
-            .fetch_sub(requests * i64::from(self.is_lit.load(SeqCst)), SeqCst);
-        match self.has_blown() {
+            .fetch_sub(requests * i64::from(self.is_armed.load(SeqCst)), SeqCst);
+        match self.has_crashed() {
             true => Err(ClusterError::new(ErrorClass::Fatal, 0, "crashed")),
             false => Ok(()),
         }
@@ -96,7 +96,7 @@ impl Producer for CrashingProducer {
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
         self.fuse
-            .is_lit
+            .is_armed
             .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);
         if let Err(crash) = self.fuse.spend(1) {
             // Flush first, so that the records before this one reach the brokers.

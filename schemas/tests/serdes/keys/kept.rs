@@ -60,7 +60,7 @@ async fn joins_with_another_producers_topic_continue_after_the_upgrade_and_after
 }
 
 #[tokio::test]
-async fn so_do_joins_of_records_that_have_passed_a_store_or_another_topic() -> Outcome {
+async fn joins_downstream_of_a_store_or_topic_continue_after_the_upgrade() -> Outcome {
     let folder = Path::new("tests/files/keys-cd8736c/tied-through-stores");
     let snapshot: Snapshot = serde_json::from_slice(&std::fs::read(folder.join("topics.json"))?)?;
     let [(_, format), _] = Format::all();

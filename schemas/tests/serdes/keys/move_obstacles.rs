@@ -49,7 +49,7 @@ fn contents(cluster: &MemoryCluster) -> Outcome<Vec<u8>> {
 
 /// Asserts that the move fails with `cause` and changes nothing, so that the previous schema still works. Returns the
 /// cluster and the key format.
-async fn is_refused(dir: &Path, build: Build, cause: &str) -> Outcome<(MemoryCluster, Format)> {
+async fn assert_move_is_rejected(dir: &Path, build: Build, cause: &str) -> Outcome<(MemoryCluster, Format)> {
     let (cluster, [_, (_, avro)]) = (new_cluster(), Format::all());
     let start = |encoding| instance(dir).start_on(cluster.clone(), counting(&avro.serde(encoding), build));
     let app = start(1).await?;
@@ -75,7 +75,9 @@ async fn rows_stay_with_a_joined_topic_that_has_a_custom_partitioner() -> Outcom
         let _ = clicks.join(&names.to_table(), |_, name| name.clone());
     };
     let cause = "keys-names-repartition, which has a custom partitioner";
-    is_refused(tempfile::tempdir()?.path(), build, cause).await.map(drop)
+    assert_move_is_rejected(tempfile::tempdir()?.path(), build, cause)
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -84,7 +86,9 @@ async fn rows_stay_with_a_joined_source_topic() -> Outcome {
         let _ = clicks.join(&builder.table(source("names", keys)), |_, name| name.clone());
     };
     let cause = "names, which is partitioned by its producer";
-    is_refused(tempfile::tempdir()?.path(), build, cause).await.map(drop)
+    assert_move_is_rejected(tempfile::tempdir()?.path(), build, cause)
+        .await
+        .map(drop)
 }
 
 #[tokio::test]
@@ -94,7 +98,7 @@ async fn a_store_without_a_changelog_stops_the_move_until_it_is_deleted() -> Out
         let _ = clicks.process_with(|| Count("local"), Processing::new().with_store(store.logging(false)));
     };
     let (dir, empty) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    let (cluster, avro) = is_refused(dir.path(), build, "store has no changelog").await?;
+    let (cluster, avro) = assert_move_is_rejected(dir.path(), build, "store has no changelog").await?;
     let topology = counting(&avro.serde(0), build);
     let app = instance(empty.path()).start_on(cluster.clone(), topology).await?;
     assert_eq!(count_clicks(&cluster, &avro, &app).await?, [3]);

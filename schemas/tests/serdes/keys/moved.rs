@@ -260,7 +260,7 @@ async fn crashes(
             .and(app.close(CloseOptions::default()).await),
         Err(error) => Err(error),
     };
-    Ok(fuse.has_blown() || outcome.map(|()| false)?)
+    Ok(fuse.has_crashed() || outcome.map(|()| false)?)
 }
 
 #[tokio::test]
@@ -300,7 +300,8 @@ async fn survives_crashes(guarantee: ProcessingGuarantee, protocol: GroupProtoco
         previous.directory(false)?,
     ];
     // Without transactions, a crash repeats the processing of input, so only the move itself can be compared.
-    fuse.is_lit.store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
+    fuse.is_armed
+        .store(guarantee == ProcessingGuarantee::ExactlyOnce, SeqCst);
     let builder = |run: usize| {
         let builder = instance(dirs[run % 3].path()).processing_guarantee(guarantee);
         builder.group_protocol(protocol).instance_name("only")
