@@ -13,7 +13,7 @@ use crate::{Result, StateError, StoreSpec};
 
 /// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
 const MAX_GROUP_ROWS: usize = 1_024;
-/// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_FOR_EACH` database rows.
+/// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_PER_CHUNK` database rows.
 const ROWS_PER_CHUNK: usize = 8;
 /// The number of log pieces per read.
 const PIECES: usize = 16;
