@@ -6,7 +6,7 @@ use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
 
 use crate::framing::{SchemaId, header};
 use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
-use crate::subject::{SubjectName, context_of, in_context_of, of_content};
+use crate::subject::{SubjectName, context_of, in_context_of, subject_of_content};
 
 /// Protobuf files that Confluent's registry has built in, so Java clients register no subject for them. Other
 /// registries may lack them, so they are still referenced if they have a subject or can be registered.
@@ -14,7 +14,7 @@ pub(crate) const CONFLUENT_IMPORTS: [&str; 2] = ["confluent/meta.proto", "conflu
 
 /// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
 pub trait Format: Send + Sync + 'static {
-    /// The type.
+    /// The type of the values.
     type Value;
     /// Prepared state for serializing with one schema.
     type Writer: Send + Sync + 'static;
@@ -43,14 +43,14 @@ pub trait Format: Send + Sync + 'static {
     fn choice(&self) -> &[u8] {
         &[]
     }
-    /// Splits that prefix from the payload.
+    /// Splits the `choice` prefix from the payload.
     ///
     /// # Errors
     /// Fails if the prefix is missing.
     fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
         Ok((&[], bytes))
     }
-    /// Returns that prefix from the bytes after the schema ID in a header.
+    /// Returns the `choice` prefix from the bytes that follow the schema ID in a header.
     #[doc(hidden)]
     fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
         Ok(self.split_choice(rest)?.0)
@@ -119,7 +119,9 @@ pub struct SchemaSerde<F: Format> {
     /// The writers for each topic's values and keys.
     topics: [Targets<F::Writer>; 2],
     state: OnceLock<Arc<Target<F::Writer>>>,
-    /// By schema ID, and by whether the bytes come from a topic, which may be in another context than state.
+    /// The readers by schema ID, and by whether the bytes come from a topic, whose schema context may differ from that
+    /// of
+    /// state.
     readers: Readers<F::Reader>,
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
@@ -127,12 +129,12 @@ pub struct SchemaSerde<F: Format> {
 
 type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
 
-/// By topic.
+/// The resolved schema ID and writer of each topic.
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
 struct Target<W> {
     number: SchemaId,
-    universal: Option<SchemaId>,
+    guid: Option<SchemaId>,
     in_header: bool,
     writer: W,
 }
@@ -226,7 +228,8 @@ impl<F: Format> SchemaSerde<F> {
         self.subject.as_ref().unwrap_or(default).of(at, self.format.name())
     }
 
-    /// The source for bytes that end up in state. Keys contain the schema ID, so no setting may change it.
+    /// Returns the schema source for bytes that end up in state. Keys contain the schema ID, so the registry-wide
+    /// `use.latest.version` does not apply.
     fn own_source(&self) -> Source {
         let settings = self.registry.settings();
         let registers = settings.auto_register.unwrap_or(true);
@@ -242,7 +245,8 @@ impl<F: Format> SchemaSerde<F> {
         Ok(self.state.get_or_init(|| Arc::new(found)))
     }
 
-    /// Bytes of input records end up in state, where their schema IDs must mean the same.
+    /// Fails unless state uses the input's schema context. Input bytes end up in state, where their schema IDs must
+    /// identify the same schemas.
     fn check_state_context(&self) -> Result<(), SerdeError> {
         match self.input_subject.get().and_then(|subject| context_of(subject)) {
             Some(context) if Some(context) != self.state_subject.as_deref().and_then(context_of) => {
@@ -264,16 +268,17 @@ impl<F: Format> SchemaSerde<F> {
         ) {
             (Some(subject), _) => return self.resolve(subject, source, false),
             (_, Some(application)) => format!("{application}-{name}-state"),
-            _ if input.is_some() => of_content(name, &self.format.schema().text),
+            _ if input.is_some() => subject_of_content(name, &self.format.schema().text),
             _ => return self.resolve(name, source, false),
         };
         let writer = self.format.writer(None)?;
         if source == Source::Latest && existing(self.registry.latest(name))?.is_some() {
             return self.resolve(name, source, false);
         }
-        // Earlier releases used the bare name. It comes first, so that their keys keep their schema ID.
+        // Earlier releases used the type's name as the subject. It is tried first, so that their keys keep their schema
+        // ID.
         for subject in [name, &own].into_iter().chain(input.map(String::as_str)) {
-            if let Some(registered) = existing(self.place(subject, Source::Found, false))? {
+            if let Some(registered) = existing(self.register_or_find(subject, Source::Found, false))? {
                 return Ok(self.target_of(&registered, writer));
             }
         }
@@ -290,7 +295,7 @@ impl<F: Format> SchemaSerde<F> {
     fn resolve(&self, subject: &str, source: Source, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
         if source != Source::Latest {
             let writer = self.format.writer(None)?;
-            let registered = self.place(subject, source, normalize).map_err(unavailable)?;
+            let registered = self.register_or_find(subject, source, normalize).map_err(unavailable)?;
             return Ok(self.target_of(&registered, writer));
         }
         let latest = self.registry.latest(subject).map_err(unavailable)?;
@@ -303,19 +308,19 @@ impl<F: Format> SchemaSerde<F> {
     fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
         Target {
             number: SchemaId::Number(registered.number),
-            universal: registered.universal.map(SchemaId::Universal),
+            guid: registered.guid.map(SchemaId::Guid),
             in_header: self.in_header,
             writer,
         }
     }
 
     /// Registers or finds the type's schema, after its references.
-    fn place(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
-        let mut placed: Vec<Reference> = Vec::new();
-        let with_places = |schema: &Schema, placed: &[Reference]| {
+    fn register_or_find(&self, subject: &str, source: Source, normalize: bool) -> Result<Registered, RegistryError> {
+        let mut references_so_far: Vec<Reference> = Vec::new();
+        let with_versions = |schema: &Schema, references_so_far: &[Reference]| {
             let mut schema = schema.clone();
             let names = schema.references.iter().map(|reference| &reference.name);
-            let found = names.filter_map(|name| placed.iter().find(|known| known.name == *name).cloned());
+            let found = names.filter_map(|name| references_so_far.iter().find(|known| known.name == *name).cloned());
             schema.references = found.collect();
             schema
         };
@@ -324,7 +329,7 @@ impl<F: Format> SchemaSerde<F> {
             _ => self.registry.found(subject, schema, normalize),
         };
         for (name, schema) in self.format.needed() {
-            let schema = with_places(schema, &placed);
+            let schema = with_versions(schema, &references_so_far);
             let qualified = in_context_of(subject, name);
             match resolve(&qualified, &schema) {
                 Err(RegistryError::Missing { .. }) if CONFLUENT_IMPORTS.contains(&name.as_str()) => continue,
@@ -336,13 +341,13 @@ impl<F: Format> SchemaSerde<F> {
                 .found(&qualified, &schema, normalize)?
                 .version
                 .unwrap_or(1);
-            placed.push(Reference {
+            references_so_far.push(Reference {
                 name: name.clone(),
                 subject: name.clone(),
                 version,
             });
         }
-        resolve(subject, &with_places(self.format.schema(), &placed))
+        resolve(subject, &with_versions(self.format.schema(), &references_so_far))
     }
 
     fn read_with(
@@ -393,7 +398,7 @@ fn unavailable(error: impl std::error::Error) -> SerdeError {
     SerdeError::unavailable(error.to_string())
 }
 
-/// The result of an optional lookup. The application may lack the permission for a subject that is not its own.
+/// Maps "not found" and "forbidden" to `None`. The application may lack permission for subjects that it does not own.
 fn existing(lookup: Result<Registered, RegistryError>) -> Result<Option<Registered>, SerdeError> {
     match lookup {
         Err(RegistryError::Missing { .. } | RegistryError::Refused { status: 403 | 404, .. }) => Ok(None),
@@ -433,7 +438,7 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         // The record may have inherited the schema ID header of its input record, which readers would trust.
         at.headers.remove(header(at.is_key));
         if target.in_header {
-            let id = target.universal.ok_or_else(|| {
+            let id = target.guid.ok_or_else(|| {
                 SerdeError::unavailable(
                     "the schema registry returns no schema GUID for a header: remove `id_in_header`",
                 )

@@ -10,9 +10,9 @@ use millstream::prelude::async_trait;
 use super::connection::{Channel, Queue};
 use super::message::{AmqpMessage, outgoing};
 
-/// No broker is assumed to have a lower size limit.
+/// Records up to this size are assumed to fit every broker's size limit.
 const SMALL_BYTES: u64 = 4 << 10;
-/// One closed connection could be a coincidence.
+/// How often a record must close the connection to count as oversized. A single time could be a coincidence.
 const PROBES: usize = 3;
 
 pub(super) struct Writer {
@@ -41,10 +41,10 @@ impl Writer {
             .name("millstream-sink")
             .target(target)
             .sender_settle_mode(SenderSettleMode::Unsettled);
-        let attached = queue.in_time(link.attach(&mut channel.session)).await?;
+        let attached = queue.with_timeout(link.attach(&mut channel.session)).await?;
         let sender = attached.map_err(|error| match error {
-            SenderAttachError::RemoteClosedWithError(error) => queue.refused(&error),
-            error => queue.lost(error),
+            SenderAttachError::RemoteClosedWithError(error) => queue.classify_broker_error(&error),
+            error => queue.connection_error(error),
         })?;
         Ok(Self {
             sender,
@@ -79,8 +79,10 @@ impl Writer {
         }
     }
 
-    /// ActiveMQ Classic closes the connection for an oversized message, without a reason. A temporary queue tells that from an
-    /// outage: it accepts an empty message, and then the record closes the connection again.
+    /// Returns whether the record exceeds the broker's size limit. ActiveMQ Classic then closes the connection without
+    /// a
+    /// reason. Unlike in an outage, a temporary queue accepts an empty message, and the record closes the connection
+    /// again.
     async fn is_oversized(&mut self, record: &SinkRecord) -> Result<bool, ConnectError> {
         for _ in 0..PROBES {
             let temporary = Target::builder().dynamic(true).build();
@@ -110,22 +112,23 @@ fn rejected(queue: &Queue, reason: &str) -> ConnectError {
 }
 
 fn closed(queue: &Queue) -> ConnectError {
-    queue.lost(
+    queue.connection_error(
         "it was closed during a write; if that repeats, set the URL's parameter `max_message_bytes` below the broker's \
          `wireFormat.maxFrameSize`",
     )
 }
 
-fn not_sent(queue: &Queue, error: SendError) -> ConnectError {
+fn classify_send_error(queue: &Queue, error: SendError) -> ConnectError {
     match error {
         SendError::MessageSizeExceeded(_) | SendError::MessageEncodeError => rejected(queue, &error.to_string()),
         SendError::LinkStateError(LinkStateError::RemoteClosedWithError(error))
-        | SendError::Detached(DetachError::RemoteClosedWithError(error)) => queue.refused(&error),
+        | SendError::Detached(DetachError::RemoteClosedWithError(error)) => queue.classify_broker_error(&error),
         _ => closed(queue),
     }
 }
 
-/// The broker also rejects messages while it is full or stopping, so only some conditions blame the record.
+/// Classifies a send outcome. The broker also rejects messages while it is full or stopping, so only some error
+/// conditions count as a rejection of the record.
 fn require_accepted(queue: &Queue, outcome: Outcome) -> Result<(), ConnectError> {
     match outcome {
         Outcome::Accepted(_) => Ok(()),
@@ -134,9 +137,9 @@ fn require_accepted(queue: &Queue, outcome: Outcome) -> Result<(), ConnectError>
             | ErrorCondition::LinkError(LinkError::MessageSizeExceeded) => {
                 rejected(queue, &format!("{:?}", error.condition))
             }
-            _ => queue.refused(&error),
+            _ => queue.classify_broker_error(&error),
         }),
-        _ => Err(queue.lost("the broker did not accept a message")),
+        _ => Err(queue.connection_error("the broker did not accept a message")),
     }
 }
 
@@ -144,11 +147,11 @@ async fn send(queue: &Queue, sender: &mut Sender, messages: Vec<AmqpMessage>) ->
     let mut outcomes = Vec::with_capacity(messages.len());
     for message in messages {
         let sent = sender.send_batchable(message).await;
-        outcomes.push(sent.map_err(|error| not_sent(queue, error))?);
+        outcomes.push(sent.map_err(|error| classify_send_error(queue, error))?);
     }
     for outcome in outcomes {
         let outcome = outcome.await;
-        require_accepted(queue, outcome.map_err(|error| not_sent(queue, error))?)?;
+        require_accepted(queue, outcome.map_err(|error| classify_send_error(queue, error))?)?;
     }
     Ok(())
 }

@@ -15,13 +15,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::client::Client;
 use super::message::incoming;
 use super::position::Position;
-use crate::filling::Filling;
+use crate::filling::BatchBuilder;
 
 /// The flow permits, and the size of the client's queue.
 const PREFETCH: u32 = 4000;
-/// The client responds to no query while its queue is full, and only a read empties it.
+/// The timeout of backlog queries. The client handles none while its queue is full, and only a read empties the queue.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// After a batch of this size, the queue would probably fill during a query, so reads with messages skip it for a while.
+/// After a batch of this size, non-empty reads skip the backlog query for this long, because the client's queue would
+/// probably fill during it.
 const BURST: (usize, Duration) = (200, Duration::from_secs(5));
 const PARTITIONS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -31,7 +32,7 @@ pub(super) struct Reader {
     split: String,
     /// The last message that was returned, by this reader or an earlier one.
     position: Option<Position>,
-    /// Whether it has skipped messages, and has not yet seen the one at `position`.
+    /// Whether the reader has skipped redelivered messages and has not yet seen the one at `position`.
     is_skipping: bool,
     /// The last entry whose messages have all been returned. The broker acknowledges only whole entries.
     complete: Option<MessageIdData>,
@@ -132,7 +133,7 @@ impl Reader {
         Ok(statistics.first().is_some_and(|first| first.msg_backlog == Some(0)))
     }
 
-    /// Splits are fixed at start-up, so the messages of a new partition would remain unread.
+    /// Fails if the partition count has changed. Splits are fixed at start-up, so a new partition would remain unread.
     async fn check_partitions(&mut self) -> Result<(), ConnectError> {
         self.count_partitions_at = Instant::now() + PARTITIONS_INTERVAL;
         match self.client.partitions().await?.len() {
@@ -147,11 +148,11 @@ impl Reader {
     async fn acknowledge_through(&mut self, entry: Option<MessageIdData>) -> Result<(), ConnectError> {
         let Some(entry) = entry else { return Ok(()) };
         let sent = self.consumer.cumulative_ack_with_id(&self.split, entry).await;
-        sent.map_err(|error| self.client.topic.lost(error))
+        sent.map_err(|error| self.client.topic.connection_error(error))
     }
 
-    /// The client omits an entry that it cannot decode, and continues with the next.
-    fn not_received(&self, error: &Error) -> ConnectError {
+    /// Classifies a receive error. A decoding error is fatal, because the client would skip the entry and continue.
+    fn classify_receive_error(&self, error: &Error) -> ConnectError {
         match error {
             Error::Consumer(ConsumerError::Io(_)) | Error::Connection(ConnectionError::Decoding(_)) => {
                 ConnectError::fatal(format!(
@@ -171,13 +172,13 @@ impl SourceReader for Reader {
         if Instant::now() >= self.count_partitions_at {
             self.check_partitions().await?;
         }
-        let mut filling = Filling::new(limit);
+        let mut filling = BatchBuilder::new(limit);
         while filling.has_room() {
             let Ok(next) = timeout_at(filling.deadline, self.consumer.next()).await else {
                 break;
             };
-            let next = next.ok_or_else(|| self.client.topic.lost("the consumer was closed"))?;
-            let message = next.map_err(|error| self.not_received(&error))?;
+            let next = next.ok_or_else(|| self.client.topic.connection_error("the consumer was closed"))?;
+            let message = next.map_err(|error| self.classify_receive_error(&error))?;
             if self.advance(message.message_id(), &message.payload)? {
                 let id = message.message_id();
                 let id = format!("{}:{}:{}", id.ledger_id, id.entry_id, id.batch_index());

@@ -8,13 +8,17 @@ use serde_json::Value;
 
 use super::relay::UNREADABLE;
 
-/// The property `timestamp` has only seconds. RabbitMQ's own interceptor sets this header too.
+/// The header for a time in milliseconds; the property `timestamp` has only seconds. RabbitMQ's own interceptor sets
+/// this
+/// header too.
 const TIMESTAMP: &str = "timestamp_in_ms";
 const TOMBSTONE: &str = "tombstone";
 const PERSISTENT: u8 = 2;
-/// As seconds, this is after the year 5000. Many publishers put milliseconds in the property.
-const FIRST_MILLISECOND: u64 = 100_000_000_000;
-/// More than the frame, the ID and the other properties take.
+/// A `timestamp` property from this value on is read as milliseconds, which many publishers use. As seconds, it would
+/// be
+/// after the year 5000.
+const MIN_MILLISECOND_TIMESTAMP: u64 = 100_000_000_000;
+/// An upper bound for the size of the frame overhead, the message ID and the other properties.
 const PROPERTY_BYTES: usize = 400;
 
 pub(super) fn from_delivery(delivery: Delivery) -> Message {
@@ -23,9 +27,13 @@ pub(super) fn from_delivery(delivery: Delivery) -> Message {
     let id = properties.message_id().as_ref().filter(|id| !id.is_empty());
     message.id = id.map(|id| id.as_str().into());
     message.key = Some(String::from(delivery.routing_key).into_bytes()).filter(|key| !key.is_empty());
-    let time = properties
-        .timestamp()
-        .map(|time| if time < FIRST_MILLISECOND { time * 1000 } else { time });
+    let time = properties.timestamp().map(|time| {
+        if time < MIN_MILLISECOND_TIMESTAMP {
+            time * 1000
+        } else {
+            time
+        }
+    });
     message.timestamp = time.and_then(|time| time.try_into().ok());
     message.value = Some(delivery.data);
     for (name, value) in properties.headers().iter().flatten() {

@@ -23,7 +23,7 @@ const BASIC_DELIVER: [u8; 4] = [0, 60, 0, 60];
 /// The property flags of a message that has only headers.
 const ONLY_HEADERS: [u8; 2] = [0x20, 0];
 
-/// Returns the client's end. The relay ends when either side closes its connection.
+/// Starts the relay and returns the client's socket. The relay ends when either side closes its connection.
 pub(super) async fn start(runtime: &TokioRuntime, server: Box<dyn Socket>) -> io::Result<ClientSocket> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let client = runtime.tcp_connect_addr(listener.local_addr()?).await?;
@@ -57,7 +57,7 @@ async fn forward(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unp
     Ok(())
 }
 
-/// The connection has one channel, so a content header belongs to the last delivery.
+/// Rewrites frames. The connection has one channel, so a content header always belongs to the last delivery.
 #[derive(Default)]
 struct Rewriter {
     /// The encoded exchange and routing key of that delivery.
@@ -66,7 +66,8 @@ struct Rewriter {
 }
 
 impl Rewriter {
-    /// Returns what follows the first frame, or `None` if it is incomplete.
+    /// Copies the first frame to `out`, rewritten if necessary. Returns the remaining input, or `None` if the frame is
+    /// incomplete.
     fn copy_frame<'a>(&mut self, input: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
         let (kind_and_channel, rest) = input.split_first_chunk::<3>()?;
         let (length, rest) = rest.split_first_chunk()?;
@@ -78,7 +79,7 @@ impl Rewriter {
             _ => None,
         };
         match rewritten {
-            Some(payload) => out.extend([&kind_and_channel[..], &sized(&payload), &[FRAME_END]].concat()),
+            Some(payload) => out.extend([&kind_and_channel[..], &length_prefixed(&payload), &[FRAME_END]].concat()),
             None => out.extend(&input[..input.len() - rest.len()]),
         }
         Some(rest)
@@ -96,14 +97,14 @@ impl Rewriter {
     fn content_header(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let (class_and_size, properties) = payload.split_at_checked(12)?;
         (self.is_route_removed || parse_properties(properties).is_err()).then(|| {
-            let original = sized(&[&self.route[..], properties].concat());
+            let original = length_prefixed(&[&self.route[..], properties].concat());
             let header = [&[UNREADABLE.len() as u8], UNREADABLE.as_bytes(), b"x", &original].concat();
-            [class_and_size, &ONLY_HEADERS, &sized(&header)].concat()
+            [class_and_size, &ONLY_HEADERS, &length_prefixed(&header)].concat()
         })
     }
 }
 
-fn sized(bytes: &[u8]) -> Vec<u8> {
+fn length_prefixed(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
 
@@ -118,7 +119,7 @@ mod tests {
         for (position, byte) in (12..valid.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let (mut payload, mut out) = (valid.clone(), Vec::new());
             payload[position] = byte;
-            let frame = [&[CONTENT_HEADER, 0, 1][..], &sized(&payload), &[FRAME_END]].concat();
+            let frame = [&[CONTENT_HEADER, 0, 1][..], &length_prefixed(&payload), &[FRAME_END]].concat();
             assert_eq!(Rewriter::default().copy_frame(&frame[..position], &mut out), None);
             assert_eq!(Rewriter::default().copy_frame(&frame, &mut out), Some(&[][..]));
             let properties = &out[7 + 12..out.len() - 1];

@@ -10,7 +10,7 @@ pub(super) struct Encoder<'a> {
     /// The number of enum variants that were matched with a named union branch by position alone.
     pub(super) by_position: usize,
     pub(super) variants: Variants,
-    /// Whether a name selected something other than the position would.
+    /// Whether matching by name selected another branch than matching by position would have.
     pub(super) reordered: bool,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Encoder<'a> {
                 self.sized_blocks(&node.kind, *item, &whole, out)
             }
             (_, Datum::Newtype(name, inner)) => self.put(
-                node.only_field().filter(|_| node.is_called(name)).unwrap_or(id),
+                node.only_field().filter(|_| node.has_name(name)).unwrap_or(id),
                 inner,
                 out,
             ),
@@ -66,7 +66,7 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Splits a collection of unannounced length as `apache-avro` does, so that keys keep their bytes.
+    /// Splits a collection of unknown length into blocks as `apache-avro` does, so that key bytes stay the same.
     fn sized_blocks(&self, kind: &Kind, item: Id, whole: &[u8], out: &mut Vec<u8>) -> Result<()> {
         const BLOCK_SIZE: usize = 1024;
         let mut input = Input::new(whole);
@@ -119,10 +119,10 @@ impl<'a> Encoder<'a> {
         Ok(())
     }
 
-    /// `in_option`: an enclosing `Option` stands for the null branch.
+    /// Encodes a value as a union branch. `in_option` is whether an enclosing `Option` stands for the null branch.
     fn union(&mut self, branches: &[Id], datum: &Datum, in_option: bool, out: &mut Vec<u8>) -> Result<()> {
         let types = self.types;
-        let called = |name| types.branch_called(branches, name);
+        let called = |name| types.branch_named(branches, name);
         let (variant, content) = match datum {
             Datum::Some(inner) => {
                 return match types.only_branch(branches) {
@@ -162,7 +162,7 @@ impl<'a> Encoder<'a> {
         let id = by_name.or(at_position).ok_or_else(unmatched)?;
         if self.variants == Variants::ByPosition
             && types[id].variant_content().is_some()
-            && !types[id].is_called(variant.name)
+            && !types[id].has_name(variant.name)
         {
             return Err(unmatched());
         }
@@ -232,8 +232,8 @@ fn is_own_type(node: &Node, datum: &Datum) -> bool {
             | Datum::Struct(name, _)
             | Datum::Tuple(name, _)
             | Datum::Newtype(name, _),
-        ) => node.is_called(name),
-        (Kind::Fixed(_), Datum::U128(_)) => node.is_called("u128"),
+        ) => node.has_name(name),
+        (Kind::Fixed(_), Datum::U128(_)) => node.has_name("u128"),
         (Kind::Float, Datum::F32(_))
         | (Kind::Double, Datum::F64(_))
         | (Kind::String, Datum::Str(_))

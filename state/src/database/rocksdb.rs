@@ -24,7 +24,7 @@ use rocksdb::{
 
 pub(crate) use self::budget::Budget;
 use self::write_memory::{Account, Added};
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_sound, write_rows};
+use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_valid_range, write_rows};
 use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
@@ -36,7 +36,7 @@ const NOTE: &[u8] = b"\0note ";
 const MARK_BYTES: usize = 17;
 /// The smallest load that is ingested as a file. Smaller ones are written as a normal batch.
 const FILE_BYTES: usize = 1 << 20;
-/// Larger loads are no faster.
+/// The size limit of a bulk load. Larger loads are no faster.
 const MAX_LOAD_BYTES: usize = 128 << 20;
 
 pub(crate) struct RocksDatabase {
@@ -45,7 +45,7 @@ pub(crate) struct RocksDatabase {
     path: PathBuf,
     families: Vec<String>,
     marks: Vec<Mark>,
-    /// Indexed by family.
+    /// The options of each family.
     family_options: Vec<Options>,
     /// The memtable accounting. Only the writer has it.
     account: Option<Arc<Account>>,
@@ -91,7 +91,7 @@ impl RocksDatabase {
             }
             opened.check_layout(family, spec)?;
         }
-        opened.attend();
+        opened.allow_flushes();
         Ok(opened)
     }
 
@@ -109,9 +109,9 @@ impl RocksDatabase {
     }
 
     /// Allows other threads to flush this database's memtables.
-    fn attend(&self) {
+    fn allow_flushes(&self) {
         if let Some(account) = &self.account {
-            account.attend(&self.database);
+            account.allow_flushes(&self.database);
         }
     }
 
@@ -223,7 +223,7 @@ impl Drop for RocksDatabase {
     /// Waits for flushes by other threads, which could otherwise still be writing when the directory is reopened.
     fn drop(&mut self) {
         if let Some(account) = &self.account {
-            account.leave_alone();
+            account.forbid_flushes();
         }
     }
 }
@@ -347,7 +347,7 @@ impl Database for RocksDatabase {
     }
 
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
-        if !is_sound(range) {
+        if !is_valid_range(range) {
             return Ok(Vec::new());
         }
         let mut options = ReadOptions::default();
@@ -417,7 +417,7 @@ impl Database for RocksDatabase {
             added: self
                 .account
                 .as_ref()
-                .map(|account| account.nothing_added())
+                .map(|account| account.new_counters())
                 .unwrap_or_default(),
             value: Vec::new(),
             handle: None,
@@ -455,8 +455,8 @@ impl Database for RocksDatabase {
         Ok(())
     }
 
-    /// Ingests the rows as a file, bypassing the memtable and the log. Files of different times need no early
-    /// compaction.
+    /// Ingests large loads as an SST file, bypassing the memtable and the write-ahead log. Files that cover different
+    /// time ranges need no early compaction.
     fn load(&mut self, family: usize, rows: SortedRows<'_>, bytes: usize, mark: Mark) -> Result<()> {
         let is_file = bytes >= FILE_BYTES;
         if is_file {
@@ -471,7 +471,7 @@ impl Database for RocksDatabase {
         })
     }
 
-    /// A bulk load needs no memtable, so it may use their memory.
+    /// A bulk load bypasses the memtables, so it may use their share of the memory budget.
     fn load_bytes(&self) -> usize {
         let memory = self.account.as_ref().map_or(0, |account| account.share());
         (memory / self.families.len().max(1)).min(MAX_LOAD_BYTES)
@@ -495,10 +495,10 @@ impl Database for RocksDatabase {
             *mark = Mark::default();
         }
         if let Some(account) = &self.account {
-            account.leave_alone();
+            account.forbid_flushes();
         }
         let Some(database) = Arc::get_mut(&mut self.database) else {
-            self.attend();
+            self.allow_flushes();
             return Err(StateError::Database(format!(
                 "{name} cannot be emptied while it is read"
             )));
@@ -506,7 +506,7 @@ impl Database for RocksDatabase {
         let recreated = database
             .drop_cf(&name)
             .and_then(|()| database.create_cf(&name, options));
-        self.attend();
+        self.allow_flushes();
         recreated.map_err(|error| self.error(&error))
     }
 

@@ -62,7 +62,7 @@ macro_rules! segmented_store_methods {
             self.core.cache_is_full()
         }
 
-        /// Like [`flush_cache`](Self::flush_cache), for an owner that keeps newer values than it has written.
+        /// Like [`flush_cache`](Self::flush_cache), but `refresh` may first replace each value with a newer one.
         #[doc(hidden)]
         pub fn flush_refreshed(
             &self,
@@ -504,7 +504,7 @@ impl SegmentScans {
         readable_from: i64,
         reverse: bool,
     ) -> Self {
-        let ids = segments.seen(&core, from, to, readable_from);
+        let ids = segments.ids_to_scan(&core, from, to, readable_from);
         // Expired rows are visible only through the record cache.
         let times = if core.is_cached() {
             (from, to)

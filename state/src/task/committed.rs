@@ -23,17 +23,17 @@ use crate::stores::{record_buffer, suppress};
 use crate::task::indexing::Indexing;
 use crate::task::load::Load;
 use crate::task::runs::Runs;
-use crate::task::view::{Readers, Showing};
+use crate::task::view::{Readers, ViewOwner};
 use crate::{ChangelogRecord, Headers, Result, StateError, StoreIndex, StoreKind, StoreSpec};
 
 /// The committed state of one task: `Send`, so that it can be restored away from the stream thread.
 pub struct TaskDatabase {
     /// Declared first, so that readers are locked out before the databases close.
-    pub(crate) showing: Option<Showing>,
+    pub(crate) view_owner: Option<ViewOwner>,
     specs: Vec<StoreSpec>,
     persistent: Staged,
     memory: Staged,
-    /// Per store; only LRU stores use theirs.
+    /// The eviction order of each store. Only LRU stores use it.
     recency: Vec<Recency>,
     /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
     loads: Vec<Option<Load>>,
@@ -76,7 +76,7 @@ impl TaskDatabase {
         Self::of_both(specs, persistent, memory, Some(lock))
     }
 
-    /// `lock` is `None` for a reader.
+    /// Creates a task database from its persistent and in-memory parts. `lock` is `None` for a reader.
     pub(crate) fn of_both(
         specs: &[StoreSpec],
         persistent: Box<dyn Database>,
@@ -84,7 +84,7 @@ impl TaskDatabase {
         lock: Option<TaskLock>,
     ) -> Self {
         Self {
-            showing: None,
+            view_owner: None,
             memory: Staged::new(memory),
             recency: specs.iter().map(|_| Recency::default()).collect(),
             loads: specs.iter().map(|_| None).collect(),
@@ -105,7 +105,7 @@ impl TaskDatabase {
         self
     }
 
-    /// Its directory, if its rows are on disk.
+    /// Returns the task's directory, if its rows are on disk.
     pub fn directory(&self) -> Option<&Path> {
         self.directory.as_deref()
     }
@@ -122,7 +122,7 @@ impl TaskDatabase {
         &mut *self.persistent.base
     }
 
-    /// The stores it was opened with.
+    /// Returns the specifications of the stores that the database was opened with.
     pub fn specs(&self) -> &[StoreSpec] {
         &self.specs
     }
@@ -176,8 +176,8 @@ impl TaskDatabase {
 
     /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
     pub fn offset(&self, store: StoreIndex) -> Option<i64> {
-        let kept_back = self.loads.get(store.0 as usize).and_then(Option::as_ref);
-        let mark = kept_back.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
+        let buffered = self.loads.get(store.0 as usize).and_then(Option::as_ref);
+        let mark = buffered.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
         mark.offset
     }
 
@@ -211,7 +211,7 @@ impl TaskDatabase {
             return self.restore(store, &records[at..], next_offset);
         }
         self.write_load(store, true)?;
-        if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
+        if let Some(restored) = self.restore_dependent_records(store, records, next_offset) {
             return restored;
         }
         let family = store.0 as usize;
@@ -247,7 +247,7 @@ impl TaskDatabase {
     }
 
     /// Restores a store in which a record's effect depends on existing rows. Returns `None` for other stores.
-    fn restore_onto_others(
+    fn restore_dependent_records(
         &mut self,
         store: StoreIndex,
         records: &[ChangelogRecord<'_>],
@@ -274,17 +274,17 @@ impl TaskDatabase {
         records: &[ChangelogRecord<'_>],
         next_offset: i64,
     ) -> Result<()> {
-        if let Some(restored) = self.restore_onto_others(store, records, next_offset) {
+        if let Some(restored) = self.restore_dependent_records(store, records, next_offset) {
             return restored;
         }
         if self.is_in_memory(store) || records.iter().any(is_marker) {
             return self.restore(store, records, next_offset);
         }
         let family = store.0 as usize;
-        let (Some(spec), Some(kept_back)) = (self.specs.get(family), self.loads.get_mut(family)) else {
+        let (Some(spec), Some(buffered)) = (self.specs.get(family), self.loads.get_mut(family)) else {
             return Ok(());
         };
-        let load = kept_back.get_or_insert_with(|| Load::new(self.persistent.mark(family)));
+        let load = buffered.get_or_insert_with(|| Load::new(self.persistent.mark(family)));
         let mut observed = load.mark.observed;
         each_row(spec, records, &mut observed, &mut |key, prefix, value| {
             load.push(key, prefix, value);
@@ -308,7 +308,8 @@ impl TaskDatabase {
         stores.try_for_each(|store| self.write_load(store, true))
     }
 
-    /// Frees the memory of a load. Only with `all` are its rows certain to reach the database.
+    /// Frees the memory of a store's buffered rows. Without `all`, they may only be compacted or spilled to a scratch
+    /// file instead of being written to the database.
     fn write_load(&mut self, store: StoreIndex, all: bool) -> Result<()> {
         let family = store.0 as usize;
         let Some(mut load) = self.loads.get_mut(family).and_then(Option::take) else {
@@ -320,7 +321,7 @@ impl TaskDatabase {
             return Ok(());
         }
         match self.index_pair(family) {
-            // The index is derived from the rows that these replace, so the database must have them.
+            // Updating the index reads the rows that these replace, so an indexed store uses no scratch file.
             Some(pair) => self.indexing(pair).follow(&newest, load.mark.offset)?,
             None if !all && earlier.is_none() => earlier = self.directory().map(|path| Runs::new(path, family)),
             None => {}
@@ -400,25 +401,25 @@ impl TaskDatabase {
         if let Some(recency) = self.recency(store) {
             *recency = Recency::default();
         }
-        if let Some(kept_back) = self.loads.get_mut(store.0 as usize) {
-            *kept_back = None;
+        if let Some(buffered) = self.loads.get_mut(store.0 as usize) {
+            *buffered = None;
         }
         if let Some(uncounted) = self.uncounted.get(store.0 as usize) {
             uncounted.store(0, Ordering::Relaxed);
         }
         // Readers must be locked out before rows are cleared.
-        let showing = self.showing.take();
-        if let Some(showing) = &showing {
-            showing.begin_wipe();
+        let view_owner = self.view_owner.take();
+        if let Some(view_owner) = &view_owner {
+            view_owner.begin_wipe();
         }
         let mut wiped = self.of_mut(store).wipe(store.0 as usize);
         if let Some(pair) = self.index_pair(store.0 as usize) {
             wiped = wiped.and_then(|()| self.indexing(pair).repair());
         }
-        if let Some(showing) = &showing {
-            showing.set(self.readers());
+        if let Some(view_owner) = &view_owner {
+            view_owner.set(self.readers());
         }
-        self.showing = showing;
+        self.view_owner = view_owner;
         wiped
     }
 
@@ -474,7 +475,8 @@ impl TaskDatabase {
         self.memory.discard();
     }
 
-    /// Rebuilds the time indexes that the running task kept in memory. After a failure, writes and these indexes return errors.
+    /// Rebuilds the time indexes that the running task kept in memory. If that fails, later writes and uses of these
+    /// indexes return errors.
     pub(crate) fn store_indexes(&mut self) {
         for pair in self.missing_indexes() {
             if let Err(error) = self.indexing(pair).repair() {
@@ -503,7 +505,7 @@ impl TaskDatabase {
     }
 }
 
-/// Versions are replayed as puts, in the order of the changelog.
+/// Restores a versioned store by replaying its records as puts, in changelog order.
 fn restore_versions(
     database: &mut dyn Database,
     family: usize,

@@ -1,4 +1,4 @@
-//! A cluster whose producers stop for good after some requests, as those of a killed process do.
+//! A cluster whose producers fail permanently after a number of requests, which simulates a killed process.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
@@ -11,25 +11,26 @@ use millstream::cluster::{
     memory::MemoryCluster,
 };
 
-/// Counts records and commits.
+/// Triggers the simulated crash once a budget of records and commits is used up.
 #[derive(Default)]
 pub(super) struct Fuse {
     pub(super) left: AtomicI64,
-    /// Whether it counts. The first row that is sent to another partition of `counts` sets this.
-    pub(super) is_lit: AtomicBool,
-    /// Unless it is 0, it blows as soon as a task of the clicks has committed this phase of its move.
+    /// Whether requests count against the budget. The first row that is sent to another partition of `counts` sets
+    /// this.
+    pub(super) is_armed: AtomicBool,
+    /// If not 0, the crash happens as soon as a task of the clicks has committed this phase of its move.
     pub(super) phase: AtomicI64,
 }
 
 impl Fuse {
-    pub(super) fn has_blown(&self) -> bool {
+    pub(super) fn has_crashed(&self) -> bool {
         self.left.load(SeqCst) < 0
     }
 
     fn spend(&self, requests: i64) -> Result<()> {
         self.left
-            .fetch_sub(requests * i64::from(self.is_lit.load(SeqCst)), SeqCst);
-        match self.has_blown() {
+            .fetch_sub(requests * i64::from(self.is_armed.load(SeqCst)), SeqCst);
+        match self.has_crashed() {
             true => Err(ClusterError::new(ErrorClass::Fatal, 0, "crashed")),
             false => Ok(()),
         }
@@ -95,10 +96,10 @@ impl Producer for CrashingProducer {
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         let is_staged = record.key.and_then(millstream::state::unstaged).is_some();
         self.fuse
-            .is_lit
+            .is_armed
             .fetch_or(is_staged && Some(record.topic) == self.counts, SeqCst);
         if let Err(crash) = self.fuse.spend(1) {
-            // The records before this one have reached the brokers.
+            // Flush first, so that the records before this one reach the brokers.
             while matches!(self.inner.poll_flush(), Ok(Step::Pending)) {}
             return Err(crash);
         }

@@ -5,8 +5,8 @@
 //! `committing.rs`).
 //!
 //! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
-//! The others are written to the database in key order (`chunk.rs`, `committed.rs`). Filters track the keys and times
-//! of evicted rows (`left.rs`).
+//! The others are *filed*: written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
+//! track the keys and times of evicted rows (`left.rs`).
 mod arrivals;
 mod at;
 mod chunk;
@@ -23,7 +23,7 @@ use std::ops::Bound;
 use self::arrivals::Arrivals;
 use self::at::{At, SUFFIX_BYTES};
 use self::committed::Committed;
-use self::left::Left;
+use self::left::EvictedRows;
 use self::log::Row;
 use self::run::Run;
 use crate::database::{Database, RawRow};
@@ -43,9 +43,9 @@ const PAGE_ROWS: usize = 1_024;
 /// The rows of an append-only store.
 pub(crate) struct Appended {
     committed: Committed,
-    /// Oldest first.
+    /// The runs, oldest first.
     runs: Vec<Run>,
-    left: Left,
+    left: EvictedRows,
     /// Whether the runs in the log have been loaded.
     is_open: bool,
     /// The highest time of all rows.
@@ -80,7 +80,7 @@ impl Appended {
     pub(crate) fn new(spec: &StoreSpec, family: usize, clean_budget_bytes: usize) -> Option<Self> {
         let committed = Committed::of(spec, family)?;
         Some(Self {
-            left: Left::new(committed.chunks().span_ms()),
+            left: EvictedRows::new(committed.chunks().span_ms()),
             committed,
             runs: Vec::new(),
             is_open: false,
@@ -96,7 +96,7 @@ impl Appended {
         self.committed.chunks().segments()
     }
 
-    /// Whether [`open`](Self::open) need not be called.
+    /// Returns whether [`open`](Self::open) has already loaded the state of the database.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open
     }
@@ -114,11 +114,11 @@ impl Appended {
         self.forget();
         self.observed = observed;
         self.readable_from = self.segments().readable_from(self.observed);
-        self.remember(database)?;
+        self.cache_filed_rows(database)?;
         let (runs, left, budget) = (&mut self.runs, &mut self.left, self.clean_budget_bytes);
         let add = &mut |number: u64, piece: &[u8]| {
             if runs.last().is_none_or(|run| run.is_copy || run.number != number) {
-                leave_beyond(budget, runs, left);
+                evict_to_budget(budget, runs, left);
                 runs.push(Run::new(number, Arrivals::default()));
             }
             runs.last_mut()?.add_piece(piece)
@@ -129,7 +129,7 @@ impl Appended {
     }
 
     /// Caches the rows that are stored under their own keys, if there are few.
-    fn remember(&mut self, database: &dyn Database) -> Result<()> {
+    fn cache_filed_rows(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
         let mut copy = Run::new(0, Arrivals::default());
@@ -152,12 +152,12 @@ impl Appended {
                     copy.push(&row);
                 }
             }
-            match page.passed {
+            match page.last_key {
                 Some(last) => from = Bound::Excluded(last.into()),
                 None => break,
             }
         }
-        // If it is empty, the next commit drops it.
+        // The next commit drops this run if it is empty.
         self.runs.push(copy);
         Ok(())
     }
@@ -182,7 +182,7 @@ impl Appended {
         }
     }
 
-    /// The run that takes new rows.
+    /// Returns the run that receives new rows, and starts a new one if necessary.
     fn open_run(&mut self) -> Option<&mut Run> {
         let most = (self.clean_budget_bytes / RUNS).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
         let last = self.runs.last();
@@ -198,7 +198,7 @@ impl Appended {
     /// Discards uncommitted writes and cached rows.
     pub(crate) fn forget(&mut self) {
         self.runs.clear();
-        self.left = Left::new(self.committed.chunks().span_ms());
+        self.left = EvictedRows::new(self.committed.chunks().span_ms());
         self.is_open = false;
         self.ordered = None;
         self.dirty_bytes = 0;
@@ -225,14 +225,14 @@ impl Appended {
 }
 
 /// Evicts the oldest logged runs until the rest fit into the budget.
-fn leave_beyond(budget: usize, runs: &mut [Run], left: &mut Left) {
+fn evict_to_budget(budget: usize, runs: &mut [Run], left: &mut EvictedRows) {
     let mut held: usize = runs.iter().map(Run::memory).sum();
     for run in runs {
         if held <= budget {
             break;
         }
         held -= run.memory();
-        run.leave(left);
+        run.evict(left);
     }
 }
 

@@ -77,7 +77,7 @@ impl ByTime {
 }
 
 impl Table {
-    /// Appends a segment's rows in a time range, in time order. Earlier rows are not requested again.
+    /// Appends a segment's rows in a time range to `found`, in time order. Drops the index entries of earlier rows.
     pub(crate) fn rows_by_time(
         &mut self,
         database: &dyn Database,
@@ -85,8 +85,8 @@ impl Table {
         (from, to): (i64, i64),
         found: &mut Vec<Found>,
     ) -> Result<()> {
-        self.know_segment(database, segment, from)?;
-        // Segments before it have been emitted.
+        self.index_segment(database, segment, from)?;
+        // Earlier segments have already been emitted.
         self.by_time.segments = self.by_time.segments.split_off(&segment);
         let behind = SEGMENT_BYTES + TIME_BYTES;
         let tail = self.groups.suffix_bytes().saturating_sub(TIME_BYTES);
@@ -126,7 +126,7 @@ impl Table {
     }
 
     /// Indexes a segment unless it is already indexed.
-    fn know_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
+    fn index_segment(&mut self, database: &dyn Database, segment: i64, from: i64) -> Result<()> {
         if self
             .by_time
             .segments
