@@ -27,7 +27,7 @@ impl Clock {
         }
     }
 
-    /// A simulation does not wait.
+    /// Sleeps until this much time has elapsed since the start. Returns immediately in a simulation.
     pub(crate) fn sleep_until(&self, elapsed: Duration) {
         if self.wall_ms.is_none() {
             std::thread::sleep(elapsed.saturating_sub(self.start.elapsed()));

@@ -9,7 +9,7 @@ pub mod kafka {
     pub use millstream_kafka::{Client, KafkaCluster};
 }
 
-/// An earlier path of [`kafka::KafkaCluster`].
+/// The former module path of [`kafka::KafkaCluster`].
 pub mod rdkafka {
     #[doc(no_inline)]
     pub use super::kafka::KafkaCluster;

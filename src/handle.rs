@@ -207,11 +207,12 @@ impl StreamsHandle {
             tokio::time::sleep(BETWEEN_LOOKS).await;
         }
         self.until_copied(Role::Source, start, timeout).await?;
-        // Fixed when the lag is first zero, because live input would keep the clock behind the newest record for ever.
+        // The event time that the clock must reach. It is fixed when the lag is first zero, because live input would
+        // otherwise keep the clock behind the newest record forever.
         let mut target = None;
         loop {
             self.until_open(timeout.saturating_sub(start.elapsed())).await?;
-            // Before the lag, which must include what the tasks emit on their way to the cut-over.
+            // Check the history before the lag, which must include what the tasks emit on their way to the cut-over.
             let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
             let left = remaining.records.max(awaits_history.into());
@@ -244,7 +245,8 @@ impl StreamsHandle {
         }
     }
 
-    /// Waits until all sources have stored what their systems have now, or all sinks have published what their topics have.
+    /// Waits until all sources have stored the current messages of their systems, or until all sinks have published the
+    /// current records of their topics.
     async fn until_copied(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
         let running = self.running()?;
         let (connectors, statuses) = (running.connectors.clone(), running.metrics.registry.connectors.clone());

@@ -62,7 +62,7 @@ mod deploying_changes {}
 #[doc = include_str!("../docs/monitoring.md")]
 mod monitoring {}
 
-/// The error reference has a row for every kind.
+/// Checks that the error reference has a row for every `ErrorKind`.
 ///
 /// ```
 /// let page = std::fs::read_to_string("docs/errors.md")?;

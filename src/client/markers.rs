@@ -1,5 +1,5 @@
-//! Distinguishes markers from records at the end of ordered topics. Markers can arrive indefinitely and do not count as
-//! lag.
+//! Distinguishes ordering markers from data records at the end of ordered repartition topics. Markers can arrive
+//! indefinitely and do not count as lag.
 
 use std::{
     ops::Range,
@@ -21,7 +21,7 @@ const READ_LIMIT: Duration = Duration::from_secs(2);
 /// A longer range counts as a backlog without being read.
 const MAX_MARKERS: i64 = 100_000;
 
-/// Connects when it is first needed.
+/// Reads the unprocessed ends of repartition topics. Its consumer is created on first use.
 #[derive(Default)]
 pub(super) struct MarkerReader {
     consumer: Option<Box<dyn Consumer>>,
@@ -61,6 +61,7 @@ impl MarkerReader {
     }
 }
 
+/// Returns whether the range was read to its end before the deadline and contains only markers.
 fn read(
     consumer: &mut dyn Consumer,
     (partition, range): &(TopicPartition, Range<i64>),

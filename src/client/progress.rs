@@ -30,7 +30,7 @@ pub(crate) struct Progress {
     application_id: String,
     /// The input topics that are known by name, and the sub-topology that reads each.
     topics: BTreeMap<String, u32>,
-    /// The subset that only this application writes.
+    /// The input topics that only this application writes.
     repartition_topics: BTreeSet<String>,
     /// The sub-topologies that have operators with a clock, and the topics that they read by name.
     timed: BTreeMap<u32, Vec<String>>,
@@ -110,6 +110,7 @@ impl Progress {
         (self.cluster.clone(), self.application_id.clone())
     }
 
+    /// Runs `ask` with the shared clients, which are connected on first use.
     fn with_clients<T>(&self, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
         self.with(&self.clients, ask)
     }
@@ -137,7 +138,8 @@ impl Progress {
         self.with_clients(|clients| self.lag_by(clients))
     }
 
-    /// Returns what the task of an input has yet to emit. Until it has reported that, its windows count as open.
+    /// Returns the window results that the task of this input has yet to emit, or `None` if it has no operator with a
+    /// clock. Until the task has reported them, its windows count as open.
     fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {
         let topic = &*offset.partition.topic;
         let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
@@ -165,7 +167,7 @@ impl Progress {
         Ok(lags.collect())
     }
 
-    /// Also returns the committed offsets.
+    /// Returns the uncommitted offset range of every input partition, and the committed offsets.
     fn uncommitted(&self, clients: &mut Clients) -> Result<(Vec<Uncommitted>, Vec<OffsetToCommit>)> {
         let mut topics: Vec<String> = self.topics.keys().cloned().collect();
         if !self.patterns.is_empty() {
@@ -234,7 +236,7 @@ impl Progress {
         })
     }
 
-    /// Returns a partition in which an open transaction still hides some of `results`.
+    /// Returns a partition in which an open transaction still hides some of `results` from `read_committed` consumers.
     pub(crate) fn hidden(&self, results: &Results) -> Result<Option<TopicPartition>> {
         let stable = self.with_clients(|clients| clients.ends(&results.partitions, Isolation::ReadCommitted))?;
         let mut pairs = results.partitions.iter().zip(results.ends.iter().zip(stable));
@@ -253,17 +255,18 @@ fn length(offsets: &Range<i64>) -> u64 {
 
 /// The work that the application has left.
 pub(crate) struct Remaining {
-    /// Includes those that async operators hold. At least one while the results of closed windows are being emitted.
+    /// The number of unprocessed records, including those that async operators hold. At least one while the results of
+    /// closed windows are being emitted.
     pub(crate) records: u64,
     /// The first stage that has an open window, or `u32::MAX`.
     pub(crate) open_stage: u32,
-    /// With ordering, the highest timestamp of the input.
+    /// The highest input timestamp, if the topology is ordered.
     pub(crate) seen: Option<i64>,
-    /// With ordering, a lower bound for the time of the next timer, expiry or closing window.
+    /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
 }
 
-/// See [`Progress::results`].
+/// The end offsets of the output partitions, from [`Progress::results`].
 pub(crate) struct Results {
     partitions: Vec<TopicPartition>,
     ends: Vec<i64>,
@@ -311,7 +314,7 @@ impl Clients {
         Ok(bounds.into_iter().map(|(_, end)| end).collect())
     }
 
-    /// Returns the committed positions. Nothing has been processed of a topic that was recreated since the commit.
+    /// Returns the committed positions. The position is 0 in a topic that was recreated since the commit.
     fn positions(&mut self, offsets: Vec<OffsetToCommit>) -> Result<BTreeMap<TopicPartition, i64>> {
         let topics = offsets.iter().map(|o| o.partition.topic.to_string());
         let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), TIMEOUT)?;

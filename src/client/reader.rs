@@ -24,21 +24,22 @@ const BATCH: usize = 500;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReceivedRecord<K, V> {
-    /// Its key.
+    /// The deserialized key.
     pub key: K,
-    /// Its value.
+    /// The deserialized value.
     pub value: V,
-    /// Milliseconds since the epoch.
+    /// The timestamp, in milliseconds since the epoch.
     pub timestamp_ms: i64,
-    /// Its partition.
+    /// The partition that the record was read from.
     pub partition: i32,
-    /// Its offset in the partition.
+    /// The offset in the partition.
     pub offset: i64,
-    /// Names and values of its headers; a value may be null.
+    /// The names and values of the headers. A value may be null.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
 }
 
-/// Reads committed records of one topic, all partitions. Created by [`ClusterExt::reader`](super::ClusterExt::reader).
+/// Reads the committed records of all partitions of one topic. Created by
+/// [`ClusterExt::reader`](super::ClusterExt::reader).
 ///
 /// Records are ordered within a partition. An error discards the other fetched records, so create a new reader.
 pub struct Reader<K, V> {

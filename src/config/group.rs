@@ -18,7 +18,7 @@ pub enum GroupProtocol {
 /// The group settings. `None` selects the protocol's default.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {
-    /// `None` until start-up has chosen one, unless it is set.
+    /// The configured protocol, or `None` until start-up has chosen one.
     pub(crate) protocol: Option<GroupProtocol>,
     pub(crate) instance_name: Option<String>,
     pub(crate) standby_replicas: Option<usize>,

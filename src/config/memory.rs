@@ -3,9 +3,9 @@
 use super::StreamsConfig;
 
 const MIB: usize = 1 << 20;
-/// The program, its threads and its connections.
+/// The memory reserved for the program, its threads and its connections.
 const BASE_BYTES: usize = 32 * MIB;
-/// A task's database, its current input batch and its open output batches.
+/// The memory of one task: its database, its current input batch and its open output batches.
 const TASK_BYTES: usize = 560 << 10;
 pub(super) const MIN_BYTES: usize = 64 * MIB;
 
@@ -29,6 +29,7 @@ impl Memory {
 }
 
 impl StreamsConfig {
+    /// Returns `1 / divisor` of the divisible bytes within the given limits, or `None` if `memory_bytes` is not set.
     fn share(&self, divisor: usize, (least, most): (usize, usize)) -> Option<usize> {
         Some((self.memory.divisible()? / divisor.max(1)).clamp(least, most))
     }
@@ -96,7 +97,7 @@ impl StreamsConfig {
         self.other_budgets().saturating_add(self.state_memory_limit())
     }
 
-    /// Returns the lowest `memory_bytes`, in MiB, that holds the budgets. Those that are not set grow with it.
+    /// Returns the lowest `memory_bytes`, in MiB, that holds the budgets. Budgets that are not set grow with it.
     fn sufficient_mib(&self) -> usize {
         let mut config = self.clone();
         let (mut low, mut high) = (MIN_BYTES / MIB, usize::MAX / MIB);
@@ -115,7 +116,7 @@ impl StreamsConfig {
     pub(super) fn excess_of_budgets(&self) -> Option<String> {
         let all = self.all_budgets();
         let available = self.memory.divisible().filter(|available| *available < all)?;
-        // A bound below the minimum is reported on its own.
+        // A separate rule reports a `memory_bytes` below the minimum.
         self.memory.total.filter(|total| *total >= MIN_BYTES)?;
         let mib = |bytes: usize| bytes.div_ceil(MIB);
         let (state, cache) = (self.state_memory_limit(), self.record_cache_limit());

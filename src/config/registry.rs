@@ -21,7 +21,8 @@ pub(super) fn is_setting(name: &str) -> bool {
     name.starts_with(PREFIX) || UNPREFIXED.split(' ').any(|known| known == name)
 }
 
-/// Replaces an earlier value. Returns one note for the whole registry, which the application may never use.
+/// Sets a registry setting, replacing an earlier value. Returns a warning for the URL only, so that there is just one
+/// for a registry that the application may never use.
 pub(super) fn set(config: &mut StreamsConfig, name: &str, value: &str) -> Option<String> {
     let name = dotted(name);
     let bare = name.trim_start_matches(PREFIX);

@@ -5,7 +5,7 @@ use crate::cluster::connection::same;
 
 /// A property that Millstream sets itself, or that does not apply to its design.
 pub(crate) struct Reserved {
-    /// Separated by spaces.
+    /// The property names, separated by spaces.
     pub(crate) names: &'static str,
     /// The alternative, or `nothing: ` followed by the reason.
     pub(crate) instead: &'static str,

@@ -200,7 +200,8 @@ const RULES: &[Rule] = &[
     },
 ];
 
-/// Returns the first violated rule of one setting, skipping the rule that needs client tags to be set.
+/// Returns the first violated rule of one setting. The rules of `spread_standbys_over` and `move_state_from` are
+/// skipped, because they depend on other settings.
 pub(super) fn broken_by(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
     let mut rules = RULES
         .iter()

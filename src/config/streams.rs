@@ -75,7 +75,7 @@ pub struct StreamsConfig {
     pub(crate) properties: Vec<Property>,
     pub(crate) sasl_tokens: Option<SaslTokens>,
     pub(crate) client: Option<Client>,
-    /// Contains secrets.
+    /// The schema registry settings, which contain secrets.
     pub(crate) registry: Vec<(String, String)>,
     pub(crate) http_token: Option<String>,
     /// The loaded entries that had no effect.

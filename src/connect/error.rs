@@ -1,4 +1,4 @@
-//! How an adapter fails.
+//! The error type of source and sink adapters.
 
 use std::fmt;
 
@@ -6,11 +6,11 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectErrorKind {
-    /// It drops the reader or writer, and opens another after a backoff.
+    /// The runtime drops the reader or writer, and opens another after a backoff.
     Unavailable,
-    /// It finds the record of the batch that the target rejects, and passes it to the production handler.
+    /// The runtime finds the record of the batch that the target rejects, and passes it to the production handler.
     Rejected,
-    /// It stops the instance.
+    /// The runtime stops the instance.
     Fatal,
 }
 
@@ -32,12 +32,12 @@ impl ConnectError {
         Self::new(ConnectErrorKind::Rejected, message.into())
     }
 
-    /// A failure that needs a person, such as a wrong password, a missing table or lost input.
+    /// A failure that needs manual intervention, such as a wrong password, a missing table or lost input.
     pub fn fatal(message: impl Into<String>) -> Self {
         Self::new(ConnectErrorKind::Fatal, message.into())
     }
 
-    /// Returns what the runtime does about it.
+    /// Returns the kind, which determines how the runtime reacts.
     pub fn kind(&self) -> ConnectErrorKind {
         self.kind
     }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::{Message, Sink, Source};
 
 type KeyOf = Arc<dyn Fn(&Message) -> Option<Vec<u8>> + Send + Sync>;
-/// The second argument is the time of arrival.
+/// Computes the timestamp of a message. The second argument is its arrival time.
 type TimeOf = Arc<dyn Fn(&Message, i64) -> Option<i64> + Send + Sync>;
 
 /// A [`Source`] with options for [`KafkaStreamsBuilder::source`](crate::KafkaStreamsBuilder::source). An adapter converts
@@ -26,7 +26,7 @@ pub struct SourceOptions {
 }
 
 impl SourceOptions {
-    /// Starts from the defaults.
+    /// Creates the default options for an adapter.
     pub fn new(adapter: impl Source) -> Self {
         Self {
             adapter: Arc::new(adapter),
@@ -143,7 +143,7 @@ pub struct SinkOptions {
 }
 
 impl SinkOptions {
-    /// Starts from the defaults.
+    /// Creates the default options for an adapter.
     pub fn new(adapter: impl Sink) -> Self {
         Self {
             adapter: Arc::new(adapter),

@@ -1,4 +1,4 @@
-//! What an adapter implements to publish a topic.
+//! The traits that an adapter implements to publish a topic.
 
 use super::ConnectError;
 use crate::dsl::prelude::async_trait;
@@ -38,7 +38,7 @@ pub struct SinkPartition {
     pub name: String,
     /// The topic.
     pub topic: String,
-    /// The ID of the topic. A stored offset is void if it belongs to another ID, because the topic was created again.
+    /// The ID of the topic. An offset stored with another ID is invalid, because the topic was recreated.
     pub topic_id: String,
     /// The partition.
     pub partition: i32,

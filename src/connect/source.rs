@@ -1,4 +1,4 @@
-//! What an adapter implements to feed a topic.
+//! The traits that an adapter implements to copy messages to a topic.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ pub trait Source: Send + Sync + 'static {
     /// Returns how a new reader avoids storing a message twice.
     fn recovery(&self) -> Recovery;
 
-    /// Checks the settings against the system, and returns the names of the parts that can be read independently. A name is
-    /// stored with the position of its split, so it must not change. Every instance calls this at start-up, and it must not
-    /// consume anything.
+    /// Checks the settings against the system, and returns the names of its splits: the parts that can be read
+    /// independently. A name is stored with the position of its split, so it must not change. Every instance calls this
+    /// at start-up, and it must not consume anything.
     async fn splits(&self) -> Result<Vec<String>, ConnectError>;
 
     /// Connects to a split. `position` is that of the last stored batch, if it had one.
@@ -43,7 +43,7 @@ pub trait SourceReader: Send {
     /// Returns the next messages, or an empty batch after [`Limit::wait`]. At most one earlier batch is unacknowledged.
     async fn read(&mut self, limit: Limit) -> Result<Batch, ConnectError>;
 
-    /// Acknowledges the oldest unacknowledged batch that had messages. Kafka has committed it.
+    /// Acknowledges the oldest unacknowledged batch that had messages. Called after Kafka has committed that batch.
     async fn acknowledge(&mut self) -> Result<(), ConnectError>;
 
     /// Called about every second while a commit is slow, to extend the lease of the unacknowledged messages.
@@ -56,9 +56,9 @@ pub trait SourceReader: Send {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Limit {
-    /// The most messages to return.
+    /// The maximum number of messages to return.
     pub messages: usize,
-    /// Add no further message once the values have this size.
+    /// The total size of the values at which the reader must stop adding messages.
     pub bytes: usize,
     /// How long to wait for the first message. After it, return what is available without waiting.
     pub wait: Duration,
@@ -90,7 +90,7 @@ pub struct Batch {
 #[derive(Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Message {
-    /// What identifies the message when it is delivered again.
+    /// The ID by which a redelivery of the message is recognized.
     pub id: Option<Vec<u8>>,
     /// The system's nearest equivalent of a key, such as a routing key or a message group.
     pub key: Option<Vec<u8>>,

@@ -24,13 +24,13 @@ impl Role {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// It looks up where to resume, or connects for the first time.
+    /// The split or partition is looking up where to resume, or connecting for the first time.
     #[default]
     Starting,
     Running,
     /// A source has reached its `max_lag`.
     Paused,
-    /// It has made no progress since the last error.
+    /// There has been no progress since the last error.
     Retrying,
 }
 
@@ -73,7 +73,7 @@ impl fmt::Display for StatusKey {
     }
 }
 
-/// The counts begin when the split or partition moves to this instance.
+/// The status of one split or partition. Its counters start when it moves to this instance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Status {
     /// What the adapter connects to.
@@ -89,9 +89,10 @@ pub(crate) struct Status {
     pub(crate) duplicates: u64,
     /// The messages that wait in the source's system, or the offsets that the sink has yet to publish.
     pub(crate) lag: Option<u64>,
-    /// When it started, last moved records, or found that there were none or that it must pause, on the instance's monotonic clock.
+    /// The time of the last progress on the instance's monotonic clock. Starting, copying records, finding none and
+    /// pausing all count as progress.
     pub(crate) progress_at: Duration,
-    /// Every message that the split had at this wall-clock time is committed.
+    /// The wall-clock time up to which all messages of the split are committed.
     pub(crate) caught_up_ms: Option<i64>,
     /// The event time up to which the split is committed.
     pub(crate) complete_to_ms: Option<i64>,
@@ -108,7 +109,7 @@ pub(crate) struct SlowestSplit {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Statuses {
     local: Arc<Mutex<BTreeMap<StatusKey, Status>>>,
-    /// By the name of the source.
+    /// The slowest split of each source, by source name.
     slowest: Arc<Mutex<BTreeMap<String, SlowestSplit>>>,
 }
 
@@ -122,8 +123,8 @@ impl Statuses {
         all.insert(split.key.name.clone(), split);
     }
 
-    /// Describes the longest wait for a source or sink that exceeds the threshold. A split of this instance comes before the
-    /// event time that it holds back, because its error is known.
+    /// Describes the longest stall of a source or sink that exceeds the threshold. A stalled split or partition of this
+    /// instance takes precedence over stalled event time, because its error is known.
     pub(crate) fn stall(&self, now: Duration, threshold: Duration) -> Option<(Duration, String)> {
         let lasting = |since: Duration| Some(now.saturating_sub(since)).filter(|lasting| *lasting > threshold);
         let local = self.lock();
@@ -172,7 +173,7 @@ impl StatusEntry {
         }
     }
 
-    /// Like `update`, after progress.
+    /// Like `update`, but also records progress and logs a recovery.
     pub(crate) fn advance(&self, now: Duration, change: impl FnOnce(&mut Status)) {
         let mut has_recovered = false;
         self.update(|status| {

@@ -12,7 +12,7 @@ use crate::cluster::{TaskId, TaskLists};
 pub(crate) struct Heartbeats {
     sent: u64,
     succeeded: u64,
-    /// When the last request was sent, and the last successful one, in milliseconds since the epoch.
+    /// The send times of the last request and of the last successful one, in milliseconds since the epoch.
     pub(crate) sent_ms: i64,
     confirmed_ms: i64,
 }
@@ -43,7 +43,7 @@ enum Phase {
     Changing,
     /// The number of heartbeats that each member had sent when all had settled.
     Confirming(Vec<u64>),
-    /// Lasts until the next change, so that an unreachable coordinator does not fail scans.
+    /// The assignment stays stable until the next change, so that an unreachable coordinator does not fail scans.
     Stable,
 }
 
@@ -92,7 +92,7 @@ impl Assignment {
             .any(|(id, at_ms)| *id == member && *at_ms >= since_ms)
     }
 
-    /// Returns whether the task is active here according to a request from this time or later.
+    /// Returns whether the task is active on this instance, as confirmed by a request sent at this time or later.
     pub(crate) fn is_active_since(&self, task: TaskId, since_ms: i64) -> bool {
         let mut members = self.members.keys();
         members.any(|member| self.is_active_on(task, *member) && self.is_confirmed_since(*member, since_ms))

@@ -1,4 +1,5 @@
-//! Where state can be read. The runtime publishes this, and queries and metrics read it.
+//! Tracks which tasks are readable on this instance, and which instances host the others. The runtime publishes this,
+//! and queries and metrics read it.
 pub(crate) mod assignment;
 pub(crate) mod owners;
 pub(crate) mod views;

@@ -10,7 +10,7 @@ use crate::cluster::TopicPartition;
 #[cfg(any(feature = "http", test))]
 pub(crate) type Address = (String, u16);
 
-/// Written by the control thread and read by queries.
+/// The partition owners and this instance's assignment. Written by the control thread and read by queries.
 #[derive(Debug, Default)]
 pub(crate) struct PartitionOwners {
     endpoints: RwLock<Vec<QueryEndpoint>>,

@@ -9,16 +9,16 @@ use crate::{
     state::{CommittedView, StoreSize},
 };
 
-/// The reason why this instance has the rows of a task.
+/// Whether this instance has a task as an active task or as a standby replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The task runs on the stream thread of this group member.
     Active(u64),
-    /// A standby replica, with the time when it last had the whole changelog, in milliseconds since the epoch.
+    /// A standby replica, with the time when it was last caught up, in milliseconds since the epoch.
     Standby(Option<i64>),
 }
 
-/// The rows of one task.
+/// A read view of one task's committed state.
 #[derive(Clone, Debug)]
 pub(crate) struct TaskRows {
     pub(crate) view: CommittedView,
@@ -27,7 +27,7 @@ pub(crate) struct TaskRows {
     pub(crate) wipes: u64,
 }
 
-/// Written by stream threads and the state updater, read by queries.
+/// The read views of this instance. Written by stream threads and the state updater, and read by queries.
 #[derive(Debug, Default)]
 pub(crate) struct Views {
     tasks: RwLock<BTreeMap<TaskId, TaskRows>>,

@@ -4,7 +4,7 @@ use std::io;
 use serde::Serialize;
 use serde_json::{Serializer, ser::Formatter, value::RawValue};
 
-/// Also escapes the characters that can end a script or an HTML comment.
+/// A JSON formatter that also escapes the characters that can end a script or an HTML comment.
 struct HtmlSafe;
 
 impl Formatter for HtmlSafe {

@@ -26,7 +26,7 @@ use crate::{
 const ID_HEADER: &str = "idempotency-key";
 /// The time allowed for sending a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A waiting request occupies one of the service's connections.
+/// The largest `timeout_ms`. It is limited because a waiting request occupies one of the service's connections.
 const MAX_TIMEOUT_MS: u64 = 30_000;
 
 /// A request in text form.
@@ -152,7 +152,8 @@ impl Endpoints {
     }
 }
 
-/// A form on another site cannot send this type, so it cannot use the password that a browser keeps for the web UI.
+/// Returns whether the content type is JSON. This prevents cross-site request forgery: a form on another site cannot
+/// send this type, so it cannot use the password that a browser keeps for the web UI.
 fn is_json(headers: &HeaderMap) -> bool {
     let given = headers.get(header::CONTENT_TYPE).and_then(|given| given.to_str().ok());
     let given = given.and_then(|given| given.split(';').next());

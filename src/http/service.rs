@@ -128,7 +128,7 @@ impl HttpService {
         self
     }
 
-    /// Limits the body of such a [request](Self::requests). Default: 256 KiB.
+    /// Limits the body size of a [request](Self::requests) to the topology. Default: 256 KiB.
     #[must_use]
     pub fn max_request_bytes(mut self, bytes: usize) -> Self {
         self.endpoints.max_body_bytes = bytes;

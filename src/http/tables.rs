@@ -62,7 +62,7 @@ impl Scope {
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Selection {
     limit: Option<usize>,
-    /// For keys that a path cannot express.
+    /// The key to look up, for keys that a path cannot express.
     key: Option<String>,
 }
 
@@ -126,7 +126,7 @@ async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope)
 
 #[derive(Debug, serde::Deserialize)]
 pub(super) struct Times {
-    /// For versioned tables.
+    /// The time at which to read a versioned table.
     as_of: Option<i64>,
     /// The earliest window start.
     from: Option<i64>,

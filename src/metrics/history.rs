@@ -11,7 +11,7 @@ use super::{
 };
 use crate::clock::Now;
 
-/// `history.js` of the web UI has the same two values.
+/// The sampling interval and the number of intervals. `history.js` of the web UI has the same two values.
 const STEP_SECONDS: u64 = 5;
 const STEPS: usize = 60;
 /// A stream thread whose metrics are overdue by this much counts as blocked.
@@ -20,19 +20,20 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(5);
 /// The metrics of an instance at one time. Counters run from its start.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub(crate) struct Sample {
-    /// In seconds. Samples are aligned by their age, so the clocks of the instances need not agree.
+    /// The uptime in seconds. Samples are aligned by their age, so the clocks of the instances need not agree.
     uptime: f64,
     processed: u64,
-    /// Excludes superseded records, whose loss changes no result.
+    /// The dropped records, except superseded ones, whose loss changes no result.
     dropped: u64,
     dead_letters: u64,
     commits: u64,
     commit_seconds: f64,
     aborts: u64,
     failed_threads: u64,
-    /// The input partitions of the running tasks. A sum over instances is complete only if these add up.
+    /// The number of input partitions of the running tasks. A sum over instances is complete only if it covers all
+    /// partitions.
     partitions: usize,
-    /// The partitions whose lag is current, and included in the next two fields.
+    /// The number of partitions whose lag is current. Only these count in the next two fields.
     measured: usize,
     lag: u64,
     lag_seconds: f64,

@@ -38,7 +38,7 @@ pub struct MetricsReport {
 pub struct ThreadReport {
     /// The thread number, starting at 1, as in the thread's name.
     pub thread: usize,
-    /// Records it has processed.
+    /// Records that the thread has processed.
     pub records_processed: u64,
     /// Commits that succeeded.
     pub commits: u64,
@@ -59,17 +59,18 @@ pub struct TaskReport {
     pub thread: usize,
     /// `false` while its state is being restored.
     pub is_running: bool,
-    /// Records its operators dropped since it was opened.
+    /// Records that the task's operators have dropped since it was opened.
     pub dropped: DroppedRecords,
-    /// Its stream time in milliseconds since the epoch, once it has one.
+    /// The stream time in milliseconds since the epoch, once the task has one.
     pub stream_time_ms: Option<i64>,
     /// Bytes of uncommitted state.
     pub uncommitted_bytes: u64,
-    /// How long it has been paused because flushes or compactions of its stores are behind; 0 if it is not.
+    /// How long the task has been paused because flushes or compactions of its stores are behind; 0 if it is not
+    /// paused.
     pub paused_seconds: f64,
-    /// The partitions it reads.
+    /// The input partitions.
     pub partitions: Vec<PartitionReport>,
-    /// The input that blocks its records, in a topology with ordered repartition.
+    /// The input that blocks the task's records, in a topology with ordered repartition.
     pub holdup: Option<super::BlockedTask>,
 }
 
@@ -105,9 +106,9 @@ pub struct PartitionReport {
 pub struct StoreReport {
     /// `<subtopology>_<partition>` of its task.
     pub task: Arc<str>,
-    /// Its name.
+    /// The name of the store.
     pub store: Arc<str>,
-    /// The topic it is restored from.
+    /// The topic that the store is restored from.
     pub topic: Arc<str>,
     /// The partition of that topic.
     pub partition: i32,

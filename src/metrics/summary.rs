@@ -13,7 +13,7 @@ const SETTLED: Duration = Duration::from_secs(1);
 pub(crate) struct Summary {
     due: Duration,
     before: MetricsReport,
-    /// When to log the assignment, unless that was done since the last rebalance.
+    /// When to log the assignment, or `None` if it has been logged since the last rebalance.
     settled_at: Option<Duration>,
 }
 

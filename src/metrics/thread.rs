@@ -30,7 +30,7 @@ pub(crate) type ThreadCell = Arc<Mutex<ThreadNote>>;
 /// The metrics snapshot that other threads read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ThreadNote {
-    /// When even an idle thread will update this again; `None` unless the thread is running.
+    /// The latest time of the next update, even if the thread is idle; `None` unless the thread is running.
     #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the web UI reads it"))]
     pub(super) next_update: Option<Duration>,
     pub(super) processed: u64,
@@ -84,12 +84,12 @@ impl InputNote {
         let has_skipped = self.position.is_some() && self.position != input.position;
         let is_at_end = input.position.zip(end).is_some_and(|(position, end)| position >= end);
         self.next_ms = input.next_ms.or(if is_at_end {
-            // Any further record has yet to be written, however old the last one is.
+            // The next record has not been written yet, so the age of the last one is irrelevant.
             Some(now_ms)
         } else if self.processed != input.processed {
             input.newest_ms
         } else if has_skipped {
-            // The partition has only markers at present.
+            // The position has advanced without records, so the partition has only markers at present.
             Some(now_ms)
         } else {
             self.next_ms.or(input.newest_ms)
@@ -148,7 +148,7 @@ pub(crate) struct Notes {
     dropped: DroppedRecords,
     /// The span of the commit in flight.
     pub(crate) commit: Span,
-    /// Lasts from the first assignment or revocation until all tasks are running.
+    /// The span from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Deferred<K, V> {
     pub(super) store: Arc<str>,
     open: Open<K, V>,
     settings: Vec<Setting>,
-    /// Shared, because a web server clones its state for each request.
+    /// The opened handle. It is shared, because a web server clones its state for each request.
     opened: Arc<OnceLock<Local<K, V>>>,
 }
 

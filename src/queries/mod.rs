@@ -66,7 +66,7 @@ pub(crate) struct Queries {
 }
 
 impl Queries {
-    /// Local queries do no network I/O and need no `progress`, so a simulated instance can serve them.
+    /// `progress` is optional because local queries do no network I/O, which lets a simulated instance serve them.
     pub(crate) fn new(
         instance: &Blueprint,
         progress: Option<Arc<Progress>>,

@@ -46,8 +46,8 @@ impl<K> Local<K, Features> {
         Ok((partition_bytes, QueryKey { bytes, window: None }))
     }
 
-    /// Any partition may hold the key, so it is new only after a search. Its first partition then knows which features are
-    /// complete.
+    /// Returns the two lookups of a preview. The first searches all partitions, because any of them may hold the key.
+    /// If the key is new, the second queries only its default partition, which knows which features are complete.
     pub(super) fn preview_steps(&self, time: i64) -> [(Source, KeyQuery); 2] {
         [false, true].map(|or_new| {
             let mut source = self.source.clone();

@@ -175,7 +175,8 @@ impl<K> Remote<K, Features> {
     /// Like [`Local::preview`].
     ///
     /// # Errors
-    /// Same as [`get`](Self::get) and [`Local::preview`]. What another instance rejects is a `Topology` or `Processing` error.
+    /// Same as [`get`](Self::get) and [`Local::preview`]. If another instance rejects the query, the error is
+    /// `Topology` or `Processing`.
     pub async fn preview<V: 'static>(&self, key: &K, record: &V, time_ms: i64) -> Result<QueryResult<Features>> {
         let (local, deadline) = (self.local.get()?, Instant::now() + self.timeout);
         let (bytes, request) = local.preview_request(key, record)?;

@@ -25,10 +25,10 @@ use crate::{
 
 /// How long a host may take before the next one is queried too.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
-/// How long such a host is then queried last.
+/// How long a slow host stays at the end of the query order.
 const DEMOTION: Duration = Duration::from_secs(2);
 
-/// The hosts that were slow recently, and when.
+/// The hosts that were slow recently, each with the time when it last was.
 #[derive(Default)]
 pub(super) struct SlowHosts(Mutex<BTreeMap<Address, Instant>>);
 
@@ -72,7 +72,7 @@ impl Source {
                 token: self.queries.token.as_deref(),
             };
             let result = rpc::lookup(&call, key, query, deadline.saturating_duration_since(Instant::now())).await;
-            // The response has aged in transit, and an older version ignores the bound.
+            // Check the staleness again: the response has aged in transit, and an older version ignores the bound.
             let result = result.and_then(|found| self.check_staleness(partition, found.1).map(|()| found));
             (address, conclusive(&self.store, partition, result))
         };

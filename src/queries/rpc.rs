@@ -33,7 +33,7 @@ pub(crate) const PATH: &str = "/instance/rows/";
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const UNKNOWN: &str = "unknown";
 const NO_END: i64 = i64::MAX;
-/// Short, because the tasks of an unreachable host will move elsewhere.
+/// The connect timeout is short, because the tasks of an unreachable host will move elsewhere.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The destination and the options of a request.
@@ -98,7 +98,7 @@ pub(crate) async fn lookup(call: &Call<'_>, key: &QueryKey, query: KeyQuery, lim
             ),
         )
         .advised("give all instances the same http_token, and do not call hide_state() on their HTTP services")),
-        // Any other server at that address has these statuses too, but not this body.
+        // An unrelated server at that address can return these statuses too, but not this body.
         StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST if body.starts_with(b"{\"error\":") => {
             let kind = match head.status {
                 StatusCode::NOT_FOUND => ErrorKind::Topology,

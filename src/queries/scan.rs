@@ -63,7 +63,7 @@ impl<K, V> Scan<K, V> {
     /// scan covers the whole application.
     ///
     /// # Errors
-    /// As the scan itself; `Topology` if the source topics are found by a pattern.
+    /// Same as the scan itself, and `Topology` if the source topics are found by a pattern.
     pub fn missing_partitions(&mut self) -> Result<Vec<i32>> {
         self.raw.missing_partitions(&self.local.source)
     }

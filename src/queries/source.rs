@@ -21,7 +21,7 @@ use crate::{
     task::partition_of,
 };
 
-/// Several heartbeat intervals.
+/// The shortest time after which an unconfirmed active task counts as stale. It spans several heartbeat intervals.
 const MIN_OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the rows are stored.
@@ -49,7 +49,7 @@ pub(super) struct OpenStore {
     wipes: u64,
 }
 
-/// A store of the application.
+/// The store that a query reads, and the options of the query.
 #[derive(Clone)]
 pub(crate) struct Source {
     pub(super) queries: Arc<Queries>,
@@ -60,7 +60,7 @@ pub(crate) struct Source {
     pub(crate) max_staleness: Option<Duration>,
     /// The only partition to read, for example that of a custom partitioner.
     pub(crate) partition: Option<i32>,
-    /// The caller guarantees that every key is in the partition that murmur2 selects.
+    /// Whether the caller guarantees that every key is in the partition that murmur2 selects.
     pub(super) default_partitioner: bool,
 }
 
@@ -98,7 +98,7 @@ impl Source {
         })
     }
 
-    /// Lets a key serde know its application, in case a query uses it before any task does.
+    /// Runs `serialize` with the application ID set, because a query may use a serde before any task does.
     pub(crate) fn in_application<T>(&self, serialize: impl FnOnce() -> T) -> T {
         crate::application_scope::within(Some(self.queries.application_id.clone()), serialize)
     }
@@ -181,7 +181,8 @@ impl Source {
         Ok((rows, open.freshness))
     }
 
-    /// Call after a read: a store that was closed or emptied meanwhile can appear to have no more rows.
+    /// Fails if the store was closed or wiped since it was opened. Call it after a read, because such a store can
+    /// appear to have no more rows.
     pub(super) fn check_intact(&self, open: &OpenStore) -> Result<()> {
         match open.view.is_open() && open.view.wipes() == open.wipes {
             true => Ok(()),
@@ -222,14 +223,14 @@ impl Source {
     /// Returns the freshness of a task's rows, or `None` if this query must not read them.
     fn freshness(&self, task: TaskId, role: Role) -> Option<Freshness> {
         match role {
-            // A busy stream thread learns late that it has lost a task.
+            // Check the assignment too, because a busy stream thread learns late that it has lost a task.
             Role::Active(member) => {
                 let assignment = self.queries.owners.assignment();
                 assignment.is_active_on(task, member).then_some(Freshness::Current)
             }
             Role::Standby(caught_up_ms) => self.reads_standbys().then(|| {
                 let behind = caught_up_ms.map(|at| (self.queries.wall_ms)().saturating_sub(at));
-                // A negative age is unknown: the clock was set back.
+                // A negative age means that the clock was set back, so the staleness is unknown.
                 Freshness::Copy(behind.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis))
             }),
         }
@@ -287,7 +288,8 @@ impl Source {
         self.copies && matches!(self.home, Home::Tasks { in_standbys: true, .. })
     }
 
-    /// Opens the partitions of a scan, in order: all of the store, or else all that a stable assignment puts here.
+    /// Opens the partitions of a scan in order: all partitions of the store if they are readable, or else those that a
+    /// stable assignment gives to this instance.
     pub(super) fn open_all(&self) -> Result<Vec<OpenStore>> {
         let complete = |partition| match self.open(partition)? {
             open if open.freshness == Freshness::Copy(None) => Err(not_caught_up(&self.store, partition)),
@@ -310,7 +312,7 @@ impl Source {
         let Home::Tasks { subtopology, .. } = self.home else {
             return Ok(BTreeSet::from([0]));
         };
-        // Also covers stream threads that have not joined the group yet.
+        // The state is not `Running` while a stream thread has yet to join the group.
         let running = self.queries.state.state() == State::Running;
         let assignment = self.queries.owners.assignment();
         if running && assignment.is_stable() {

@@ -31,10 +31,11 @@ use crate::{
 
 const MIN_MEMORY_BYTES: usize = 1 << 20;
 
-/// Gets the topology and the dead-letter topic.
+/// Opens an output, given the topology and the dead-letter topic.
 type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>> + Send>;
 
-/// Each step waits for its slowest thread. With more threads than cores, the scheduler evens out their work.
+/// The default number of threads beyond the number of cores. Each step waits for its slowest thread, and with more
+/// threads than cores the scheduler evens out their work.
 const SPARE_THREADS: usize = 4;
 
 /// Runs a topology over finite inputs, without a broker.
@@ -104,7 +105,7 @@ impl Replay {
         }
     }
 
-    /// Gives a source topic its rows. They pass through the serdes and the timestamp extractor of its source.
+    /// Adds the input of a source topic. Its rows pass through the serdes and the timestamp extractor of the source.
     ///
     /// Their types are those of the source, with or without its `Option`. A key of `()` is null, and `Vec<u8>` for both
     /// key and value means serialized rows.
@@ -113,7 +114,8 @@ impl Replay {
         self
     }
 
-    /// Takes the records of a sink topic or of the dead-letter topic, in the order of the input that caused them.
+    /// Adds an output for a sink topic or the dead-letter topic. It receives records in the order of the input that
+    /// caused them.
     ///
     /// The types follow the rules of [`input`](Self::input). Records for a topic without an output are only counted.
     pub fn output(mut self, topic: &str, output: impl Output) -> Self {
@@ -136,8 +138,8 @@ impl Replay {
         self
     }
 
-    /// Sets the error handlers and the dead-letter topic. The deserialization handler also decides about unreadable
-    /// rows. Default: any error ends the replay.
+    /// Sets the error handlers and the dead-letter topic. The deserialization handler also handles unreadable rows.
+    /// Default: any error ends the replay.
     pub fn handlers(mut self, handlers: Handlers) -> Self {
         self.handlers = handlers;
         self
@@ -149,7 +151,8 @@ impl Replay {
         self
     }
 
-    /// Sets the most threads that run tasks. Each input and output has another one. Default: four more than the number of cores.
+    /// Sets the maximum number of threads that run tasks. Each input and output has an additional thread. Default: four
+    /// more than the number of cores.
     pub fn threads(mut self, count: usize) -> Self {
         self.threads = count;
         self
@@ -187,7 +190,7 @@ impl Replay {
         self
     }
 
-    /// Sets whether a line on the standard error shows the progress. Default: if it is a terminal.
+    /// Sets whether progress is shown on standard error. Default: true if that is a terminal.
     pub fn show_progress(mut self, yes: bool) -> Self {
         self.shows_progress = yes;
         self
@@ -200,7 +203,8 @@ impl Replay {
         self
     }
 
-    /// Commits after each record and empties the row caches after each round, for the same purpose.
+    /// Commits after each record and empties the row caches after each round, so that tests can show that results do
+    /// not depend on eviction.
     #[doc(hidden)]
     pub fn always_evict(mut self, yes: bool) -> Self {
         self.always_evicts = yes;
@@ -356,7 +360,7 @@ impl Calls {
 }
 
 impl Drop for Calls {
-    /// Dropping the runtime itself would panic if the caller is an async task.
+    /// Shuts down in the background, because dropping the runtime would panic if the caller is an async task.
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();

@@ -12,7 +12,7 @@ use crate::{
 /// Converts the keys or the values of rows.
 pub(super) enum Codec<T> {
     Plain(SharedSerde<T>),
-    /// The topology declares `Option<T>`. A row expresses null by itself.
+    /// The topology declares `Option<T>`, and the row has `T`, because its key and value are already optional.
     Nullable(SharedSerde<Option<T>>),
     /// The rows have `()` as their key.
     NoKey,
@@ -24,7 +24,7 @@ pub(super) fn raw_serdes() -> TopicSerdes {
     TopicSerdes::new(&bytes, &bytes)
 }
 
-/// Returns the codecs of the first serdes that fit `K` and `V`. `Vec<u8>` for both fits any.
+/// Returns the codecs of the first serdes that match `K` and `V`. `Vec<u8>` for both matches any topic.
 pub(super) fn codecs<K: 'static, V: 'static>(topic: &str, declared: &[TopicSerdes]) -> Result<(Codec<K>, Codec<V>)> {
     let no_key = || (TypeId::of::<K>() == TypeId::of::<()>()).then_some(Codec::NoKey);
     let fit = |serdes: &TopicSerdes| Some((Codec::of(&serdes.key).or_else(no_key)?, Codec::of(&serdes.value)?));
@@ -49,7 +49,7 @@ impl<T: 'static> Codec<T> {
         serde.of().map(Self::Plain).or_else(|| serde.of().map(Self::Nullable))
     }
 
-    /// Replaces the content of `out`. Returns false for null.
+    /// Serializes the value, replacing the content of `out`. Returns `false` for null.
     #[inline]
     pub(super) fn encode(
         &self,

@@ -61,7 +61,7 @@ impl<I: Iterator<Item: Into<Row<K, V>>> + Send + 'static, K: 'static, V: 'static
     }
 }
 
-/// A row whose headers can cross threads.
+/// A stored row, with owned headers so that it can move between threads.
 struct Kept<K, V> {
     key: Option<K>,
     value: Option<V>,

@@ -21,7 +21,7 @@ use crate::{
 /// Rows of one writer for a topic.
 pub(super) struct Batch {
     pub(super) topic: usize,
-    /// The partition for the topic's reader, or `None` for its output, which gets all partitions.
+    /// The partition for the task that reads the topic, or `None` for the topic's output, which gets all partitions.
     pub(super) partition: Option<i32>,
     pub(super) rows: Run,
 }
@@ -30,7 +30,7 @@ pub(super) struct Batch {
 #[derive(Default)]
 pub(super) struct Outbox {
     batches: Vec<Batch>,
-    /// For each topic, the positions of the batch for its output and of those for its partitions.
+    /// Indexes into `batches`, by topic: first the batch for the topic's output, then one per partition.
     positions: Vec<Vec<Option<usize>>>,
 }
 
@@ -65,9 +65,9 @@ impl Outbox {
     }
 }
 
-/// A topic of a sink.
+/// A topic that a sink writes to.
 struct Target {
-    /// `None` if it is chosen per record and has no output.
+    /// The index of the topic in the plan, or `None` if it is chosen per record and has no output.
     topic: Option<usize>,
     partitions: i32,
     /// The writer number of each lane. Empty if no sink names the topic.

@@ -7,19 +7,21 @@ use rustc_hash::FxHashSet;
 use super::packed::RawRow;
 use crate::dsl::{engine::Topology, fnv};
 
-/// Where in a round the rows of a lane may be.
+/// The restriction on which rows may share a round with a lane's input rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     Anywhere,
-    /// They change only the state of their key, so they may overtake such rows with other keys.
+    /// The rows change only the state of their own key, so they may overtake rows of this kind that have other keys.
     AmongOtherKeys,
-    /// One of them may update a key twice. The join can then repeat its subscription, which no later row may overtake.
+    /// Each row needs its own round, because it may update a key twice. The join can then repeat its subscription,
+    /// which no later row may overtake.
     Alone,
 }
 
-/// Returns the place of each lane's input rows, or `None` if due work could overtake a row.
+/// Returns the restriction on each lane's input rows, or `None` if time-driven work could overtake a row.
 ///
-/// `lanes` has each lane with its sub-topology, in the order in which they run. `upstream` is by lane, and has no cycle.
+/// `lanes` has each lane with its sub-topology, in the order in which they run. `upstream` lists the lanes that write
+/// to each lane, and has no cycle.
 pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Vec<usize>]) -> Option<Vec<Place>> {
     let mut places = vec![Place::Anywhere; lanes.len()];
     for (position, &(lane, subtopology)) in lanes.iter().enumerate().rev() {
@@ -44,10 +46,10 @@ pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Ve
     Some(places)
 }
 
-/// Bounds their memory in a long round.
+/// The maximum number of key hashes, which bounds their memory in a long round.
 const MAX_KEYS: usize = 400_000;
 
-/// The hashed keys of those rows of a round whose place is among other keys.
+/// The key hashes of the current round's `AmongOtherKeys` rows.
 #[derive(Default)]
 pub(super) struct Keys {
     hashes: FxHashSet<u64>,
@@ -55,7 +57,7 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Returns whether a row may follow the `rows` that the round has.
+    /// Returns whether a row may be added to the round, which has `rows` rows so far.
     #[inline]
     pub(super) fn admit(&mut self, row: RawRow<'_>, place: Place, rows: usize) -> bool {
         match place {

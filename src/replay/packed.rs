@@ -7,12 +7,12 @@ use crate::dsl::{
 /// The size at which a buffer is passed on.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// The positions of the fields. They follow the length of the row.
+/// The byte offsets of the fields in a packed row, which starts with its length.
 const STAMP: usize = 8;
 const TIMESTAMP: usize = 24;
 const PARTITION: usize = 32;
 const WRITER: usize = 36;
-/// The key, the value, then the name and the value of each header.
+/// The offset of the variable-length parts: the key, the value, then the name and the value of each header.
 const PARTS: usize = 40;
 const NULL: usize = usize::MAX;
 
@@ -73,7 +73,7 @@ impl<'a> RawRow<'a> {
         self.0[at..].first_chunk().copied().unwrap_or([0; N])
     }
 
-    /// Returns its position in the order of all input, which starts with the event time.
+    /// Returns the stamp: the row's position in the order of all input, which sorts by event time first.
     #[inline]
     pub(crate) fn stamp(self) -> u128 {
         u128::from_ne_bytes(self.field(STAMP))
@@ -89,7 +89,7 @@ impl<'a> RawRow<'a> {
         [WRITER, WRITER + 2].map(|at| u16::from_ne_bytes(self.field(at)))
     }
 
-    /// Returns it as a record without a topic or an offset. The timestamp is the row's, not the extractor's.
+    /// Returns the row as a record without a topic or an offset. The timestamp is the row's, not the extractor's.
     #[inline]
     pub(crate) fn record(&self) -> RawRecord<'_> {
         let mut rest = &self.0[PARTS..];

@@ -27,8 +27,9 @@ impl Size {
 pub(super) struct Paging {
     memory_bytes: usize,
     limit: Size,
-    /// The reads so far, and how many of the latest ones were beyond what their rounds allow.
+    /// The number of database reads so far.
     reads: u64,
+    /// The number of recent reads beyond one per `ROWS_PER_READ` input rows.
     excess: u64,
 }
 
@@ -46,16 +47,18 @@ impl Paging {
         self.limit
     }
 
-    /// A round that has ended early is not worth emptying the caches.
+    /// Returns whether a round counts as long. One that ended early does not, because it is not worth emptying the
+    /// caches for.
     pub(super) fn is_long(&self, round: Size) -> bool {
         self.limit != SHORT && round.reaches(SHORT)
     }
 
-    /// `reads` is the number of rows that all tasks have read back from their databases since the start.
+    /// Switches to long rounds after sustained database reads. `reads` is the number of rows that all tasks have read
+    /// back from their databases since the start.
     pub(super) fn after_round(&mut self, round: Size, reads: u64) {
         let added = reads - std::mem::replace(&mut self.reads, reads);
         self.excess = (self.excess + added).saturating_sub(round.rows as u64 / ROWS_PER_READ);
-        // That many rows fill the row cache about once, so a short burst does not count.
+        // The threshold is about the number of rows that fill the row cache, so a short burst does not count.
         if self.limit == SHORT && self.excess > (self.memory_bytes >> 10) as u64 {
             tracing::info!("the state exceeds the row cache, so the replay buffers long rounds on disk");
             // A round keeps 8 bytes per row in memory.

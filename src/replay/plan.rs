@@ -1,4 +1,6 @@
 //! Lays out a replay: its topics, their partitions, the tasks, and the order in which lanes run.
+//!
+//! A lane is a set of inputs of one sub-topology that are processed together in event-time order.
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use rustc_hash::FxHashMap;
@@ -40,11 +42,11 @@ pub(super) enum Reader {
 pub(super) struct Topic {
     pub(super) name: Arc<str>,
     pub(super) partitions: i32,
-    /// What reads it, and the source that declares it.
+    /// The lane or the global stores that read the topic, and the source that declares it.
     pub(super) reader: Option<(Reader, TopicRef)>,
     /// An index into the outputs.
     pub(super) output: Option<usize>,
-    /// Of the rows of its input.
+    /// The restriction on which rows may share a round with the topic's input rows.
     pub(super) place: Place,
 }
 
@@ -58,7 +60,7 @@ pub(super) struct Plan {
     pub(super) topology: Topology,
     pub(super) application_id: Arc<str>,
     pub(super) partitions: Partitions,
-    /// Those that are read come first, in declaration order.
+    /// All topics. Those that the topology reads come first, in declaration order.
     pub(super) topics: Vec<Topic>,
     by_name: FxHashMap<Arc<str>, usize>,
     /// The lanes of the order plan, then one for each other sub-topology.
@@ -66,7 +68,8 @@ pub(super) struct Plan {
     pub(super) tasks: Vec<TaskId>,
     /// Groups of lanes that can run at the same time, upstream ones first.
     pub(super) steps: Vec<Vec<usize>>,
-    /// Records return to a task or a global store that they have passed, and only rounds of one row keep these in order.
+    /// Whether records return to a task or a global store that they have already passed through. Only rounds of one row
+    /// keep such records in order.
     pub(super) has_cycle: bool,
 }
 
@@ -241,7 +244,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Returns the lanes that write to a topic, and whether the order plan names them. It has no cycle.
+    /// Returns the lanes that write to a topic, each with whether it comes from the order plan, which has no cycle.
     fn writers(&self, topic: &Topic) -> Vec<(usize, bool)> {
         let declared = topic.reader.iter().map(|(_, declared)| declared);
         let planned = declared.flat_map(|topic| self.topology.order_plan().writers_of(topic));

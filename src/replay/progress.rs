@@ -13,13 +13,13 @@ use super::source::SourceProgress;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// What a [`Replay`](super::Replay) has done. Its `Display` is one line.
+/// The counts and the duration of a finished [`Replay`](super::Replay). It is displayed as one line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
     /// The rows of all inputs, including unreadable ones.
     pub read: u64,
-    /// The rows that the outputs took.
+    /// The rows that the outputs have written.
     pub written: u64,
     /// The records that operators dropped because they were late.
     pub late: u64,
@@ -65,7 +65,7 @@ impl Progress {
     /// Rewrites one line of the standard error until `running` is closed, then erases it.
     pub(super) fn show(&self, running: &Receiver<()>) {
         let mut width = 0;
-        // A terminal that has gone must not fail the replay.
+        // Write errors are ignored, because a closed terminal must not fail the replay.
         while running.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let line = self.line();
             width = line.len().max(width);
@@ -81,7 +81,8 @@ impl Progress {
         let total = |source: &SourceProgress| {
             (source.read.load(Relaxed).saturating_mul(1_000_000)).checked_div(source.millionths.load(Relaxed))
         };
-        // An input that is sorted first has been read long before its rows are processed.
+        // The percentage counts delivered rows, because an input that needs sorting is read long before it is
+        // processed.
         let total: Option<u64> = self.sources.iter().map(total).sum();
         let percent = total.and_then(|total| (delivered * 100).checked_div(total));
         let percent = percent

@@ -50,7 +50,7 @@ pub(super) struct Resources {
     pub(super) always_evicts: bool,
     /// The real time at the start.
     pub(super) now_ms: i64,
-    // Declared after the engine, which has files in it.
+    // Declared after the engine, so that the directory is deleted only after the engine has closed its files.
     pub(super) directory: TemporaryDirectory,
 }
 
@@ -78,10 +78,12 @@ impl Resources {
         }
     }
 
-    /// Returns whether the writes of a task have to move from its overlay to its database, if that many tasks share the budget.
+    /// Returns whether a task's uncommitted writes must move to its database, given that `tasks` tasks share the
+    /// budget.
     #[inline]
     pub(super) fn must_commit(&self, graph: &TaskGraph, tasks: usize) -> bool {
-        // More than half of that size is for the copies that a commit makes. They exceed the share only while it runs.
+        // More than half of `uncommitted_bytes` accounts for the copies that a commit makes. They exceed the budget
+        // only during the commit.
         self.always_evicts
             || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks) > Share::Uncommitted.of(self.memory_bytes)
     }

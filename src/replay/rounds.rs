@@ -1,4 +1,5 @@
-//! Merges the inputs into rounds, and takes each round through the lanes.
+//! Merges the inputs into rounds, and takes each round through the lanes. A round is a run of consecutive input rows
+//! that is processed completely before the next one starts.
 //!
 //! Batches are delivered in the order of their tasks, and only between steps, so threads cannot affect a result.
 use std::{sync::Arc, thread::Scope};
@@ -21,9 +22,9 @@ use crate::{
     task::order::replay::{Round, stamp_after, time_of},
 };
 
-/// What is left when all rows have been written.
+/// The result of a replay after all rows have been written.
 pub(super) struct Outcome {
-    /// Flushed, but not committed.
+    /// The outputs, which are flushed but not committed.
     pub(super) sinks: Vec<Box<dyn Sink>>,
     pub(super) dropped: DroppedRecords,
     pub(super) left_out: u64,
@@ -32,23 +33,24 @@ pub(super) struct Outcome {
 pub(super) struct Rounds<'scope> {
     resources: &'scope Resources,
     plan: &'scope Plan,
-    /// In declaration order.
+    /// The inputs, in declaration order.
     readers: Vec<ReaderThread<'scope>>,
-    /// Each with the runs of the current round.
+    /// The outputs, each with its rows of the current round.
     writers: Vec<(WriterThread<'scope>, Vec<Run>)>,
-    /// The calling thread has tasks too, so one thread needs no channel.
+    /// The worker of the calling thread, which runs tasks too, so that a single-threaded replay needs no channel for
+    /// jobs.
     worker: Worker<'scope>,
     workers: Vec<WorkerThread<'scope>>,
     globals: Option<Globals<'scope>>,
     /// The batches that wait for each partition of each lane.
     inboxes: Vec<Vec<Vec<Batch>>>,
-    /// Their number.
+    /// The number of batches in `inboxes`.
     waiting: usize,
     statuses: Vec<Status>,
     rows: Outbox,
     round_rows: usize,
     paging: Paging,
-    /// Of the current round.
+    /// The size of the current round.
     size: Size,
 }
 
@@ -107,13 +109,13 @@ impl<'scope> Rounds<'scope> {
             if self.next_row().is_none() {
                 break round.limit;
             }
-            // With one task per thread, nothing can be lent.
+            // Long rounds help only if a thread has several tasks, which can take turns with its row cache.
             if self.resources.is_on_disk && self.resources.databases > self.workers.len() + 1 {
                 let reads = self.statuses.iter().map(|status| status.reloaded_rows).sum();
                 self.paging.after_round(self.size, reads);
             }
         };
-        // The results of one stage are input of the next.
+        // Close the windows stage by stage, because the results of one stage are input to the next.
         while let Some(stage) = self.statuses.iter().map(|status| status.open_stage).min()
             && stage < u32::MAX
             && closes_windows
@@ -124,8 +126,8 @@ impl<'scope> Rounds<'scope> {
         Ok(self.close()?)
     }
 
-    /// Returns the lowest stamp among the inputs, its reader, and whether it is for a global store. Such a row precedes
-    /// everything else of its time.
+    /// Returns the lowest stamp among the inputs, the index of its reader, and whether the row is for a global store. A
+    /// global row precedes all other rows with the same time.
     #[inline]
     fn next_row(&self) -> Option<(u128, usize, bool)> {
         let head = |(index, reader): (usize, &ReaderThread<'_>)| {
@@ -138,7 +140,7 @@ impl<'scope> Rounds<'scope> {
         self.readers.iter().enumerate().filter_map(head).min()
     }
 
-    /// Applies the global rows of the first time, and collects the other rows up to the next global one.
+    /// Applies the global rows at the round's first timestamp, and collects the other rows up to the next global one.
     fn read_round(&mut self) -> Result<Round> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
         let mut keys = Keys::default();
@@ -181,7 +183,7 @@ impl<'scope> Rounds<'scope> {
     fn process(&mut self, round: &Arc<Round>) -> std::result::Result<(), Failure> {
         let plan = self.plan;
         plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, true))?;
-        // Records that have come back through a cycle.
+        // Process the records that have come back through a cycle.
         while self.waiting > 0 {
             plan.steps.iter().try_for_each(|lanes| self.step(round, lanes, false))?;
         }

@@ -42,7 +42,7 @@ pub enum RowOrder {
     Sorted,
     /// The rows are sorted by time before they are processed. Rows with equal times keep their order.
     Sort,
-    /// The rows are processed as they come, so some may be late.
+    /// The rows are processed in the order in which they are read, so some may be late.
     Arrival,
 }
 
@@ -96,7 +96,7 @@ pub trait Output: Send + 'static {
     /// The type of the values.
     type Value: 'static;
 
-    /// Is called once before the replay reads any input, so that an unusable destination fails early.
+    /// Called once before the replay reads any input, so that an unusable destination fails early.
     ///
     /// # Errors
     /// Any error ends the replay.

@@ -15,15 +15,15 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// An [`Output`] without its types.
+/// A type-erased [`Output`].
 pub(super) trait Sink: Send {
-    /// Writes packed rows. Returns how many the output took, and how many it left out.
+    /// Writes packed rows. Returns how many the output wrote, and how many it left out.
     fn write(&mut self, rows: &[u8]) -> Result<(u64, u64)>;
     fn flush(&mut self) -> Result<()>;
     fn commit(&mut self) -> Result<()>;
 }
 
-/// Fails if the topology cannot write the topic, or only with other types.
+/// Prepares an output. Fails if the topology does not write the topic, or writes it with other types.
 pub(super) fn open<O: Output>(
     topology: &Topology,
     dead_letter_topic: Option<&str>,

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::error::Result;
 
-/// Rows beyond the budget go to the spool in sorted runs, which are merged at the end.
+/// An external sort: rows beyond the budget go to the spool in sorted runs, which are merged at the end.
 pub(super) struct Sorter {
     spool: Spool,
     memory_bytes: usize,
@@ -26,7 +26,7 @@ impl Sorter {
         }
     }
 
-    /// Returns whether it has more than this many bytes of rows.
+    /// Returns whether the sorter holds more than this many bytes in memory, or has spooled any rows.
     #[inline]
     pub(super) fn exceeds(&self, bytes: usize) -> bool {
         self.rows.len() > bytes || !self.runs.is_empty()

@@ -35,7 +35,7 @@ use crate::{
 
 /// The number of rows between two updates of the progress.
 const PROGRESS_ROWS: u64 = 1024;
-/// The writer of input rows. No task has this number.
+/// The writer ID of input rows, which no task has.
 const WRITER: [u16; 2] = [u16::MAX, 0];
 
 /// How a [`Source`] is read.
@@ -44,7 +44,7 @@ pub(crate) struct SourceSettings {
     pub(crate) partitions: i32,
     /// The position of the topic among the sources, which orders rows of equal time across topics.
     pub(crate) rank: usize,
-    /// The deserialization handler decides about unreadable rows.
+    /// The error handlers. Unreadable rows go to the deserialization handler.
     pub(crate) handlers: Arc<Handlers>,
     /// The memory for sorting, beyond which rows go to the spool.
     pub(crate) sort_bytes: usize,
@@ -54,15 +54,15 @@ pub(crate) struct SourceSettings {
     pub(crate) before: Option<i64>,
 }
 
-/// How far a [`Source`] has been read. Other threads may look at it.
+/// How far a [`Source`] has been read. Shared with other threads.
 #[derive(Default)]
 pub(crate) struct SourceProgress {
-    /// Includes the skipped rows.
+    /// The rows read so far, including skipped ones.
     pub(crate) read: AtomicU64,
     pub(crate) skipped: AtomicU64,
-    /// The rows that have left the sort.
+    /// The rows that the sorter has passed on.
     pub(crate) delivered: AtomicU64,
-    /// The share of the input in millionths, or 0 if it is unknown.
+    /// The fraction of the input that has been read, in millionths, or 0 if it is unknown.
     pub(crate) millionths: AtomicU64,
     /// Makes the reader fail soon, even during a sort.
     pub(crate) is_cancelled: AtomicBool,
@@ -78,7 +78,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Fails if the topology does not read the topic, or with other types.
+    /// Fails if the topology does not read the topic, or reads it with other types.
     pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<Self> {
         let mut sources = topology.source_topics();
         sources.retain(|source| source.serdes.is_some());
@@ -126,7 +126,8 @@ impl Source {
                         read += 1;
                         continue;
                     };
-                    // Rows of one time are ordered by partition, so only a later time completes them.
+                    // Rows with equal times are ordered by partition, so they are complete only once a later time is
+                    // read.
                     if reader.order == RowOrder::Sorted && reader.time > before && sorter.exceeds(CHUNK_BYTES) {
                         sorter.drain(&mut deliver)?;
                     }
@@ -181,7 +182,7 @@ impl Source {
 
 /// Finds the event time and the stamp of each row.
 struct Reader {
-    /// Only the source node.
+    /// A graph with only the source node, for its timestamp extractor and deserialization handler.
     graph: TaskGraph,
     order: RowOrder,
     /// The last valid event time.
@@ -198,7 +199,7 @@ impl Reader {
             application_id: settings.application_id.clone(),
             task_id: "input".into(),
             partition: -1,
-            // An unreadable row has no bytes for a dead letter.
+            // No dead letter is written, because an unreadable row has no serialized form.
             collector: Rc::new(NoOutput),
             state: TaskState::new(database, Rc::new(NoChangelog), 0),
             handlers: settings.handlers.clone(),
@@ -216,7 +217,7 @@ impl Reader {
         })
     }
 
-    /// Returns `None` for a row from the cut-over on.
+    /// Assigns the row its stamp. Returns `None` for a row at or after the cut-over.
     #[inline]
     fn stamp<'a>(&mut self, source: &Source, row: &'a Encoded, cut_over: Option<i64>) -> Result<Option<NewRow<'a>>> {
         let count = self.partitions.len();
@@ -234,7 +235,7 @@ impl Reader {
         let time = time.map_err(|e| no_time(source, &e, row.timestamp))?;
         match cut_over {
             Some(cut_over) if time >= cut_over => return Ok(None),
-            // Kafka would refuse it.
+            // A warm start writes the row to Kafka, which would reject a negative timestamp.
             Some(_) if row.timestamp < 0 => return Err(bad_time(source, &has_timestamp(row.timestamp))),
             _ => {}
         }
@@ -242,7 +243,7 @@ impl Reader {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
             return Err(source.failed(&what).advised(UNSORTED));
         }
-        // A row without a valid time stays behind its predecessor. The task drops it or calls a handler.
+        // A row without a valid time is ordered after its predecessor. The task drops it or calls a handler.
         if time >= 0 {
             (self.time, *partition_time) = (time, time.max(*partition_time));
         }
@@ -318,9 +319,9 @@ impl HeaderSource for Encoded {
     }
 }
 
-/// An [`Input`] without its types.
+/// A type-erased [`Input`].
 trait RawInput: Send {
-    /// Returns false at the end.
+    /// Serializes the next row into `out`. Returns `false` at the end.
     fn read(&mut self, topic: &str, partitions: i32, out: &mut Encoded) -> std::result::Result<bool, InputError>;
     fn position(&self) -> String;
     fn progress(&self) -> Option<f64>;

@@ -21,7 +21,7 @@ pub(crate) struct Spool(Arc<Mutex<Space>>);
 struct Space {
     directory: PathBuf,
     room: usize,
-    /// Exists while it has a chunk.
+    /// The temporary file, which exists only while a chunk is on disk.
     file: Option<File>,
     chunks_on_disk: usize,
 }
@@ -144,7 +144,7 @@ impl Run {
         Ok(&mut self.last)
     }
 
-    /// Removes the first rows. The result is empty at the end.
+    /// Removes and returns the first chunk of rows, which is empty at the end.
     pub(super) fn take_chunk(&mut self) -> Result<Vec<u8>> {
         match self.full.pop_front() {
             Some(chunk) => chunk.load(),
@@ -160,7 +160,7 @@ impl Run {
     }
 }
 
-/// Merges runs by stamp. Of equal stamps, that of the earlier run comes first.
+/// Merges runs by stamp. For equal stamps, the row of the earlier run comes first.
 #[derive(Default)]
 pub(super) struct MergedRuns {
     /// Each run with its first chunk and the position in it.

@@ -58,7 +58,7 @@ impl<'scope, T: Send + 'scope> Thread<'scope, T> {
             .unwrap_or_else(|| Err(stopped()))
     }
 
-    /// Returns why it has closed its channel.
+    /// Returns the error of a thread that has closed its channel.
     fn failure(&mut self) -> Error {
         self.join().err().unwrap_or_else(stopped)
     }
@@ -76,7 +76,7 @@ fn new_chunk() -> Vec<u8> {
 pub(super) struct ReaderThread<'scope> {
     pub(super) topic: usize,
     chunks: Receiver<Vec<u8>>,
-    /// Empty at the end of the input.
+    /// The current chunk, which is empty at the end of the input.
     chunk: Vec<u8>,
     at: usize,
     progress: &'scope SourceProgress,
@@ -118,7 +118,7 @@ impl<'scope> ReaderThread<'scope> {
         RawRow::first(&self.chunk[self.at..])
     }
 
-    /// Moves to the next row, or to the first.
+    /// Moves to the next row. The first call moves to the first row.
     #[inline]
     pub(super) fn advance(&mut self) -> Result<()> {
         self.at += self.head().map_or(0, |row| row.bytes().len());
@@ -140,7 +140,7 @@ impl Drop for ReaderThread<'_> {
 
 /// An output, whose rows another thread deserializes and writes.
 pub(super) struct WriterThread<'scope> {
-    /// `None` ends the rows. Without it, the thread drops the output.
+    /// `None` marks the end of the rows. If the channel closes without it, the thread drops the output unflushed.
     chunks: SyncSender<Option<Vec<u8>>>,
     chunk: Vec<u8>,
     thread: Thread<'scope, Box<dyn Sink>>,

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// The longest wait for an async call. Its end wakes the thread earlier.
+/// The longest wait for an async call. A completed call wakes the thread earlier.
 const CALL_WAIT: Duration = Duration::from_millis(50);
 
 /// One round of one lane of a task.
@@ -29,14 +29,14 @@ pub(super) struct Job {
     pub(super) task: usize,
     pub(super) lane: usize,
     pub(super) batches: Vec<Batch>,
-    /// The task borrows the row cache of its thread; see [`paging`](super::paging).
+    /// Whether the round is long, so that the task borrows the row cache of its thread; see [`paging`](super::paging).
     pub(super) is_long: bool,
 }
 
 /// The state of a task after a job.
 #[derive(Clone, Copy)]
 pub(super) struct Status {
-    /// A lower bound for the time at which it has work without a record.
+    /// A lower bound for the time at which the task has time-driven work, such as a timer or a closing window.
     pub(super) due: i64,
     /// The first stage with an open window, or `u32::MAX`.
     pub(super) open_stage: u32,
@@ -73,7 +73,7 @@ pub(super) struct Worker<'a> {
     globals: Option<GlobalReader>,
     held: Rc<dyn ChunkStore>,
     threads: usize,
-    /// By index in the plan.
+    /// The tasks that this worker has opened, by index in the plan.
     tasks: Vec<Option<OpenTask>>,
 }
 
@@ -94,7 +94,7 @@ impl<'a> Worker<'a> {
         }
     }
 
-    /// Stops after the first job that fails.
+    /// Runs the jobs in order, and stops after the first one that fails.
     pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<Done> {
         let mut done: Vec<Done> = Vec::with_capacity(jobs.len());
         for job in jobs {

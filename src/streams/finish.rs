@@ -1,4 +1,4 @@
-//! Ends a bounded run. Windows close stage by stage, because the results of one stage are input of the next.
+//! Ends a bounded run. Windows close stage by stage, because the results of one stage are input to the next.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::{
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Stops the closing of windows, also when the future is dropped.
+/// A guard that stops the closing of windows when `finish` returns or is cancelled.
 struct Finishing<'a>(&'a ThreadControls);
 
 impl Drop for Finishing<'_> {
@@ -37,7 +37,8 @@ impl KafkaStreams {
             let progress = running.progress.clone();
             let left = blocking(move || progress.remaining()).await?;
             let stage = (left.records == 0).then_some(left.open_stage);
-            // Twice in a row, because offsets can become visible before the results of their transaction.
+            // Act only on a stage that is seen twice in a row, because offsets can become visible before the results of
+            // their transaction.
             match std::mem::replace(&mut before, stage).filter(|before| Some(*before) == stage) {
                 Some(u32::MAX) => return Ok(()),
                 Some(stage) => finishing.0.finish_stages(stage + 1),

@@ -29,18 +29,18 @@ use crate::{
     },
 };
 
-/// The most rows in one transaction.
+/// The maximum number of rows in one transaction.
 const BATCH_ROWS: usize = 10_000;
-/// The rows that the reader may be ahead of the batch.
+/// The number of rows that the reader thread may read ahead.
 const QUEUED_ROWS: usize = 1_024;
-/// Beyond this, a sort uses a temporary file in the state directory.
+/// The memory for sorting, beyond which a temporary file in the state directory is used.
 const SORT_BYTES: usize = 64 << 20;
 const WAIT: Duration = Duration::from_millis(20);
 
 /// Matches an input with the serdes of its topic.
 type Bind = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
 
-/// The lock keeps the builder `Sync`.
+/// The history inputs of a builder. The mutex only keeps the builder `Sync`.
 #[derive(Default)]
 pub(super) struct Inputs(Mutex<Vec<Bind>>);
 
@@ -93,7 +93,7 @@ impl Inputs {
     }
 }
 
-/// `None` is the end. A reader that panics only disconnects.
+/// A message from the reader thread. `None` marks the end; a panic only disconnects the channel.
 type Message = Result<Option<SourceRecord>>;
 
 struct Reader {

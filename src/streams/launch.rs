@@ -267,7 +267,7 @@ fn deploy(
 
 fn join_timeout(config: &StreamsConfig) -> Duration {
     match config.group.is_classic() {
-        // A join waits for all members, also for one that was killed.
+        // A classic join waits for all members, including a killed one until its session expires.
         true => config.startup_timeout + config.group.session_timeout(),
         false => config.startup_timeout,
     }

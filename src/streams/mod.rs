@@ -104,7 +104,8 @@ impl KafkaStreams {
         self.state.state()
     }
 
-    /// Returns a stream of future state changes, which ends after the final state. Of a stopped instance, it has only that state.
+    /// Returns a stream of future state changes, which ends after the final state. For a stopped instance, it yields
+    /// only that state.
     #[doc(alias = "setStateListener")]
     pub fn state_changes(&self) -> impl Stream<Item = State> + Send + Unpin + 'static {
         self.state.listen()

@@ -94,7 +94,7 @@ impl Actor {
         wanted.max(self.busy_until_us)
     }
 
-    /// `started_us` is the origin of the instance's clock.
+    /// Steps the state machine and schedules its next step. `started_us` is the origin of the instance's clock.
     pub(super) fn step(&mut self, now: Now, started_us: u64) -> Next {
         self.flag.take();
         let next = match &mut self.machine {

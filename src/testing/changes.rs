@@ -8,7 +8,7 @@ use super::{
 use crate::cluster::codes::*;
 use crate::cluster::{ClusterError, memory::RequestKind};
 
-/// Separates this random sequence from that of the faults.
+/// Mixed into the seed, so that this random sequence differs from that of the faults.
 const OWN_NUMBERS: u64 = 0x6a09_e667_f3bc_c908;
 
 #[derive(Clone, Debug)]

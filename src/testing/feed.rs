@@ -19,10 +19,10 @@ pub(super) struct Feed {
     aborting: Box<dyn Producer>,
     /// The pending records with their send times, in reverse order.
     ahead: Vec<(u64, Input)>,
-    /// Is added to the send times.
+    /// A delay that is added to all send times.
     pub(super) delay_us: u64,
     aborts_per_mille: u32,
-    /// Takes the input instead of the topics.
+    /// The external systems that receive the input instead of the topics, if the simulation uses adapters.
     pub(super) external: Option<External>,
 }
 

@@ -17,7 +17,7 @@ use crate::{
     task::partition_of,
 };
 
-/// Small, so that faults hit the middle of a load.
+/// The rows per transaction. It is small, so that faults hit the middle of a load.
 const BATCH_ROWS: usize = 4;
 
 pub(super) fn warm_start(
@@ -42,7 +42,7 @@ pub(super) fn warm_start(
                 timestamp: row.timestamp.unwrap_or(0),
                 headers: Vec::new(),
             });
-            // Each row takes a step, so that skipping needs heartbeats.
+            // Each row takes a step, so that skipping already loaded rows takes long enough to need heartbeats.
             Ok(Box::new(records.flat_map(|record| [Ok(None), Ok(Some(record))])) as Records)
         });
         (topic.to_string(), open)

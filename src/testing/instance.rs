@@ -40,15 +40,15 @@ use crate::{
 /// Wall clock at the beginning of every simulation, in milliseconds.
 pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
 
-/// The least time that a step of loading history takes.
+/// The minimum duration of one step of loading history.
 const LOAD_STEP: Duration = Duration::from_millis(20);
 
 pub(super) struct Instance {
     pub(super) index: usize,
-    /// The version of the application that it runs.
+    /// The version of the application that the instance runs.
     pub(super) topology: Topology,
     pub(super) config: Arc<crate::StreamsConfig>,
-    /// An operator has stopped it, so it is not restarted.
+    /// Whether an operator has stopped the instance, so that it is not restarted.
     pub(super) held: bool,
     pub(super) disk: MemoryDisk,
     /// An earlier snapshot of the disk, for rollbacks.
@@ -60,11 +60,11 @@ pub(super) struct Instance {
     pub(super) paused_until_us: u64,
     /// The time at which a pause exceeds the session timeout, so that the instance resumes as a zombie.
     pub(super) zombie_from_us: u64,
-    /// The offset of its wall clock.
+    /// The offset of the instance's wall clock.
     pub(super) skew_ms: i64,
     /// The time of the next start, while the instance is down.
     pub(super) start_at_us: u64,
-    /// The guarantee of the previous process.
+    /// Whether the previous incarnation ran with exactly-once.
     was_exactly_once: bool,
     /// Counters of previous incarnations.
     past: Counts,
@@ -203,7 +203,8 @@ impl Instance {
     fn begin(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
         let config = &self.config;
         self.start_at_us = u64::MAX;
-        // Only a transaction fences the writes of the previous process. Without one they are a fault of their own.
+        // Only transactions fence the in-flight writes of the previous process. Otherwise their late arrival counts as
+        // a fault, so they are discarded unless `losses` is enabled.
         let is_fenced = std::mem::replace(&mut self.was_exactly_once, config.exactly_once()) && config.exactly_once();
         if !plan.faults.losses && !is_fenced {
             lock(&self.world).lose_writes(self.index);
@@ -300,7 +301,7 @@ impl Instance {
         self.actors(blueprint, executor, now_us)
     }
 
-    /// The adapters answer the checks of start-up at once.
+    /// Sets up the sources and sinks. The simulated adapters complete the start-up checks immediately.
     fn connectors(&self, executor: &Arc<dyn Spawn>, actor: &mut Actor) -> Result<Arc<Connectors>> {
         let Some(external) = &self.external else {
             return Ok(Arc::default());

@@ -40,7 +40,7 @@ pub enum Observation {
     },
     /// All faults are over.
     Cleared,
-    /// Nothing is left to process, and all instances run.
+    /// Nothing is left to process, and all instances are running.
     Recovered,
     /// A `read_committed` consumer found this record at the end of the run.
     Found {

@@ -15,13 +15,13 @@ use crate::{
 /// A record as a `read_committed` consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeenRecord {
-    /// Its topic.
+    /// The topic.
     pub topic: Arc<str>,
-    /// Its partition.
+    /// The partition.
     pub partition: i32,
-    /// Its offset.
+    /// The offset.
     pub offset: i64,
-    /// Milliseconds since the epoch.
+    /// The timestamp, in milliseconds since the epoch.
     pub timestamp: i64,
     /// Serialized key.
     pub key: Option<Vec<u8>>,

@@ -63,7 +63,7 @@ pub(super) struct Simulation<'a> {
     compacted: bool,
     /// In a scripted simulation, the errors that stopped instances, which the script checks.
     script_errors: Option<Vec<(usize, crate::Error)>>,
-    /// While a deployment may be rejected, the errors that say so.
+    /// The errors that rejected a deployment, or `None` unless a rejection is currently allowed.
     rejections: Option<Vec<crate::Error>>,
 }
 
@@ -284,7 +284,8 @@ impl<'a> Simulation<'a> {
         self.changes.end();
         for instance in &mut self.instances {
             instance.paused_until_us = 0;
-            // The watermark of a source waits for its clock, so a slow one is a lasting fault.
+            // The watermark of a source follows the wall clock, so a clock that stays behind would be a permanent
+            // fault.
             if self.plan.adapters.is_some() {
                 instance.skew_ms = instance.skew_ms.max(0);
             }
@@ -583,7 +584,8 @@ fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
         || !plan.growing.is_empty() && has_grown(error)
 }
 
-/// An instance that misses the new partitions gets `TopologyChanged`, because the others have restarted with them.
+/// Returns whether added partitions can explain the error. An instance that misses them gets `TopologyChanged`, because
+/// the others have restarted with them.
 fn has_grown(error: &crate::Error) -> bool {
     use crate::ErrorKind::{PartitionsAdded, TopologyChanged};
     matches!(error.kind(), PartitionsAdded | TopologyChanged)

@@ -38,7 +38,7 @@ pub(super) struct Plan {
     pub(super) config: Arc<StreamsConfig>,
     /// The deployed version.
     pub(super) topology: Topology,
-    /// The versions before it.
+    /// The versions that were deployed earlier.
     pub(super) earlier: Vec<Topology>,
     pub(super) rollouts: Vec<Rollout>,
     pub(super) instances: usize,
@@ -488,7 +488,7 @@ impl Plan {
         }
     }
 
-    /// Returns whether every version is, if none has been deployed yet.
+    /// Returns whether the current version and all scheduled ones use exactly-once.
     pub(super) fn is_exactly_once(&self) -> bool {
         self.config.exactly_once() && self.rollouts.iter().all(|next| next.version.config.exactly_once())
     }

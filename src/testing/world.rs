@@ -175,7 +175,7 @@ impl World {
         (self.parcels.values()).any(|parcel| parcel.message.kind() == RequestKind::Produce && is_open(parcel))
     }
 
-    /// Loses the produce requests of an instance that have not reached their broker.
+    /// Discards the produce requests of an instance that have not reached their broker.
     pub(super) fn lose_writes(&mut self, instance: usize) {
         self.parcels
             .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_in_flight());
@@ -248,7 +248,8 @@ impl World {
         Some(code)
     }
 
-    /// An instance may fail only after many denied attempts, and the last one may fail for another reason.
+    /// Returns whether the instance was recently denied a request. An instance may fail only after many denied
+    /// attempts, and the last one may fail for another reason.
     pub(super) fn has_just_been_denied(&self, instance: usize) -> bool {
         const REMEMBERED_US: u64 = 10_000_000;
         let at = self.denied_at_us.get(instance).copied().flatten();

@@ -1,7 +1,7 @@
-//! Why a request has no reply, and whether it may have been processed.
+//! The errors of a request. Each variant states whether the request may have been processed.
 use std::fmt;
 
-/// The failure of a [request](super::Requester::request). No text contains the key or the value.
+/// The failure of a [request](super::Requester::request). The messages never contain the key or the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RequestError {

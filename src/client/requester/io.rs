@@ -23,21 +23,22 @@ use crate::{
 /// A partition that acknowledges nothing for this long gets no further requests. They can then fail as not sent, and
 /// are not processed long after their callers have stopped waiting.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
-/// The pause before a failed client is replaced.
+/// The backoff before a failed client is replaced.
 const BACKOFF: Duration = Duration::from_secs(1);
 /// The minimum time between flushes, which bounds the rate of produce requests and of the fetches that they complete.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(4);
-/// The pause between lookups of a partition that the producer does not know.
+/// The backoff between metadata lookups for a partition that the producer does not know.
 const REFRESH_BACKOFF: Duration = Duration::from_millis(100);
 const BATCH: usize = 500;
 
+/// The producer of the requests.
 struct Sender {
     producer: Box<dyn Producer>,
     topic: TopicHandle,
-    /// The count that the producer knows.
+    /// The partition count of the request topic, as the producer knows it.
     partitions: i32,
     next_refresh: Instant,
-    /// Since when each partition owes an acknowledgement.
+    /// The time since which each partition has been waiting for an acknowledgement.
     owes_since: BTreeMap<i32, Instant>,
     next_flush: Instant,
     has_unflushed: bool,
@@ -129,14 +130,16 @@ impl Sender {
         if has_unflushed {
             self.next_flush = now + FLUSH_INTERVAL;
         }
-        // Ends the linger. A batch that the broker has recognized as a duplicate is acknowledged only here, without an offset.
+        // The flush ends the linger. If the broker recognized a batch as a duplicate, there is no offset to
+        // acknowledge, so only a completed flush confirms it.
         if (has_unflushed || !self.owes_since.is_empty()) && matches!(self.producer.poll_flush()?, Step::Done(())) {
             self.owes_since.clear();
         }
         Ok(())
     }
 
-    /// The lookup blocks the other requests, and the partition may no longer exist.
+    /// Refreshes the partition count with a backoff, because the lookup blocks the other requests and the missing
+    /// partition may no longer exist.
     fn refresh_partitions(&mut self, now: Instant) -> Polled<()> {
         if now >= self.next_refresh {
             self.next_refresh = now + REFRESH_BACKOFF;
@@ -159,6 +162,7 @@ impl Sender {
     }
 }
 
+/// The consumer of the replies.
 struct Listener {
     consumer: Box<dyn Consumer>,
     topic: Arc<str>,
@@ -217,6 +221,7 @@ impl Listener {
     }
 }
 
+/// Completes the request that a reply belongs to. Replies to other clients are ignored.
 fn deliver(pending: &Pending, value: Option<&[u8]>, headers: &Headers) {
     let header = |name| headers.last(name).and_then(|header| header.value);
     let Some(number) = header(CORRELATION_ID).and_then(|id| pending.number_of(&id)) else {
@@ -284,7 +289,7 @@ impl Io {
                 tracing::warn!(topic, %error, "a client of the requester has failed, and will be replaced");
                 let mut table = self.pending.table();
                 table.last_error = Some(format!("the last error was: {error}"));
-                // One bad request must not stop the others for a second.
+                // Skip the backoff after a rejection, so that one bad request does not block the others.
                 let pause = if std::mem::take(&mut table.has_rejected) {
                     Duration::ZERO
                 } else {
@@ -327,6 +332,7 @@ impl Io {
     }
 }
 
+/// Calls `f` on the client, if there is one, and drops the client after an error that is not retriable.
 fn use_or_drop<C, T: Default>(client: &mut Option<C>, f: impl FnOnce(&mut C) -> Polled<T>) -> Result<T> {
     match client.as_mut().map(f) {
         Some(Ok(result)) => Ok(result),

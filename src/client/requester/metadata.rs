@@ -1,4 +1,4 @@
-//! Follows the partition counts of a requester's topics. It has its own thread, because the lookup blocks.
+//! Refreshes the partition counts of a requester's topics. This runs on its own thread, because the lookup blocks.
 use std::sync::{
     Arc,
     atomic::{AtomicI32, Ordering::Relaxed},
@@ -18,7 +18,7 @@ impl Count {
         self.0.load(Relaxed)
     }
 
-    /// A broker may respond with an earlier count.
+    /// Raises the count and never lowers it, because a broker may respond with stale metadata.
     pub(super) fn raise(&self, count: i32) {
         self.0.fetch_max(count, Relaxed);
     }
@@ -28,7 +28,7 @@ pub(super) fn follow(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 
     let topics = [requests.to_string(), replies.to_string()];
     let mut counts = [(&pending.request_partitions, 0), (&pending.reply_partitions, 0)];
     while !pending.is_closed() {
-        // The producer and the consumer report an outage.
+        // Errors are ignored here, because the producer and the consumer report an outage.
         for (topic, found) in admin.partition_counts(&topics, TIMEOUT).unwrap_or_default() {
             let (count, lower) = &mut counts[usize::from(*topic != *requests)];
             *lower = if (1..count.get()).contains(&found) {

@@ -151,7 +151,7 @@ impl<K, V, R> Requester<K, V, R> {
     }
 }
 
-/// A request that has not been sent yet. Await it. Dropping its future frees its place among the pending requests.
+/// A request that is sent when it is awaited. Dropping its future removes it from the pending requests.
 #[must_use = "nothing is sent before the request is awaited"]
 pub struct Request<K, V, R> {
     client: Requester<K, V, R>,

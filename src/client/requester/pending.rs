@@ -60,23 +60,23 @@ pub(super) struct Limits {
 struct Attempt {
     bytes: usize,
     caller: oneshot::Sender<Outcome>,
-    /// Set once the producer has taken it.
+    /// The fingerprint of the record, set once the producer has accepted it.
     print: Option<RecordPrint>,
 }
 
 #[derive(Default)]
 pub(super) struct Table {
     next: u64,
-    /// By number.
+    /// The attempts that await a reply, by attempt number.
     waiting: FxHashMap<u64, Attempt>,
     bytes: usize,
-    /// What the producer has not taken yet, by partition and number.
+    /// The requests that the producer has not accepted yet, by partition and attempt number.
     pub(super) unsent: BTreeMap<(i32, u64), Message>,
     /// The last error of the producer or the consumer, until a reply arrives.
     pub(super) last_error: Option<String>,
     /// Whether the producer has failed because a broker rejected a request.
     pub(super) has_rejected: bool,
-    /// The I/O thread takes the unsent requests before its next flush, so callers need not wake it.
+    /// Whether the I/O thread will send the unsent requests before its next flush, so that callers need not wake it.
     pub(super) is_flush_scheduled: bool,
 }
 
@@ -93,7 +93,8 @@ impl Table {
             .and_modify(|attempt| attempt.print = Some(print));
     }
 
-    /// Fails the attempt that a broker has rejected. Of several with this fingerprint, some may have been written.
+    /// Fails the attempt that a broker has rejected. If several attempts have this fingerprint, none is failed, because
+    /// some may have been written.
     pub(super) fn reject(&mut self, print: RecordPrint, why: String) {
         self.has_rejected = true;
         let equal = self.waiting.iter().filter(|(_, attempt)| attempt.print == Some(print));
@@ -111,7 +112,7 @@ impl Table {
 }
 
 pub(super) struct Pending {
-    /// Random. A correlation ID is this and the number of the attempt.
+    /// A random client ID. A correlation ID is this ID followed by the attempt number.
     client: [u8; 16],
     table: Mutex<Table>,
     pub(super) waker: Arc<ThreadWaker>,
@@ -200,7 +201,7 @@ impl Pending {
     }
 }
 
-/// The place of one attempt in the table.
+/// A guard that removes an attempt from the table when it is dropped.
 struct Slot<'a> {
     pending: &'a Pending,
     partition: i32,
@@ -208,7 +209,8 @@ struct Slot<'a> {
 }
 
 impl Slot<'_> {
-    /// The I/O thread holds the lock while it passes a request to the producer, so an unsent one can never leave.
+    /// Withdraws a timed-out request and returns its error. The I/O thread holds the lock while it passes a request to
+    /// the producer, so a request that is unsent here will never be sent.
     fn expire(&self, timeout: Duration) -> RequestError {
         let mut table = self.pending.table();
         let is_unsent = table.unsent.remove(&(self.partition, self.number)).is_some();

@@ -26,7 +26,7 @@ pub(super) struct Entry {
     /// The location for messages, including the name if it is safe to show.
     pub(super) place: String,
     pub(super) name: String,
-    /// The error is that of a reference that cannot be expanded.
+    /// The value, or the error message if a `${NAME}` reference in it cannot be expanded.
     pub(super) value: std::result::Result<String, String>,
 }
 
@@ -75,7 +75,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
     let is_used = match &meaning {
         Meaning::Unknown(_) => registry::is_setting(&entry.name),
         Meaning::Elsewhere(..) => false,
-        // These are acceptable whatever their value is.
+        // A reserved name that accepts even this placeholder accepts any value, so its value is not used.
         Meaning::Reserved(found) => !(found.fits)(config, "${}"),
         _ => true,
     };

@@ -22,7 +22,7 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
         .errors
         .iter()
         .map(|(line, what)| (*line, format!("{place}:{line}: {what}")));
-    // A secret often ends in a line break.
+    // Variables are trimmed, because a secret often ends in a line break.
     let variable = |name: &str| Some(std::env::var(name).ok()?.trim().to_owned());
     let pairs = found.pairs.into_iter();
     let entries = pairs.map(|(line, name, value)| Entry {

@@ -13,7 +13,7 @@ pub(super) enum Meaning {
     Reserved(&'static Reserved),
     /// A client property: its prefix and its name.
     Client(&'static str, &'static str),
-    /// A Kafka Streams name without effect here: the alternative, and whether ignoring it would be an error.
+    /// A Kafka Streams name that has no effect here: the alternative, and whether using the name is an error.
     Elsewhere(&'static str, bool),
     /// An unknown name, with the closest known one.
     Unknown(Option<String>),

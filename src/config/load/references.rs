@@ -13,7 +13,7 @@ pub(super) fn expand(mut text: &str, variable: impl Fn(&str) -> Option<String>) 
             text = rest;
             continue;
         }
-        // A generated password can contain `${`.
+        // A `${` without a valid name is kept, because a generated password can contain it.
         let has_name = |(inner, _): &(&str, &str)| inner.split(':').next().is_some_and(is_name);
         let Some((reference, rest)) = rest.split_once('}').filter(has_name) else {
             expanded.push_str("${");
@@ -48,7 +48,7 @@ fn is_name(name: &str) -> bool {
 }
 
 fn unset(name: &str) -> String {
-    // Anything but the usual upper case may be part of a password.
+    // A name with lower-case letters is not shown, because it may be part of a password.
     let shown = match name.contains(|c: char| c.is_ascii_lowercase()) {
         true => "an environment variable that".to_owned(),
         false => format!("the environment variable {name}, which"),

@@ -1,4 +1,4 @@
-//! Walks the tables of settings and client properties, and generates the configuration reference from them.
+//! Checks the tables of settings and client properties, and generates the configuration reference from them.
 use std::{fs, sync::Arc};
 
 use super::{
@@ -83,7 +83,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
 fn every_other_name_is_rejected_or_logged_as_a_warning() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
-    // With a single subscriber, tracing would cache that a concurrent test is not interested.
+    // With a single subscriber, `tracing` could cache a call site as disabled when a concurrent test reaches it.
     let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     let _guard = tracing::subscriber::set_default(subscriber.with_writer(log.reopen().unwrap()).finish());
     let logged = || fs::read_to_string(&log).unwrap();

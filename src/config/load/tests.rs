@@ -468,7 +468,7 @@ fn every_setter_can_be_set_under_its_name() {
     let without_setting = setters
         .map(|(name, _)| name)
         .filter(|name| !matches!(meaning(name), Meaning::Setting(..)));
-    // These take a key or code.
+    // These setters take a key or Rust code, so a single value cannot set them.
     let expected = ["client_tag", "handlers", "property", "sasl_tokens<F, Answer>"];
     assert_eq!(without_setting.collect::<Vec<_>>(), expected);
 }

@@ -1,7 +1,7 @@
 //! Parses durations and sizes that have units.
 use std::time::Duration;
 
-/// The nanoseconds of each unit.
+/// Each unit is given in nanoseconds.
 const MILLISECOND: u128 = 1_000_000;
 const SECOND: u128 = 1_000 * MILLISECOND;
 const MINUTE: u128 = 60 * SECOND;

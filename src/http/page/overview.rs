@@ -34,9 +34,9 @@ use crate::{
     queries::Queries,
 };
 
-/// Applies to each instance and to the brokers, which are queried concurrently.
+/// The timeout for each instance and for the brokers, which are queried concurrently.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Limits the requests to the brokers, however many browsers are open.
+/// How long offsets are cached. This limits the requests to the brokers, however many browsers are open.
 const OFFSETS_MAX_AGE: Duration = Duration::from_secs(3);
 const MAX_STATUS_BYTES: usize = 16 << 20;
 
@@ -111,7 +111,7 @@ impl Sources {
         }
         let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;
         let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-        // Behind a load balancer, one instance could otherwise be counted twice.
+        // Check who responded. Behind a load balancer, one instance could otherwise be counted twice.
         if status["application"] != *queries.application_id || status["address"] != *address {
             return Err("another server responds at this address; check application_server".into());
         }

@@ -46,7 +46,7 @@ impl MetricsHandle {
             handle: self.clone(),
             last: Mutex::default(),
         });
-        // An empty report has every name.
+        // An empty report lists every metric name.
         for (index, single) in singles(MetricsReport::default().families()).enumerate() {
             let cache = cache.clone();
             let observe = move |instrument: &dyn AsyncInstrument<f64>| {

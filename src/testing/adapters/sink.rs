@@ -24,7 +24,7 @@ use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRe
 /// | `rejection` | A record that the target cannot take is rejected, and the writer remains usable. |
 /// | `stored offset` | It follows the last record of its partition, and no record is applied twice. |
 /// | `zombie` | After another writer has written, a write fails as unavailable and has no effect. |
-/// | `topic ID` | An offset that was stored for another topic ID is void. |
+/// | `topic ID` | An offset that was stored for another topic ID is ignored. |
 pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u64>) -> Result<(), ConnectError> {
     check_description(&sink.describe())?;
     call("check", sink.check()).await?;
@@ -37,7 +37,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     let first = run.partition(0, "a");
     let mut writer = run.open(&first, None, "stored offset").await?;
     run.write(&mut *writer, [3, 4, 7]).await?;
-    // More than one request of most systems holds.
+    // This batch is too large for a single request in most systems.
     run.write(&mut *writer, 10..310).await?;
     drop(writer);
     run.stores_offsets = call("open", sink.open(&first)).await?.next_offset().is_some();
@@ -58,7 +58,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     }
     let recreated = run.partition(0, "b");
     let mut writer = run.open(&recreated, None, "topic ID").await?;
-    // The offset is that which the former writer has read, so only the topic ID tells them apart.
+    // These writes end at the offset that the former writer has read, so only the topic ID can fence that writer.
     run.write(&mut *writer, [3, 322]).await?;
     if let Some(former) = &mut former {
         run.write_as_zombie(&mut **former, 323).await?;
@@ -66,7 +66,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     drop(writer);
     let mut writer = run.open(&recreated, Some(323), "topic ID").await?;
     run.write(&mut *writer, [323]).await?;
-    // The writer still exists, so a flush on drop cannot help it.
+    // Read back while the writer still exists, so that a sink that flushes only on drop fails.
     run.compare(&read_back().await)
 }
 
@@ -74,9 +74,9 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Written,
-    /// A target with one value per key does not have it.
+    /// The next record has the same key, so a target with one value per key does not have this one.
     Replaced,
-    /// It was in a rejected batch, and was then written alone.
+    /// The record was in a rejected batch, and was then written alone.
     Retried,
     Fenced,
 }
@@ -85,7 +85,7 @@ struct Run<'a> {
     sink: &'a dyn Sink,
     id: String,
     stores_offsets: bool,
-    /// By the record's number.
+    /// The expectation for each record, by record number.
     expected: Vec<Expected>,
 }
 

@@ -148,9 +148,9 @@ impl Split {
     }
 }
 
-/// What was published, and what Kafka would have.
+/// Tracks the published messages, and those that the runtime would have stored in Kafka.
 struct Ledger {
-    /// `None` under [`Recovery::Position`].
+    /// The redelivery window, or `None` under [`Recovery::Position`].
     window: Option<Duration>,
     is_ordered: bool,
     published: usize,

@@ -45,10 +45,12 @@ pub(super) struct Checker {
     /// The repartition topics, which are purged, and the start offsets of their partitions.
     repartitions: Vec<String>,
     purged: BTreeMap<TopicPartition, i64>,
-    /// The highest offsets that were committed while no record was held and no timer due. None: neither can happen.
+    /// The highest offsets that were committed while no record was held and no timer was due. `None` if the topology
+    /// has no async operators and no timers or TTLs.
     drained: Option<BTreeMap<TopicPartition, i64>>,
-    /// With ordering, the highest timestamp of the input, and the last offset and next due time of each input.
+    /// The highest input timestamp, if the topology is ordered.
     seen: i64,
+    /// The last committed offset and the next due time of each input.
     due: BTreeMap<TopicPartition, (i64, i64)>,
 }
 
@@ -108,7 +110,7 @@ impl Checker {
         self.drained = (topology.has_async() || topology.has_deadlines()).then(BTreeMap::new);
     }
 
-    /// Forgets the offsets so far, and continues with those of this application.
+    /// Forgets the tracked offsets, and tracks those of this application from now on.
     pub(super) fn follow(&mut self, application_id: &str) {
         application_id.clone_into(&mut self.application_id);
         self.committed.clear();
@@ -268,7 +270,7 @@ impl Checker {
     /// trailing control records.
     pub(super) fn unfinished_work(&mut self, plan: &Plan, to_the_end: bool) -> Check<Option<String>> {
         let open = self.cluster.open_transactions();
-        // Promises that follow the wall clock never cease, so some thread may always have a transaction.
+        // Markers that follow the wall clock are written indefinitely, so some transaction may always be open.
         let time = plan.topology.event_time();
         let never_rests = time.idle_delay().is_some() || time.ordering_slack().is_some_and(|slack| !slack.is_zero());
         if let Some(id) = open.first()

@@ -64,7 +64,7 @@ impl<C: Cluster> Cluster for Mistaken<C> {
     }
 }
 
-/// Whether a consumer restores state.
+/// Returns whether this is the configuration of a restore consumer.
 fn restores(config: &ConsumerConfig) -> bool {
     config.client_id.ends_with("-restore-consumer")
 }

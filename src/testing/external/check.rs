@@ -76,7 +76,7 @@ impl External {
     }
 }
 
-/// Returns how many messages are in the topic. None may be there twice, and those of a log keep their order.
+/// Returns how many messages are in the topic. Fails on a duplicate, or if a log's messages are out of order.
 fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usize> {
     let mut published = ByKey::new();
     for entry in broker.splits.iter().flatten().filter(|entry| entry.is_valid) {
@@ -102,7 +102,8 @@ fn stored_messages(broker: &Broker, partitions: &[Vec<SeenRecord>]) -> Check<usi
     Ok(partitions.iter().map(Vec::len).sum())
 }
 
-/// Returns how many records the target lacks. It must have a prefix of the others, and no duplicate if it stores offsets.
+/// Returns how many records the target lacks. It must hold a prefix of the records that it accepts, without duplicates
+/// if it stores offsets.
 fn unpublished(target: &Target, partition: i32, committed: &[SeenRecord]) -> Check<usize> {
     let mut expected = committed.iter().filter(|record| !target.rejects(record.offset));
     let mut offsets = BTreeSet::new();

@@ -39,7 +39,8 @@ pub(super) struct Adapters {
 #[derive(Clone)]
 pub(super) struct External(Arc<Mutex<Systems>>);
 
-/// Readers are dropped while the world is locked, so this has its own random numbers and events.
+/// The state of all external systems. It has its own random generator and event counts, because readers are dropped
+/// while the world is locked.
 struct Systems {
     random: Random,
     happened: Happened,
@@ -68,7 +69,7 @@ impl Systems {
 }
 
 impl External {
-    /// Also creates the topics that the sources need.
+    /// Creates the systems, and the topics that the sources need.
     pub(super) fn new(plan: &Plan, adapters: &Adapters, cluster: &MemoryCluster, seed: u64) -> cluster::Result<Self> {
         let mut random = Random::new(!seed);
         let mut sources = BTreeMap::new();

@@ -9,16 +9,16 @@ use crate::{
     testing::{instance::EPOCH_MS, random::Random, simulator::Input},
 };
 
-/// Much shorter than the time for which a dead connection or a zombie keeps its messages.
+/// The redelivery window. It is much shorter than the time for which a dead connection or a zombie keeps its messages.
 const WINDOW_US: u64 = 100_000;
-/// A queue delivers a message again if its reader shows no sign of life for this long.
+/// A queue redelivers a message if its reader neither acknowledges it nor extends its lease for this long.
 const LEASE_US: u64 = 4_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
-    /// It is delivered from this time on. A delivery moves that time by the lease.
+    /// The message can be delivered from this time on. Each delivery postpones that time by the lease.
     Due(u64),
-    /// It has been acknowledged, but is delivered once more if it is read before this time.
+    /// The message was acknowledged, but is delivered once more if it is read before this time.
     Echo(u64),
     Done,
 }
@@ -185,7 +185,7 @@ impl Cursor {
         Ok(())
     }
 
-    /// Sets when the messages that it holds are delivered again.
+    /// Sets when the unacknowledged messages of this reader are redelivered.
     fn postpone(&self, systems: &mut Systems, topic: &str, until_us: u64) {
         let Some(broker) = systems.sources.get_mut(topic) else {
             return;

@@ -12,7 +12,7 @@ use crate::{
 pub(super) struct Target {
     pub(super) stores_offsets: bool,
     rejects_some: bool,
-    /// By partition, in the order of writing.
+    /// The records of each partition, in the order in which they were written.
     pub(super) written: BTreeMap<i32, Vec<SinkRecord>>,
 }
 

@@ -16,11 +16,11 @@ use crate::{
 const ROLLING_TIMEOUT_US: u64 = 5 * SECOND;
 /// How long the input flows between two restarts.
 const MIXED_US: u64 = 100 * MS;
-/// After this time, the faults must stop for the instances to start.
+/// If no instance has started after this time, the faults are ended.
 const START_TIMEOUT_US: u64 = 15 * SECOND;
 
 impl Simulation<'_> {
-    /// Returns whether the new version runs.
+    /// Deploys a version. Returns whether it was accepted.
     pub(super) fn roll_out(&mut self, rollout: &Rollout) -> Step<bool> {
         if !rollout.grown.is_empty() {
             return self
@@ -65,7 +65,7 @@ impl Simulation<'_> {
         self.rejections.as_ref().is_some_and(|errors| !errors.is_empty())
     }
 
-    /// Returns false if the versions cannot run together.
+    /// Restarts the instances one by one with the new version. Returns `false` if the versions cannot run together.
     fn roll(&mut self, version: &Version) -> Step<bool> {
         for index in 0..self.instances.len() {
             let is_running = self.without_input(|sim| {
@@ -83,7 +83,8 @@ impl Simulation<'_> {
         self.adopt(version).map(|()| true)
     }
 
-    /// A rejection must leave the cluster as it was, and the previous version must start again.
+    /// Restarts all instances with the new version, and returns whether it was accepted. A rejection must leave the
+    /// cluster unchanged, and the previous version is then started again.
     fn replace(&mut self, version: &Version) -> Step<bool> {
         self.stop_all()?;
         let (previous, before) = (self.plan.version(), self.checker.written()?);
@@ -113,7 +114,7 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Also waits until the group is empty.
+    /// Stops all instances and waits until the group is empty.
     pub(super) fn stop_all(&mut self) -> Step {
         self.stop(0..self.instances.len())?;
         let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;

@@ -30,13 +30,14 @@ use crate::{
 };
 
 const MAX_KILLS: u64 = 5;
-/// After this time, the faults must stop for the old application to catch up.
+/// If the old application has not caught up after this time, the faults are ended.
 const CATCH_UP_US: u64 = 5 * SECOND;
 
-/// Unwinds the sender after a number of steps. A request and its response are one step each.
+/// A network that simulates a kill by unwinding the sender after a number of steps. A request and its response are one
+/// step each.
 struct Kill {
     steps: AtomicI64,
-    /// Reads outnumber writes by far.
+    /// Whether reads count as steps. They far outnumber writes, so counting them would leave few kills for the writes.
     counts_reads: bool,
 }
 
@@ -79,7 +80,7 @@ impl Network for Kill {
 }
 
 impl Simulation<'_> {
-    /// Follows the steps of the manual. `topics` has the new partition counts.
+    /// Moves the state as the manual describes. `topics` has the new partition counts.
     pub(super) fn move_state(&mut self, version: &Version, topics: &[(String, i32)]) -> Step {
         self.catch_up_and_stop()?;
         for (topic, partitions) in topics {
@@ -134,7 +135,7 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Returns false if the attempt was killed.
+    /// Runs the move once. Returns `false` if the attempt was killed.
     fn attempt_move(&mut self, version: &Version, may_be_killed: bool) -> Step<bool> {
         let mut world = lock(&self.world);
         let steps = if may_be_killed {
