@@ -23,9 +23,9 @@ use crate::{
 
 /// The timeout for committed results to become visible. Only a slow disk or another producer's open transaction takes
 /// longer, and neither is waited for.
-const MOMENT: Duration = Duration::from_secs(5);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval between lag checks while waiting for the application.
-const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
+const LAG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The shared state of an instance, available once it has been created.
 pub(crate) struct Running {
@@ -113,7 +113,7 @@ impl StreamsHandle {
             None => running
                 .state
                 .stuck_thread(running.clock.now().elapsed, running.commit_interval)
-                .map(|still| still.to_string()),
+                .map(|stall| stall.to_string()),
         }
     }
 
@@ -154,8 +154,8 @@ impl StreamsHandle {
         let commits = running
             .state
             .stall(running.clock.now().elapsed, running.commit_interval);
-        let still = Stall::of(commits, running.metrics.unreadable());
-        let stall = Stall::with_blocked_tasks(still, running.metrics.blocked_tasks());
+        let thread_stall = Stall::of(commits, running.metrics.unreadable());
+        let stall = Stall::with_blocked_tasks(thread_stall, running.metrics.blocked_tasks());
         let stall = stall.or_else(|| Stall::of_pause(running.metrics.longest_pause()));
         let stall = Stall::with_connectors(stall, &running.metrics.registry.connectors, running.clock.now().elapsed);
         stall.filter(|_| !self.state().is_final())
@@ -204,9 +204,9 @@ impl StreamsHandle {
             if start.elapsed() > timeout {
                 return Err(Error::new(ErrorKind::Timeout, format!("not started after {timeout:?}")));
             }
-            tokio::time::sleep(BETWEEN_LOOKS).await;
+            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         }
-        self.until_copied(Role::Source, start, timeout).await?;
+        self.until_connectors_caught_up(Role::Source, start, timeout).await?;
         // The event time that the clock must reach. It is fixed when the lag is first zero, because live input would
         // otherwise keep the clock behind the newest record forever.
         let mut target = None;
@@ -218,9 +218,9 @@ impl StreamsHandle {
             let left = remaining.records.max(awaits_history.into());
             target = target.or(remaining.seen.filter(|_| left == 0));
             if left == 0 && remaining.next_due.zip(target).is_none_or(|(due, target)| due > target) {
-                self.until_seen().await?;
-                self.until_readable().await?;
-                return self.until_copied(Role::Sink, start, timeout).await;
+                self.until_state_is_visible().await?;
+                self.until_output_is_visible().await?;
+                return self.until_connectors_caught_up(Role::Sink, start, timeout).await;
             }
             if start.elapsed() > timeout {
                 let message = match left {
@@ -233,7 +233,7 @@ impl StreamsHandle {
                 return Err(Error::new(ErrorKind::Timeout, message));
             }
             self.running()?.controls.request_commit();
-            tokio::time::sleep(BETWEEN_LOOKS).await;
+            tokio::time::sleep(LAG_CHECK_INTERVAL).await;
         }
     }
 
@@ -247,7 +247,7 @@ impl StreamsHandle {
 
     /// Waits until all sources have stored the current messages of their systems, or until all sinks have published the
     /// current records of their topics.
-    async fn until_copied(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
+    async fn until_connectors_caught_up(&self, role: Role, start: Instant, timeout: Duration) -> Result<()> {
         let running = self.running()?;
         let (connectors, statuses) = (running.connectors.clone(), running.metrics.registry.connectors.clone());
         if role == Role::Source && connectors.sources.is_empty() || role == Role::Sink && connectors.sinks.is_empty() {
@@ -264,15 +264,15 @@ impl StreamsHandle {
                 Some(what) if start.elapsed() > timeout => {
                     return Err(Error::new(ErrorKind::Timeout, format!("after {timeout:?}, {what}")));
                 }
-                Some(_) => tokio::time::sleep(BETWEEN_LOOKS).await,
+                Some(_) => tokio::time::sleep(LAG_CHECK_INTERVAL).await,
             }
         }
     }
 
     /// Waits until queries see the committed state, which an instance writes to its stores shortly after the commit.
-    async fn until_seen(&self) -> Result<()> {
+    async fn until_state_is_visible(&self) -> Result<()> {
         let start = Instant::now();
-        while self.running()?.metrics.committing.load(SeqCst) != 0 && start.elapsed() < MOMENT {
+        while self.running()?.metrics.committing.load(SeqCst) != 0 && start.elapsed() < VISIBILITY_TIMEOUT {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(())
@@ -280,22 +280,22 @@ impl StreamsHandle {
 
     /// Waits until other consumers can read the results. Brokers acknowledge a commit before they have written its
     /// marker to every partition.
-    async fn until_readable(&self) -> Result<()> {
+    async fn until_output_is_visible(&self) -> Result<()> {
         let (start, progress) = (Instant::now(), self.running()?.progress.clone());
-        let asked = progress.clone();
-        let results = Arc::new(blocking(move || asked.results()).await?);
+        let shared_progress = progress.clone();
+        let results = Arc::new(blocking(move || shared_progress.results()).await?);
         // The end offsets may include uncommitted results of newer records.
         self.running()?.controls.request_commit();
         loop {
-            let (asked, results) = (progress.clone(), results.clone());
-            let Some(hidden) = blocking(move || asked.hidden(&results)).await? else {
+            let (shared_progress, results) = (progress.clone(), results.clone());
+            let Some(hidden) = blocking(move || shared_progress.hidden(&results)).await? else {
                 return Ok(());
             };
-            if start.elapsed() > MOMENT {
+            if start.elapsed() > VISIBILITY_TIMEOUT {
                 tracing::warn!(topic = %hidden.topic, partition = hidden.partition, "results are committed, but an open transaction hides them from readers");
                 return Ok(());
             }
-            tokio::time::sleep(BETWEEN_LOOKS / 10).await;
+            tokio::time::sleep(LAG_CHECK_INTERVAL / 10).await;
         }
     }
 

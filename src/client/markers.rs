@@ -54,7 +54,7 @@ impl MarkerReader {
         let found = assigned.map(|()| {
             unread
                 .iter()
-                .all(|part| read(consumer.as_mut(), part, &self.waker, deadline))
+                .all(|part| read_only_markers(consumer.as_mut(), part, &self.waker, deadline))
         });
         unread.iter().for_each(|(partition, _)| consumer.unassign(partition));
         Ok(found?)
@@ -62,7 +62,7 @@ impl MarkerReader {
 }
 
 /// Returns whether the range was read to its end before the deadline and contains only markers.
-fn read(
+fn read_only_markers(
     consumer: &mut dyn Consumer,
     (partition, range): &(TopicPartition, Range<i64>),
     waker: &ThreadWaker,

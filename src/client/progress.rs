@@ -43,7 +43,7 @@ pub(crate) struct Progress {
     /// The topics that this instance has written to, including those chosen per record.
     written: Arc<KnownCounts>,
     /// The start offsets of partitions that do not reset to earliest. They apply until an offset is committed.
-    begin: BTreeMap<TopicPartition, i64>,
+    start_offsets: BTreeMap<TopicPartition, i64>,
     /// Created on first use.
     clients: Mutex<Option<Clients>>,
     /// Separate clients for the web UI, so that its lookups cannot delay an interactive query.
@@ -82,9 +82,9 @@ impl Progress {
             }
             outputs.extend(subtopology.sinks.iter().map(|sink| sink.full_name(application_id)));
         }
-        let mut begin = BTreeMap::new();
+        let mut start_offsets = BTreeMap::new();
         for (topic, reset) in &resets {
-            begin.extend(begin_of(admin, topic, *reset, now_ms)?);
+            start_offsets.extend(start_offsets_of(admin, topic, *reset, now_ms)?);
         }
         let timed = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
         let timed = timed.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
@@ -98,7 +98,7 @@ impl Progress {
             patterns,
             outputs,
             written,
-            begin,
+            start_offsets,
             clients: Mutex::new(None),
             #[cfg(feature = "http")]
             ui_clients: Mutex::new(None),
@@ -110,14 +110,14 @@ impl Progress {
         (self.cluster.clone(), self.application_id.clone())
     }
 
-    /// Runs `ask` with the shared clients, which are connected on first use.
-    fn with_clients<T>(&self, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
-        self.with(&self.clients, ask)
+    /// Runs `call` with the shared clients, which are connected on first use.
+    fn with_clients<T>(&self, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
+        self.with(&self.clients, call)
     }
 
-    fn with<T>(&self, clients: &Mutex<Option<Clients>>, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
+    fn with<T>(&self, clients: &Mutex<Option<Clients>>, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
         let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
-        ask(match &mut *clients {
+        call(match &mut *clients {
             Some(clients) => clients,
             none => none.insert(Clients::connect(self.cluster.as_ref(), &self.application_id)?),
         })
@@ -135,7 +135,7 @@ impl Progress {
     }
 
     pub(crate) fn remaining(&self) -> Result<Remaining> {
-        self.with_clients(|clients| self.lag_by(clients))
+        self.with_clients(|clients| self.measure_remaining(clients))
     }
 
     /// Returns the window results that the task of this input has yet to emit, or `None` if it has no operator with a
@@ -189,7 +189,7 @@ impl Progress {
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
             let bounds = clients.admin.offsets(&partitions, isolation, TIMEOUT)?;
             for (partition, (first, end)) in partitions.iter().zip(bounds) {
-                let done = committed.get(partition).or_else(|| self.begin.get(partition));
+                let done = committed.get(partition).or_else(|| self.start_offsets.get(partition));
                 let done = done.copied().unwrap_or(first).max(first);
                 uncommitted.push((partition.clone(), done..end));
             }
@@ -197,7 +197,7 @@ impl Progress {
         Ok((uncommitted, offsets))
     }
 
-    fn lag_by(&self, clients: &mut Clients) -> Result<Remaining> {
+    fn measure_remaining(&self, clients: &mut Clients) -> Result<Remaining> {
         let (mut unread, offsets) = self.uncommitted(clients)?;
         let pending: Vec<Pending> = offsets.iter().filter_map(|offset| self.pending(offset)).collect();
         let held = held_records(&offsets);
@@ -273,7 +273,7 @@ pub(crate) struct Results {
 }
 
 /// Returns the start offsets of partitions, omitting topics that reset to earliest.
-fn begin_of(
+fn start_offsets_of(
     admin: &mut dyn Admin,
     topic: &str,
     reset: Option<OffsetReset>,
@@ -290,11 +290,11 @@ fn begin_of(
         Some(age) => admin.offsets_since(&partitions, before(now_ms, age), TIMEOUT)?,
         None => vec![None; partitions.len()],
     };
-    let begin = bounds
+    let start_offsets = bounds
         .into_iter()
         .zip(since)
         .map(|((_, end), since)| since.unwrap_or(end));
-    Ok(partitions.into_iter().zip(begin).collect())
+    Ok(partitions.into_iter().zip(start_offsets).collect())
 }
 
 impl Clients {

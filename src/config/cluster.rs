@@ -12,7 +12,7 @@ impl StreamsConfig {
     /// # Errors
     /// `Configuration` if no brokers are set, or if a property is invalid or unknown.
     pub fn cluster(&self) -> Result<KafkaCluster> {
-        if !rules::names_brokers(&self.bootstrap_servers) {
+        if !rules::is_broker_list(&self.bootstrap_servers) {
             return Err(Error::new(ErrorKind::Configuration, rules::BROKERS));
         }
         self.group.warn_of_unused();

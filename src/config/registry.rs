@@ -25,11 +25,12 @@ pub(super) fn is_setting(name: &str) -> bool {
 /// for a registry that the application may never use.
 pub(super) fn set(config: &mut StreamsConfig, name: &str, value: &str) -> Option<String> {
     let name = dotted(name);
-    let bare = name.trim_start_matches(PREFIX);
-    let note = (bare == "url").then(|| "applies only to `SchemaRegistry::from_config` of millstream-schemas".into());
+    let unprefixed = name.trim_start_matches(PREFIX);
+    let note =
+        (unprefixed == "url").then(|| "applies only to `SchemaRegistry::from_config` of millstream-schemas".into());
     config
         .registry
-        .retain(|(known, _)| known.trim_start_matches(PREFIX) != bare);
+        .retain(|(known, _)| known.trim_start_matches(PREFIX) != unprefixed);
     config.registry.push((name, value.to_owned()));
     note
 }

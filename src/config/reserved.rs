@@ -10,7 +10,7 @@ pub(crate) struct Reserved {
     /// The alternative, or `nothing: ` followed by the reason.
     pub(crate) instead: &'static str,
     /// Whether a loaded value is acceptable, because it matches Millstream's behaviour or cannot affect results.
-    pub(crate) fits: Fits,
+    pub(crate) accepts: ValueCheck,
 }
 
 impl Reserved {
@@ -19,13 +19,17 @@ impl Reserved {
     }
 }
 
-type Fits = fn(&StreamsConfig, &str) -> bool;
+type ValueCheck = fn(&StreamsConfig, &str) -> bool;
 
-const ANYTHING: Fits = |_, _| true;
-const NOTHING: Fits = |_, _| false;
+const ANY_VALUE: ValueCheck = |_, _| true;
+const NO_VALUE: ValueCheck = |_, _| false;
 
-const fn row(names: &'static str, instead: &'static str, fits: Fits) -> Reserved {
-    Reserved { names, instead, fits }
+const fn row(names: &'static str, instead: &'static str, accepts: ValueCheck) -> Reserved {
+    Reserved {
+        names,
+        instead,
+        accepts,
+    }
 }
 
 /// Compares a value with a word or an unqualified Java class name, ignoring case.
@@ -37,37 +41,37 @@ fn is(value: &str, default: &str) -> bool {
 /// The reserved properties, other than the names in [`SETTINGS`].
 #[rustfmt::skip]
 pub(crate) const RESERVED: &[Reserved] = &[
-    row("group.id", "the application id, which is the group id", ANYTHING),
-    row("heartbeat.interval.ms", "the group setting streams.heartbeat.interval.ms on the broker", ANYTHING),
-    row("transactional.id", "processing_guarantee(..); the id is derived from the application", ANYTHING),
-    row("enable.idempotence", "nothing: producers are always idempotent", ANYTHING),
+    row("group.id", "the application id, which is the group id", ANY_VALUE),
+    row("heartbeat.interval.ms", "the group setting streams.heartbeat.interval.ms on the broker", ANY_VALUE),
+    row("transactional.id", "processing_guarantee(..); the id is derived from the application", ANY_VALUE),
+    row("enable.idempotence", "nothing: producers are always idempotent", ANY_VALUE),
     row("acks request.required.acks", "nothing: records count as written when all replicas in sync have them",
-        ANYTHING),
+        ANY_VALUE),
     row("isolation.level", "read_committed(..)", |config, value| {
         config.exactly_once() || is(value, if config.read_committed { "read_committed" } else { "read_uncommitted" })
     }),
-    row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANYTHING),
+    row("enable.auto.commit auto.commit.interval.ms enable.auto.offset.store", "commit_interval(..)", ANY_VALUE),
     row("auto.offset.reset", "the reset policy of the source", |_, value| is(value, "earliest")),
-    row("enable.partition.eof", "nothing: restoring relies on it", ANYTHING),
-    row("partitioner", "a partitioner in Produced; the default is that of the Java client", NOTHING),
-    row("partition.assignment.strategy", "group_protocol(..)", ANYTHING),
-    row("socket.timeout.ms", "transaction_timeout(..); a lower value could end a later transaction", ANYTHING),
-    row("key.deserializer value.deserializer", "the serde of the source", ANYTHING),
-    row("key.serializer value.serializer", "the serde of the sink", ANYTHING),
+    row("enable.partition.eof", "nothing: restoring relies on it", ANY_VALUE),
+    row("partitioner", "a partitioner in Produced; the default is that of the Java client", NO_VALUE),
+    row("partition.assignment.strategy", "group_protocol(..)", ANY_VALUE),
+    row("socket.timeout.ms", "transaction_timeout(..); a lower value could end a later transaction", ANY_VALUE),
+    row("key.deserializer value.deserializer", "the serde of the source", ANY_VALUE),
+    row("key.serializer value.serializer", "the serde of the sink", ANY_VALUE),
     row("default.key.serde default.value.serde default.list.key.serde.type default.list.value.serde.type \
         default.list.key.serde.inner default.list.value.serde.inner", "the serde of each source, store and sink",
-        ANYTHING),
+        ANY_VALUE),
     row("default.windowed.key.serde.inner default.windowed.value.serde.inner windowed.inner.class.serde \
-        window.size.ms", "the serde of the window, which knows its inner serde and its size", ANYTHING),
+        window.size.ms", "the serde of the window, which knows its inner serde and its size", ANY_VALUE),
     row("default.timestamp.extractor", "a timestamp extractor in Consumed",
         |_, value| is(value, "FailOnInvalidTimestamp")),
     row("topology.optimization", "TopologyConfig::optimizations", |_, value| is(value, "none")),
-    row("ensure.explicit.internal.resource.naming", "TopologyConfig::require_explicit_names", ANYTHING),
+    row("ensure.explicit.internal.resource.naming", "TopologyConfig::require_explicit_names", ANY_VALUE),
     row("default.dsl.store", "TopologyConfig::default_backend", |_, value| is(value, "rocksDB")),
     row("dsl.store.suppliers.class", "TopologyConfig::default_backend",
         |_, value| is(value, "RocksDBDslStoreSuppliers")),
     row("dsl.store.format", "TopologyConfig::store_format", |_, value| is(value, "default")),
-    row("upgrade.from", "TopologyConfig::upgrade_from", NOTHING),
+    row("upgrade.from", "TopologyConfig::upgrade_from", NO_VALUE),
     row("processor.wrapper.class", "a processor supplier that wraps the others",
         |_, value| is(value, "NoOpProcessorWrapper")),
     row("default.client.supplier", "nothing: Java classes cannot be loaded",
@@ -76,17 +80,17 @@ pub(crate) const RESERVED: &[Reserved] = &[
         |_, value| value == "env"),
     row("windowstore.changelog.additional.retention.ms", "topic_config(\"retention.ms\", ..) of the store",
         |_, value| value == "86400000"),
-    row("rocksdb.config.setter", "state_memory_bytes(..)", ANYTHING),
-    row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANYTHING),
-    row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANYTHING),
-    row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANYTHING),
-    row("task.timeout.ms", "KafkaStreams::stall(), which reports stalled tasks", ANYTHING),
+    row("rocksdb.config.setter", "state_memory_bytes(..)", ANY_VALUE),
+    row("enable.transactional.statestores", "nothing: state on disk is always that of a commit", ANY_VALUE),
+    row("state.cleanup.dir.max.age.ms", "state_cleanup_delay(..)", ANY_VALUE),
+    row("allow.os.group.write.access", "the permissions of the folder that state_dir(..) names", ANY_VALUE),
+    row("task.timeout.ms", "KafkaStreams::stall(), which reports stalled tasks", ANY_VALUE),
     row("task.assignor.class rack.aware.assignment.strategy rack.aware.assignment.traffic_cost \
         rack.aware.assignment.non_overlap_cost",
-        "nothing: the group assigns tasks by state, load and client tags", ANYTHING),
+        "nothing: the group assigns tasks by state, load and client tags", ANY_VALUE),
     row("log.summary.interval.ms built.in.metrics.version", "KafkaStreams::metrics(), which always counts everything",
-        ANYTHING),
-    row("topology.description.push.enabled", "nothing: the group has the topology anyway", ANYTHING),
+        ANY_VALUE),
+    row("topology.description.push.enabled", "nothing: the group has the topology anyway", ANY_VALUE),
 ];
 
 /// The client prefixes of Kafka Streams, in increasing order of precedence.
@@ -111,16 +115,16 @@ pub(super) fn is_input_isolation(key: &str) -> bool {
 
 /// Returns the alternative to a reserved property, with or without a client prefix.
 pub(crate) fn instead_of(key: &str) -> Option<&'static str> {
-    let bare = PREFIXES.iter().find_map(|p| key.strip_prefix(p)).unwrap_or(key);
+    let unprefixed = PREFIXES.iter().find_map(|p| key.strip_prefix(p)).unwrap_or(key);
     // The clients have a separate property of this name.
-    if bare == "metadata.max.age.ms" {
+    if unprefixed == "metadata.max.age.ms" {
         return None;
     }
-    let setting = SETTINGS.iter().find(|setting| setting.names.contains(&bare));
+    let setting = SETTINGS.iter().find(|setting| setting.names.contains(&unprefixed));
     setting.map(|setting| setting.method).or_else(|| {
         let reserved = RESERVED
             .iter()
-            .find(|reserved| reserved.names().any(|name| name == bare));
+            .find(|reserved| reserved.names().any(|name| name == unprefixed));
         reserved.map(|reserved| reserved.instead)
     })
 }

@@ -12,10 +12,10 @@ struct Rule {
     holds: fn(&StreamsConfig) -> bool,
 }
 
-fn bare_name(word: &str) -> &str {
+fn without_client_prefix(word: &str) -> &str {
     let word = word.trim_end_matches('.');
-    let bare = reserved::PREFIXES.iter().find_map(|prefix| word.strip_prefix(prefix));
-    bare.unwrap_or(word)
+    let unprefixed = reserved::PREFIXES.iter().find_map(|prefix| word.strip_prefix(prefix));
+    unprefixed.unwrap_or(word)
 }
 
 const MAX_NAME: usize = 249;
@@ -202,7 +202,7 @@ const RULES: &[Rule] = &[
 
 /// Returns the first violated rule of one setting. The rules of `spread_standbys_over` and `move_state_from` are
 /// skipped, because they depend on other settings.
-pub(super) fn broken_by(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
+pub(super) fn first_violation(config: &StreamsConfig, setting: &str) -> Option<&'static str> {
     let mut rules = RULES
         .iter()
         .filter(|rule| rule.setting == setting && !["spread_standbys_over", "move_state_from"].contains(&setting));
@@ -211,7 +211,7 @@ pub(super) fn broken_by(config: &StreamsConfig, setting: &str) -> Option<&'stati
 
 pub(super) const BROKERS: &str = "bootstrap_servers must be a list of host:port";
 
-pub(super) fn names_brokers(servers: &str) -> bool {
+pub(super) fn is_broker_list(servers: &str) -> bool {
     servers.split(',').all(|address| is_address(address.trim()))
 }
 
@@ -223,7 +223,7 @@ pub(super) fn check(config: &StreamsConfig, needs_bootstrap: bool) -> Result<()>
         .map(|r| format!("{} {}", r.setting, r.must))
         .collect();
     violated.extend(config.excess_of_budgets());
-    if needs_bootstrap && !names_brokers(&config.bootstrap_servers) {
+    if needs_bootstrap && !is_broker_list(&config.bootstrap_servers) {
         violated.push(BROKERS.into());
     }
     for property in &config.properties {
@@ -254,7 +254,7 @@ impl StreamsConfig {
         let named = self
             .origins
             .iter()
-            .filter(|(name, _)| words().any(|word| bare_name(word) == **name));
+            .filter(|(name, _)| words().any(|word| without_client_prefix(word) == **name));
         let places: Vec<&str> = named.map(|(_, place)| place.as_str()).collect();
         match places.is_empty() {
             true => message,
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn all_violated_rules_are_reported_at_once() {
+    fn all_violated_rules_are_reported_together() {
         let e = StreamsConfig::new("a/b")
             .bootstrap_servers("nowhere")
             .stream_threads(0)

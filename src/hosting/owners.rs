@@ -53,14 +53,15 @@ impl PartitionOwners {
     /// standbys.
     #[cfg(any(feature = "http", test))]
     pub(crate) fn of(&self, topics: &[String], partition: i32, standbys: bool) -> Vec<Address> {
-        let is_it = |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);
+        let is_wanted =
+            |known: &TopicPartition| known.partition == partition && topics.iter().any(|t| **t == *known.topic);
         let endpoints = self.endpoints.read().unwrap_or_else(PoisonError::into_inner);
         let address = |endpoint: &QueryEndpoint| (endpoint.host.clone(), endpoint.port);
-        let runs = endpoints.iter().filter(|e| e.active.iter().any(is_it));
-        let mut found: Vec<Address> = runs.map(address).collect();
+        let active_hosts = endpoints.iter().filter(|e| e.active.iter().any(is_wanted));
+        let mut found: Vec<Address> = active_hosts.map(address).collect();
         if standbys {
-            let keeps = endpoints.iter().filter(|e| e.standby.iter().any(is_it));
-            found.extend(keeps.map(address));
+            let standby_hosts = endpoints.iter().filter(|e| e.standby.iter().any(is_wanted));
+            found.extend(standby_hosts.map(address));
         }
         found
     }

@@ -36,14 +36,14 @@ pub(super) async fn rows(
     Query(params): Query<LookupParams>,
     bytes: Bytes,
 ) -> Result<Response, ErrorResponse> {
-    shared.state_is_shown()?;
+    shared.check_queries_enabled()?;
     let unknown = || {
         let what = "this instance does not support the query: it may run an older version";
         ErrorResponse(StatusCode::BAD_REQUEST, what.into())
     };
     let (query, window) = rpc::read(&params.ask, params.from, params.to).ok_or_else(unknown)?;
     let mut source = Source::of(&shared.handle.running()?.queries, &store)?;
-    source.copies = params.copies;
+    source.allows_standbys = params.copies;
     source.max_staleness = params.max_staleness_ms.map(Duration::from_millis);
     let bytes = bytes.to_vec();
     let (rows, freshness) = source.find_in(params.partition, &QueryKey { bytes, window }, query)?;

@@ -91,7 +91,7 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn state_is_shown(&self) -> std::result::Result<(), ErrorResponse> {
+    pub(super) fn check_queries_enabled(&self) -> std::result::Result<(), ErrorResponse> {
         match self.hides_state {
             false => Ok(()),
             true => Err(ErrorResponse(
@@ -144,10 +144,10 @@ impl HttpService {
         let guarded = page::routes()
             .route("/metrics", get(health::metrics))
             .route("/topology", get(health::topology))
-            .route("/tables", get(tables::all))
+            .route("/tables", get(tables::list_stores))
             .route("/tables/{store}", get(tables::scan_or_lookup))
             .route("/tables/{store}/", get(tables::missing_key))
-            .route("/tables/{store}/{*key}", get(tables::one))
+            .route("/tables/{store}/{*key}", get(tables::lookup_key))
             .route("/instance/rows/{store}", post(instances::rows))
             .route("/requests/{topic}/", self.endpoints.route())
             .route("/requests/{topic}/{*key}", self.endpoints.route())
@@ -187,9 +187,9 @@ impl HttpService {
         if let Ok(address) = listener.local_addr() {
             tracing::info!(%address, "the HTTP service is listening");
         }
-        let (router, room) = (self.router(), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+        let (router, permits) = (self.router(), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
         loop {
-            let Ok(place) = room.clone().acquire_owned().await else {
+            let Ok(permit) = permits.clone().acquire_owned().await else {
                 return Ok(());
             };
             match listener.accept().await {
@@ -197,7 +197,7 @@ impl HttpService {
                     let router = router.clone();
                     tokio::spawn(async move {
                         serve_client(client, router).await;
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 // For example, file descriptors are exhausted until other connections close.
@@ -245,8 +245,8 @@ async fn require_token(
     }
     let what = "this instance requires a token: `Authorization: Bearer TOKEN`, or the token as password";
     let mut rejection = ErrorResponse(StatusCode::UNAUTHORIZED, what.into()).into_response();
-    let ask = HeaderValue::from_static("Basic realm=\"millstream\", charset=\"UTF-8\"");
-    rejection.headers_mut().insert(header::WWW_AUTHENTICATE, ask);
+    let challenge = HeaderValue::from_static("Basic realm=\"millstream\", charset=\"UTF-8\"");
+    rejection.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     Ok(rejection)
 }
 

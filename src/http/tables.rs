@@ -34,8 +34,8 @@ const TRUNCATED: &str = "millstream-truncated";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists the names of the queryable stores.
-pub(super) async fn all(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
-    shared.state_is_shown()?;
+pub(super) async fn list_stores(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
+    shared.check_queries_enabled()?;
     let names = shared.handle.running()?.queries.stores();
     Ok(json_text(json::text(&names)?))
 }
@@ -52,7 +52,7 @@ pub(super) struct Scope {
 impl Scope {
     fn apply(&self, mut source: Source) -> Result<Source, ErrorResponse> {
         source.partition = self.partition;
-        source.copies = self.copies || self.max_staleness_ms.is_some();
+        source.allows_standbys = self.copies || self.max_staleness_ms.is_some();
         source.max_staleness = self.max_staleness_ms.map(Duration::from_millis);
         source.check_exists()?;
         Ok(source)
@@ -74,12 +74,12 @@ pub(super) async fn scan_or_lookup(
     scope: Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
     match key {
-        Some(key) => one(State(shared), Path((store, key)), times, scope).await,
+        Some(key) => lookup_key(State(shared), Path((store, key)), times, scope).await,
         None if times.as_of.or(times.from).or(times.to).is_some() => Err(ErrorResponse(
             StatusCode::BAD_REQUEST,
             "`as_of`, `from` and `to` need a key".into(),
         )),
-        None => some(shared, store, limit, scope.0).await,
+        None => scan_rows(shared, store, limit, scope.0).await,
     }
 }
 
@@ -90,8 +90,13 @@ pub(super) async fn missing_key() -> ErrorResponse {
 }
 
 /// Scans the first rows on this instance.
-async fn some(shared: Shared, store: String, limit: Option<usize>, scope: Scope) -> Result<Response, ErrorResponse> {
-    shared.state_is_shown()?;
+async fn scan_rows(
+    shared: Shared,
+    store: String,
+    limit: Option<usize>,
+    scope: Scope,
+) -> Result<Response, ErrorResponse> {
+    shared.check_queries_enabled()?;
     let limit = limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT);
     let queries = shared.handle.running()?.queries.clone();
     let source = scope.apply(Source::of(&queries, &store)?)?;
@@ -134,13 +139,13 @@ pub(super) struct Times {
 }
 
 /// Looks a key up on whichever instance hosts it.
-pub(super) async fn one(
+pub(super) async fn lookup_key(
     State(shared): State<Shared>,
     Path((store, key)): Path<(String, String)>,
     Query(times): Query<Times>,
     Query(scope): Query<Scope>,
 ) -> Result<Response, ErrorResponse> {
-    shared.state_is_shown()?;
+    shared.check_queries_enabled()?;
     let queries = shared.handle.running()?.queries.clone();
     let source = scope.apply(Source::of(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;

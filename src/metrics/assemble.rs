@@ -5,7 +5,7 @@ use std::time::Instant;
 use super::{
     ConnectorReport, MetricsHandle, MetricsReport, PartitionReport, StoreReport, TaskReport, ThreadReport,
     UnreadablePartition,
-    thread::{InputNote, TaskNote, ThreadNote},
+    thread::{InputSnapshot, TaskSnapshot, ThreadSnapshot},
 };
 use crate::{
     clock::Clock,
@@ -26,7 +26,9 @@ impl Metrics {
     pub(crate) fn report(&self, now_ms: i64) -> MetricsReport {
         let threads = self.registry.threads();
         let mut dropped = self.registry.globals_dropped();
-        threads.iter().for_each(|(_, note)| dropped.add(&note.dropped));
+        threads
+            .iter()
+            .for_each(|(_, published)| dropped.add(&published.dropped));
         let tasks = threads.iter().flat_map(|(number, thread)| {
             let report = move |(id, task)| task_report(id, task, number + 1, now_ms);
             thread.tasks.iter().map(report)
@@ -109,27 +111,27 @@ fn connector_report((key, status): (&StatusKey, &Status)) -> ConnectorReport {
     }
 }
 
-fn thread_report((number, note): &(usize, ThreadNote)) -> ThreadReport {
+fn thread_report((number, published): &(usize, ThreadSnapshot)) -> ThreadReport {
     ThreadReport {
         thread: number + 1,
-        records_processed: note.processed,
-        commits: note.commits,
-        last_commit_ms: note.committed_at_ms,
-        commit_latency: note.commit_latency.histogram(),
+        records_processed: published.processed,
+        commits: published.commits,
+        last_commit_ms: published.committed_at_ms,
+        commit_latency: published.commit_latency.histogram(),
     }
 }
 
-fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> TaskReport {
+fn task_report(id: &TaskId, published: &TaskSnapshot, thread: usize, now_ms: i64) -> TaskReport {
     TaskReport {
         task: task_name(*id).into(),
         thread,
-        is_running: note.is_running,
-        stream_time_ms: note.stream_time_ms,
-        holdup: note.blocked.clone(),
-        paused_seconds: note.paused_for.as_secs_f64(),
-        dropped: note.dropped,
-        uncommitted_bytes: note.uncommitted_bytes,
-        partitions: note
+        is_running: published.is_running,
+        stream_time_ms: published.stream_time_ms,
+        holdup: published.blocked.clone(),
+        paused_seconds: published.paused_for.as_secs_f64(),
+        dropped: published.dropped,
+        uncommitted_bytes: published.uncommitted_bytes,
+        partitions: published
             .inputs
             .iter()
             .map(|input| partition_report(input, now_ms))
@@ -137,23 +139,23 @@ fn task_report(id: &TaskId, note: &TaskNote, thread: usize, now_ms: i64) -> Task
     }
 }
 
-pub(super) fn partition_report(note: &InputNote, now_ms: i64) -> PartitionReport {
+pub(super) fn partition_report(published: &InputSnapshot, now_ms: i64) -> PartitionReport {
     let lag = |(position, end): (i64, i64)| u64::try_from(end - position).unwrap_or(0);
-    let lag_records = note.position.zip(note.end).map(lag);
+    let lag_records = published.position.zip(published.end).map(lag);
     let age = |since: i64| now_ms.saturating_sub(since).max(0) as f64 / 1_000.0;
     PartitionReport {
-        topic: note.partition.topic.clone(),
-        partition: note.partition.partition,
-        records_processed: note.processed,
-        position: note.position,
-        committed: note.committed,
-        end: note.end,
+        topic: published.partition.topic.clone(),
+        partition: published.partition.partition,
+        records_processed: published.processed,
+        position: published.position,
+        committed: published.committed,
+        end: published.end,
         lag_records,
         lag_seconds: match lag_records {
             Some(0) => Some(0.0),
-            Some(_) => note.next_ms.map(age),
+            Some(_) => published.next_ms.map(age),
             None => None,
         },
-        end_to_end_latency: note.latency.histogram(),
+        end_to_end_latency: published.latency.histogram(),
     }
 }

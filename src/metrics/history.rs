@@ -7,7 +7,7 @@ use super::{
     assemble::partition_report,
     counters::Metrics,
     registry::{Registry, lock},
-    thread::ThreadNote,
+    thread::ThreadSnapshot,
 };
 use crate::clock::Now;
 
@@ -101,12 +101,12 @@ impl Metrics {
 impl Registry {
     /// Returns the number of each stream thread whose metrics are stale, and their age.
     pub(crate) fn blocked_threads(&self, uptime: Duration) -> Vec<(usize, Duration)> {
-        let blocked = |(index, thread): (usize, ThreadNote)| Some((index + 1, blocked_for(&thread, uptime)?));
+        let blocked = |(index, thread): (usize, ThreadSnapshot)| Some((index + 1, blocked_for(&thread, uptime)?));
         self.threads().into_iter().filter_map(blocked).collect()
     }
 }
 
-fn blocked_for(thread: &ThreadNote, uptime: Duration) -> Option<Duration> {
+fn blocked_for(thread: &ThreadSnapshot, uptime: Duration) -> Option<Duration> {
     let age = uptime.saturating_sub(thread.next_update?);
     (age >= BLOCKED_AFTER).then_some(age)
 }

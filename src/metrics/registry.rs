@@ -7,8 +7,8 @@ use std::{
 
 use super::{
     memory::MemoryReport,
-    stores::StoreNotes,
-    thread::{ThreadCell, ThreadNote},
+    stores::RestoreProgress,
+    thread::{ThreadCell, ThreadSnapshot},
 };
 use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::Views};
 
@@ -16,7 +16,7 @@ use crate::{cluster::ReadFailures, dsl::engine::DroppedRecords, hosting::views::
 #[derive(Debug, Default)]
 pub(crate) struct Registry {
     threads: Mutex<BTreeMap<usize, ThreadCell>>,
-    pub(crate) stores: StoreNotes,
+    pub(crate) stores: RestoreProgress,
     #[cfg(feature = "http")]
     pub(crate) history: super::history::History,
     pub(crate) read_failures: ReadFailures,
@@ -35,7 +35,7 @@ impl Registry {
         lock(&self.threads).entry(thread).or_default().clone()
     }
 
-    pub(super) fn threads(&self) -> Vec<(usize, ThreadNote)> {
+    pub(super) fn threads(&self) -> Vec<(usize, ThreadSnapshot)> {
         let cells: Vec<(usize, ThreadCell)> = lock(&self.threads).iter().map(|(n, c)| (*n, Arc::clone(c))).collect();
         cells.into_iter().map(|(n, cell)| (n, lock(&cell).clone())).collect()
     }

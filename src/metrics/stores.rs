@@ -11,31 +11,31 @@ use crate::{
 
 /// The progress of every store that is or was restored on this instance.
 #[derive(Debug, Default)]
-pub(crate) struct StoreNotes(Mutex<BTreeMap<(Arc<str>, StoreIndex), StoreNote>>);
+pub(crate) struct RestoreProgress(Mutex<BTreeMap<(Arc<str>, StoreIndex), StoreProgress>>);
 
 #[derive(Debug)]
-struct StoreNote {
+struct StoreProgress {
     report: StoreReport,
     began: Duration,
     from: i64,
 }
 
-impl StoreNotes {
+impl RestoreProgress {
     /// Records the progress of a task. Call after each restoration step.
     pub(crate) fn update(&self, task: &RestoringTask, consumer: &dyn Consumer, now: Duration) {
-        let mut notes = lock(&self.0);
+        let mut stores = lock(&self.0);
         for store in task.standings(consumer) {
             let key = (task.task().clone(), store.index);
-            let known = notes.get_mut(&key);
+            let known = stores.get_mut(&key);
             // A restarted restoration resets the rate estimate.
             let known =
                 known.filter(|n| n.report.is_copy == store.is_copy && n.report.restored_records <= store.restored);
             match known {
-                Some(note) => note.update(&store, now),
+                Some(progress) => progress.update(&store, now),
                 None => {
-                    let mut note = StoreNote::begin(task.task(), &store, now);
-                    note.update(&store, now);
-                    notes.insert(key, note);
+                    let mut progress = StoreProgress::begin(task.task(), &store, now);
+                    progress.update(&store, now);
+                    stores.insert(key, progress);
                 }
             }
         }
@@ -47,11 +47,11 @@ impl StoreNotes {
     }
 
     pub(super) fn reports(&self) -> Vec<StoreReport> {
-        lock(&self.0).values().map(|note| note.report.clone()).collect()
+        lock(&self.0).values().map(|progress| progress.report.clone()).collect()
     }
 }
 
-impl StoreNote {
+impl StoreProgress {
     fn begin(task: &Arc<str>, store: &StoreStanding<'_>, now: Duration) -> Self {
         let report = StoreReport {
             task: task.clone(),

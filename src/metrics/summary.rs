@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, time::Duration};
 use super::MetricsReport;
 use crate::{clock::Now, metrics::counters::Metrics};
 
-const EVERY: Duration = Duration::from_secs(120);
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(120);
 /// How long an instance must have run before its assignment is logged. Tasks arrive in several steps.
-const SETTLED: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 
 /// Logs the activity of the last two minutes, if there was any.
 pub(crate) struct Summary {
@@ -31,22 +31,22 @@ struct Line {
 impl Summary {
     pub(crate) fn new(metrics: &Metrics, now: Now) -> Self {
         Self {
-            due: now.elapsed + EVERY,
+            due: now.elapsed + SUMMARY_INTERVAL,
             before: metrics.report(now.wall_ms),
-            settled_at: Some(now.elapsed + SETTLED),
+            settled_at: Some(now.elapsed + SETTLE_TIME),
         }
     }
 
     pub(crate) fn step(&mut self, metrics: &Metrics, is_running: bool, now: Now) {
         if !is_running {
-            self.settled_at = Some(now.elapsed + SETTLED);
+            self.settled_at = Some(now.elapsed + SETTLE_TIME);
         } else if self.settled_at.take_if(|at| *at <= now.elapsed).is_some() {
             log_assignment(&metrics.report(now.wall_ms));
         }
         if now.elapsed < self.due {
             return;
         }
-        self.due = now.elapsed + EVERY;
+        self.due = now.elapsed + SUMMARY_INTERVAL;
         let report = metrics.report(now.wall_ms);
         if let Some(line) = line(&self.before, &report) {
             tracing::info!(
@@ -115,8 +115,8 @@ mod tests {
         };
         let mut summary = Summary::new(&metrics, at(0));
         summary.step(&metrics, false, at(119));
-        assert_eq!(summary.due, EVERY);
+        assert_eq!(summary.due, SUMMARY_INTERVAL);
         summary.step(&metrics, false, at(120));
-        assert_eq!(summary.due, 2 * EVERY);
+        assert_eq!(summary.due, 2 * SUMMARY_INTERVAL);
     }
 }

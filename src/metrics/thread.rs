@@ -22,14 +22,14 @@ use crate::{
 };
 
 /// The maximum age of the published metrics while the thread is making progress.
-const EVERY: Duration = Duration::from_millis(100);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The shared metrics of one stream thread.
-pub(crate) type ThreadCell = Arc<Mutex<ThreadNote>>;
+pub(crate) type ThreadCell = Arc<Mutex<ThreadSnapshot>>;
 
 /// The metrics snapshot that other threads read.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ThreadNote {
+pub(crate) struct ThreadSnapshot {
     /// The latest time of the next update, even if the thread is idle; `None` unless the thread is running.
     #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the web UI reads it"))]
     pub(super) next_update: Option<Duration>,
@@ -38,22 +38,22 @@ pub(crate) struct ThreadNote {
     pub(super) commits: u64,
     pub(super) committed_at_ms: Option<i64>,
     pub(super) commit_latency: Samples,
-    pub(super) tasks: BTreeMap<TaskId, TaskNote>,
+    pub(super) tasks: BTreeMap<TaskId, TaskSnapshot>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TaskNote {
+pub(crate) struct TaskSnapshot {
     pub(super) is_running: bool,
     pub(super) stream_time_ms: Option<i64>,
     pub(super) dropped: DroppedRecords,
     pub(super) uncommitted_bytes: u64,
-    pub(super) inputs: Vec<InputNote>,
+    pub(super) inputs: Vec<InputSnapshot>,
     pub(super) blocked: Option<super::BlockedTask>,
     pub(super) paused_for: Duration,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct InputNote {
+pub(crate) struct InputSnapshot {
     pub(super) partition: TopicPartition,
     pub(super) processed: u64,
     /// The value of `processed` at the last commit.
@@ -66,7 +66,7 @@ pub(crate) struct InputNote {
     pub(super) latency: Samples,
 }
 
-impl InputNote {
+impl InputSnapshot {
     fn of(partition: TopicPartition) -> Self {
         Self {
             partition,
@@ -80,7 +80,7 @@ impl InputNote {
         }
     }
 
-    fn see(&mut self, input: &InputProgress<'_>, end: Option<i64>, now_ms: i64) {
+    fn update(&mut self, input: &InputProgress<'_>, end: Option<i64>, now_ms: i64) {
         let has_skipped = self.position.is_some() && self.position != input.position;
         let is_at_end = input.position.zip(end).is_some_and(|(position, end)| position >= end);
         self.next_ms = input.next_ms.or(if is_at_end {
@@ -101,7 +101,7 @@ impl InputNote {
     }
 
     /// Records one latency sample if the commit included a record.
-    fn is_committed(&mut self, input: &InputProgress<'_>, now_ms: i64) {
+    fn record_commit(&mut self, input: &InputProgress<'_>, now_ms: i64) {
         let is_new = input.processed > 0 && input.processed != self.processed_at_commit;
         if let Some(newest_ms) = input.newest_ms.filter(|_| is_new) {
             let age = u64::try_from(now_ms.saturating_sub(newest_ms)).unwrap_or(0);
@@ -111,18 +111,18 @@ impl InputNote {
     }
 }
 
-impl TaskNote {
+impl TaskSnapshot {
     /// Returns the entry for a partition, creating it if necessary.
-    fn input(&mut self, partition: &TopicPartition) -> Option<&mut InputNote> {
+    fn input(&mut self, partition: &TopicPartition) -> Option<&mut InputSnapshot> {
         let at = self.inputs.iter().position(|known| known.partition == *partition);
         let at = at.unwrap_or_else(|| {
-            self.inputs.push(InputNote::of(partition.clone()));
+            self.inputs.push(InputSnapshot::of(partition.clone()));
             self.inputs.len() - 1
         });
         self.inputs.get_mut(at)
     }
 
-    fn see(&mut self, task: Option<&Task>, consumer: &dyn Consumer, now_ms: i64) {
+    fn update(&mut self, task: Option<&Task>, consumer: &dyn Consumer, now_ms: i64) {
         self.is_running = task.is_some();
         let Some(task) = task else { return };
         self.stream_time_ms = Some(task.graph().stream_time()).filter(|time| *time >= 0);
@@ -131,8 +131,8 @@ impl TaskNote {
         self.inputs
             .retain(|known| task.partitions().any(|p| *p == known.partition));
         for input in task.progress() {
-            if let Some(note) = self.input(input.partition) {
-                note.see(&input, consumer.end(input.partition), now_ms);
+            if let Some(snapshot) = self.input(input.partition) {
+                snapshot.update(&input, consumer.end(input.partition), now_ms);
             }
         }
     }
@@ -153,13 +153,13 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    pub(crate) fn new(board: &Registry, thread: usize, config: &StreamsConfig) -> Self {
-        board.limits.get_or_init(|| MemoryReport::limits(config));
-        let cell = board.cell(thread);
+    pub(crate) fn new(registry: &Registry, thread: usize, config: &StreamsConfig) -> Self {
+        registry.limits.get_or_init(|| MemoryReport::limits(config));
+        let cell = registry.cell(thread);
         let (processed, dropped) = {
-            let mut note = lock(&cell);
-            note.tasks.clear();
-            (note.processed, note.dropped)
+            let mut snapshot = lock(&cell);
+            snapshot.tasks.clear();
+            (snapshot.processed, snapshot.dropped)
         };
         Self {
             cell,
@@ -184,17 +184,17 @@ impl Notes {
         consumer: &dyn Consumer,
         now: Now,
     ) {
-        self.due = now.elapsed + EVERY;
-        let mut note = lock(&self.cell);
-        (note.processed, note.dropped) = (self.processed, self.dropped);
-        note.next_update = Some(now.elapsed + self.poll_interval);
-        let mut before = std::mem::take(&mut note.tasks);
+        self.due = now.elapsed + PUBLISH_INTERVAL;
+        let mut snapshot = lock(&self.cell);
+        (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
+        snapshot.next_update = Some(now.elapsed + self.poll_interval);
+        let mut before = std::mem::take(&mut snapshot.tasks);
         for (id, task) in tasks {
             let mut known = before.remove(&id).unwrap_or_default();
-            known.see(task, consumer, now.wall_ms);
+            known.update(task, consumer, now.wall_ms);
             known.blocked = task.and_then(|task| task.describe_blocked(now.elapsed));
             known.paused_for = task.and_then(|task| task.paused_for(now.elapsed)).unwrap_or_default();
-            note.tasks.insert(id, known);
+            snapshot.tasks.insert(id, known);
         }
     }
 
@@ -222,20 +222,20 @@ impl Notes {
     /// Records a successful commit.
     pub(crate) fn is_committed<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Now) {
         let took = now.elapsed.saturating_sub(self.commit_began);
-        let mut note = lock(&self.cell);
-        note.commits += 1;
-        note.committed_at_ms = Some(now.wall_ms);
-        note.commit_latency.add(took);
+        let mut snapshot = lock(&self.cell);
+        snapshot.commits += 1;
+        snapshot.committed_at_ms = Some(now.wall_ms);
+        snapshot.commit_latency.add(took);
         for task in tasks {
-            let known = note.tasks.entry(task.id()).or_default();
+            let known = snapshot.tasks.entry(task.id()).or_default();
             for input in task.committing_progress() {
                 if let Some(partition) = known.input(input.partition) {
-                    partition.is_committed(&input, now.wall_ms);
+                    partition.record_commit(&input, now.wall_ms);
                 }
             }
         }
         // Release the lock first, because a subscriber to the event may request a report.
-        drop(note);
+        drop(snapshot);
         // Publish the committed offsets promptly.
         self.due = Duration::ZERO;
         tracing::debug!(?took, "committed");
@@ -245,9 +245,9 @@ impl Notes {
 /// Clears the tasks of a thread that has stopped.
 impl Drop for Notes {
     fn drop(&mut self) {
-        let mut note = lock(&self.cell);
-        (note.processed, note.dropped) = (self.processed, self.dropped);
-        note.next_update = None;
-        note.tasks.clear();
+        let mut snapshot = lock(&self.cell);
+        (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
+        snapshot.next_update = None;
+        snapshot.tasks.clear();
     }
 }

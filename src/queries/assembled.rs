@@ -20,7 +20,7 @@ pub(super) struct Assembled {
 }
 
 impl Source {
-    pub(super) fn unassembled(&self, error: AssembleError) -> Error {
+    pub(super) fn assemble_error(&self, error: AssembleError) -> Error {
         let what = format!("store `{}` cannot serve the query: {error}", self.store);
         match error {
             AssembleError::State(error) => self.failed(error),
@@ -52,7 +52,7 @@ impl Assembled {
             KeyQuery::Preview { time, or_new } => self.assembler.preview(&self.rows, key, time, or_new),
             KeyQuery::History(..) | KeyQuery::Windows(..) => Err(AssembleError::Unsupported("it has no time ranges")),
         });
-        let found = found.map_err(|error| self.source.unassembled(error))?;
+        let found = found.map_err(|error| self.source.assemble_error(error))?;
         Ok(Vec::from_iter(found.map(|(from_ms, value)| FoundRow {
             from_ms,
             to_ms: None,

@@ -10,7 +10,7 @@ use crate::error::Result;
 /// An option of [`Local`].
 #[derive(Clone, Copy)]
 pub(super) enum Setting {
-    Copies,
+    Standbys,
     MaxStaleness(Duration),
     DefaultPartitioner,
     Partition(i32),
@@ -60,7 +60,7 @@ impl<K, V> Deferred<K, V> {
             .settings
             .iter()
             .fold((self.open)()?, |local, setting| match *setting {
-                Setting::Copies => local.with_standbys(),
+                Setting::Standbys => local.with_standbys(),
                 Setting::MaxStaleness(bound) => local.max_staleness(bound),
                 Setting::DefaultPartitioner => local.assume_default_partitioner(),
                 Setting::Partition(partition) => local.in_partition(partition),

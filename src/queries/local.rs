@@ -71,7 +71,7 @@ impl<K, V> Local<K, V> {
     #[doc(alias = "enableStaleStores")]
     #[must_use]
     pub fn with_standbys(mut self) -> Self {
-        self.source.copies = true;
+        self.source.allows_standbys = true;
         self
     }
 

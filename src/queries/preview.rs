@@ -41,7 +41,7 @@ impl<K> Local<K, Features> {
                 .ok_or(AssembleError::NO_PREVIEW)?
                 .preview_request(&key.bytes, record)
         });
-        let bytes = bytes.map_err(|error| source.unassembled(error))?;
+        let bytes = bytes.map_err(|error| source.assemble_error(error))?;
         let partition_bytes = self.format.partition_bytes(&key.bytes).to_vec();
         Ok((partition_bytes, QueryKey { bytes, window: None }))
     }

@@ -9,7 +9,7 @@ use super::{
     lookup::KeyQuery,
     result::{Found, QueryResult, RowDecoder},
     search::Search,
-    source::{Home, Source},
+    source::{Source, StoreLocation},
 };
 use crate::{
     dsl::{
@@ -72,7 +72,7 @@ impl<K, V> Remote<K, V> {
     /// fails or takes more than 100 ms.
     #[must_use]
     pub fn with_standbys(mut self) -> Self {
-        self.local.set(Setting::Copies);
+        self.local.set(Setting::Standbys);
         self
     }
 
@@ -198,25 +198,27 @@ impl Source {
         query: KeyQuery,
         deadline: Instant,
     ) -> Result<Found> {
-        let Home::Tasks { inputs, .. } = &self.home else {
+        let StoreLocation::Tasks { inputs, .. } = &self.location else {
             return self.find_here(partition_bytes, key, query);
         };
         self.count_partitions(inputs).await?;
-        let ask = |partition: i32| async move {
+        let query_partition = |partition: i32| async move {
             (
                 partition,
                 self.find_on_hosts(inputs, partition, key, query, deadline).await,
             )
         };
         let mut search = Search::new(&self.store);
-        let (first, result) = ask(self.first_partition(partition_bytes)?).await;
+        let (first, result) = query_partition(self.first_partition(partition_bytes)?).await;
         search.add(first, result)?;
         if search.has_found() {
             return search.finish();
         }
         let mut pending = self.other_partitions(first)?;
         loop {
-            let mut results = stream::iter(pending).map(ask).buffer_unordered(CONCURRENT_REQUESTS);
+            let mut results = stream::iter(pending)
+                .map(query_partition)
+                .buffer_unordered(CONCURRENT_REQUESTS);
             while let Some((partition, result)) = results.next().await {
                 search.add(partition, result)?;
             }

@@ -67,7 +67,7 @@ impl Source {
                 address: &address,
                 store: &self.store,
                 partition,
-                copies: self.copies,
+                allows_standbys: self.allows_standbys,
                 max_staleness: self.max_staleness,
                 token: self.queries.token.as_deref(),
             };

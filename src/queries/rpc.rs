@@ -41,7 +41,7 @@ pub(crate) struct Call<'a> {
     pub(crate) address: &'a Address,
     pub(crate) store: &'a str,
     pub(crate) partition: i32,
-    pub(crate) copies: bool,
+    pub(crate) allows_standbys: bool,
     pub(crate) max_staleness: Option<Duration>,
     pub(crate) token: Option<&'a str>,
 }
@@ -141,7 +141,7 @@ fn request(
         "http://{host}:{port}{PATH}{}?partition={}&copies={}&{}",
         escaped(call.store),
         call.partition,
-        call.copies,
+        call.allows_standbys,
         query_string(query, key.window),
     );
     if let Some(bound) = call.max_staleness {

@@ -26,7 +26,7 @@ const MIN_OWNERSHIP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the rows are stored.
 #[derive(Clone, Debug)]
-pub(super) enum Home {
+pub(super) enum StoreLocation {
     /// On every instance. Queries treat the store as a single partition.
     Global,
     Tasks {
@@ -54,9 +54,9 @@ pub(super) struct OpenStore {
 pub(crate) struct Source {
     pub(super) queries: Arc<Queries>,
     pub(super) store: Arc<str>,
-    pub(super) home: Home,
+    pub(super) location: StoreLocation,
     /// Whether standby replicas may serve the query.
-    pub(crate) copies: bool,
+    pub(crate) allows_standbys: bool,
     pub(crate) max_staleness: Option<Duration>,
     /// The only partition to read, for example that of a custom partitioner.
     pub(crate) partition: Option<i32>,
@@ -67,7 +67,7 @@ pub(crate) struct Source {
 impl Source {
     pub(crate) fn of(queries: &Arc<Queries>, store: &str) -> Result<Self> {
         let topology = &queries.topology;
-        let home = match topology.store_origin(store) {
+        let location = match topology.store_origin(store) {
             None => return Err(no_store(queries, store)),
             Some(StoreOrigin::Tasks { subtopology, topics }) => {
                 let full_name = |topic: &TopicRef| topic.full_name(&queries.application_id);
@@ -76,7 +76,7 @@ impl Source {
                 let mut stores = subtopologies.flat_map(|s| &s.stores);
                 let own = topology.subtopologies().iter().filter(|s| s.id == subtopology);
                 let inputs = own.flat_map(|s| &s.sources).filter(|topic| !topic.is_pattern());
-                Home::Tasks {
+                StoreLocation::Tasks {
                     subtopology,
                     inputs: inputs.map(full_name).collect(),
                     topics: by_name.then(|| topics.iter().map(full_name).collect()),
@@ -85,13 +85,13 @@ impl Source {
                     }),
                 }
             }
-            Some(_) => Home::Global,
+            Some(_) => StoreLocation::Global,
         };
         Ok(Self {
             queries: queries.clone(),
             store: store.into(),
-            home,
-            copies: false,
+            location,
+            allows_standbys: false,
             max_staleness: None,
             partition: None,
             default_partitioner: false,
@@ -112,10 +112,10 @@ impl Source {
 
     /// Returns the partition in which a key is looked up first.
     pub(super) fn first_partition(&self, partition_bytes: &[u8]) -> Result<i32> {
-        match (&self.home, self.partition) {
-            (Home::Global, _) => Ok(0),
+        match (&self.location, self.partition) {
+            (StoreLocation::Global, _) => Ok(0),
             (_, Some(partition)) => Ok(partition),
-            (Home::Tasks { topics, .. }, None) => {
+            (StoreLocation::Tasks { topics, .. }, None) => {
                 let topics = topics.as_ref().ok_or_else(|| self.read_by_pattern())?;
                 let count = self.queries.views.partitions(topics);
                 Ok(partition_of(partition_bytes, count.ok_or_else(|| self.nothing_here())?))
@@ -135,12 +135,12 @@ impl Source {
 
     /// Returns every partition that the query covers, on any instance.
     pub(super) fn all_partitions(&self) -> Result<Vec<i32>> {
-        match (&self.home, self.partition) {
-            (Home::Global, _) => Ok(vec![0]),
+        match (&self.location, self.partition) {
+            (StoreLocation::Global, _) => Ok(vec![0]),
             (_, Some(partition)) => Ok(vec![partition]),
-            (Home::Tasks { topics: None, .. }, None) => Err(self.read_by_pattern()),
+            (StoreLocation::Tasks { topics: None, .. }, None) => Err(self.read_by_pattern()),
             (
-                Home::Tasks {
+                StoreLocation::Tasks {
                     subtopology, inputs, ..
                 },
                 None,
@@ -191,13 +191,13 @@ impl Source {
     }
 
     fn open(&self, partition: i32) -> Result<OpenStore> {
-        let (view, wipes, freshness) = match self.home {
-            Home::Global => {
+        let (view, wipes, freshness) = match self.location {
+            StoreLocation::Global => {
                 let restoring = || self.retry(format!("the global store `{}` is being restored", self.store));
                 let view = self.queries.views.globals().ok_or_else(restoring)?;
                 (view.clone(), view.wipes(), Freshness::Current)
             }
-            Home::Tasks { subtopology, .. } => {
+            StoreLocation::Tasks { subtopology, .. } => {
                 let task = TaskId { subtopology, partition };
                 let rows = self.queries.views.of(task).ok_or_else(|| self.unreadable(task))?;
                 let freshness = self.freshness(task, rows.role).ok_or_else(|| self.unreadable(task))?;
@@ -270,7 +270,10 @@ impl Source {
         if self.kind().is_some_and(retains_duplicates) {
             return Err(no_store(&self.queries, &self.store));
         }
-        let Some(partition) = self.partition.filter(|_| !matches!(self.home, Home::Global)) else {
+        let Some(partition) = self
+            .partition
+            .filter(|_| !matches!(self.location, StoreLocation::Global))
+        else {
             return Ok(());
         };
         let whole = Self {
@@ -285,7 +288,7 @@ impl Source {
     }
 
     pub(super) fn reads_standbys(&self) -> bool {
-        self.copies && matches!(self.home, Home::Tasks { in_standbys: true, .. })
+        self.allows_standbys && matches!(self.location, StoreLocation::Tasks { in_standbys: true, .. })
     }
 
     /// Opens the partitions of a scan in order: all partitions of the store if they are readable, or else those that a
@@ -309,7 +312,7 @@ impl Source {
 
     /// Returns the partitions that this instance hosts. Fails while they are changing.
     fn assigned_partitions(&self) -> Result<BTreeSet<i32>> {
-        let Home::Tasks { subtopology, .. } = self.home else {
+        let StoreLocation::Tasks { subtopology, .. } = self.location else {
             return Ok(BTreeSet::from([0]));
         };
         // The state is not `Running` while a stream thread has yet to join the group.

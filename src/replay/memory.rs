@@ -62,7 +62,7 @@ impl<I: Iterator<Item: Into<Row<K, V>>> + Send + 'static, K: 'static, V: 'static
 }
 
 /// A stored row, with owned headers so that it can move between threads.
-struct Kept<K, V> {
+struct StoredRow<K, V> {
     key: Option<K>,
     value: Option<V>,
     timestamp: i64,
@@ -72,8 +72,8 @@ struct Kept<K, V> {
 
 /// An [`Output`] that keeps its rows in memory. Give a clone to the replay, and [`take`](Self::take) the rows afterwards.
 pub struct MemoryOutput<K, V> {
-    uncommitted: Vec<Kept<K, V>>,
-    committed: Arc<Mutex<Vec<Kept<K, V>>>>,
+    uncommitted: Vec<StoredRow<K, V>>,
+    committed: Arc<Mutex<Vec<StoredRow<K, V>>>>,
 }
 
 impl<K, V> MemoryOutput<K, V> {
@@ -88,7 +88,7 @@ impl<K, V> MemoryOutput<K, V> {
     /// Removes and returns the rows of the replays that have succeeded.
     pub fn take(&self) -> Vec<Row<K, V>> {
         let kept = std::mem::take(&mut *self.committed.lock().unwrap_or_else(PoisonError::into_inner));
-        let restore = |kept: Kept<K, V>| {
+        let restore = |kept: StoredRow<K, V>| {
             let mut row = Row::new(kept.key, kept.value, kept.timestamp);
             row.partition = kept.partition;
             for (name, value) in &kept.headers {
@@ -123,7 +123,7 @@ impl<K: Send + 'static, V: Send + 'static> Output for MemoryOutput<K, V> {
         let mut headers = Vec::new();
         row.headers
             .for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
-        self.uncommitted.push(Kept {
+        self.uncommitted.push(StoredRow {
             key: row.key,
             value: row.value,
             timestamp: row.timestamp,

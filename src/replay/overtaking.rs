@@ -9,7 +9,7 @@ use crate::dsl::{engine::Topology, fnv};
 
 /// The restriction on which rows may share a round with a lane's input rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum RoundSharing {
     Anywhere,
     /// The rows change only the state of their own key, so they may overtake rows of this kind that have other keys.
     AmongOtherKeys,
@@ -22,12 +22,16 @@ pub(super) enum Place {
 ///
 /// `lanes` has each lane with its sub-topology, in the order in which they run. `upstream` lists the lanes that write
 /// to each lane, and has no cycle.
-pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Vec<usize>]) -> Option<Vec<Place>> {
-    let mut places = vec![Place::Anywhere; lanes.len()];
+pub(super) fn places(
+    topology: &Topology,
+    lanes: &[(usize, u32)],
+    upstream: &[Vec<usize>],
+) -> Option<Vec<RoundSharing>> {
+    let mut places = vec![RoundSharing::Anywhere; lanes.len()];
     for (position, &(lane, subtopology)) in lanes.iter().enumerate().rev() {
         let siblings = |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
         let is_ahead = siblings(&lanes[position + 1..]) > 0;
-        if !is_ahead && places[lane] == Place::Anywhere {
+        if !is_ahead && places[lane] == RoundSharing::Anywhere {
             continue;
         }
         let planned = topology
@@ -35,13 +39,15 @@ pub(super) fn places(topology: &Topology, lanes: &[(usize, u32)], upstream: &[Ve
             .lanes
             .get(lane)
             .filter(|lane| !lane.acts_on_time)?;
-        if places[lane] == Place::Anywhere {
+        if places[lane] == RoundSharing::Anywhere {
             places[lane] = match planned.is_separate && siblings(lanes) == 2 {
-                true => Place::AmongOtherKeys,
-                false => Place::Alone,
+                true => RoundSharing::AmongOtherKeys,
+                false => RoundSharing::Alone,
             };
         }
-        upstream[lane].iter().for_each(|writer| places[*writer] = Place::Alone);
+        upstream[lane]
+            .iter()
+            .for_each(|writer| places[*writer] = RoundSharing::Alone);
     }
     Some(places)
 }
@@ -59,14 +65,14 @@ pub(super) struct Keys {
 impl Keys {
     /// Returns whether a row may be added to the round, which has `rows` rows so far.
     #[inline]
-    pub(super) fn admit(&mut self, row: RawRow<'_>, place: Place, rows: usize) -> bool {
+    pub(super) fn admit(&mut self, row: RawRow<'_>, place: RoundSharing, rows: usize) -> bool {
         match place {
-            Place::Anywhere => !self.is_closed,
-            Place::Alone => {
+            RoundSharing::Anywhere => !self.is_closed,
+            RoundSharing::Alone => {
                 self.is_closed = true;
                 rows == 0
             }
-            Place::AmongOtherKeys => {
+            RoundSharing::AmongOtherKeys => {
                 let hash = fnv::extend(fnv::EMPTY, row.record().key.unwrap_or_default().iter().copied());
                 rows < MAX_KEYS && self.hashes.len() == rows && self.hashes.insert(hash)
             }

@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 
 use super::{
     codec::unknown_topic,
-    overtaking::{Place, places},
+    overtaking::{RoundSharing, places},
 };
 use crate::{
     StreamsConfig,
@@ -47,7 +47,7 @@ pub(super) struct Topic {
     /// An index into the outputs.
     pub(super) output: Option<usize>,
     /// The restriction on which rows may share a round with the topic's input rows.
-    pub(super) place: Place,
+    pub(super) place: RoundSharing,
 }
 
 pub(super) struct Lane {
@@ -142,7 +142,7 @@ impl Plan {
                 partitions: self.partitions.of(name),
                 reader: None,
                 output: None,
-                place: Place::Anywhere,
+                place: RoundSharing::Anywhere,
             });
         }
         &mut self.topics[index]

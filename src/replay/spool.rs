@@ -20,7 +20,7 @@ pub(crate) struct Spool(Arc<Mutex<Space>>);
 
 struct Space {
     directory: PathBuf,
-    room: usize,
+    free_bytes: usize,
     /// The temporary file, which exists only while a chunk is on disk.
     file: Option<File>,
     chunks_on_disk: usize,
@@ -41,7 +41,7 @@ impl Spool {
     pub(crate) fn new(directory: PathBuf, memory_bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(Space {
             directory,
-            room: memory_bytes,
+            free_bytes: memory_bytes,
             file: None,
             chunks_on_disk: 0,
         })))
@@ -53,9 +53,9 @@ impl Spool {
 
     fn keep(&self, bytes: Vec<u8>) -> Result<Chunk> {
         let (mut space, length) = (self.lock(), bytes.len());
-        let place = match space.room.checked_sub(length) {
-            Some(room) => {
-                space.room = room;
+        let place = match space.free_bytes.checked_sub(length) {
+            Some(free_bytes) => {
+                space.free_bytes = free_bytes;
                 Place::Memory(bytes)
             }
             None => Place::Disk(space.append(&bytes).map_err(|e| space.failed(e))?),
@@ -111,7 +111,7 @@ impl Drop for Chunk {
     fn drop(&mut self) {
         let mut space = self.spool.lock();
         match self.place {
-            Place::Memory(_) => space.room += self.length,
+            Place::Memory(_) => space.free_bytes += self.length,
             Place::Disk(_) => space.chunks_on_disk -= 1,
         }
         if space.chunks_on_disk == 0 {

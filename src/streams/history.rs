@@ -35,7 +35,7 @@ const BATCH_ROWS: usize = 10_000;
 const QUEUED_ROWS: usize = 1_024;
 /// The memory for sorting, beyond which a temporary file in the state directory is used.
 const SORT_BYTES: usize = 64 << 20;
-const WAIT: Duration = Duration::from_millis(20);
+const RECEIVE_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Matches an input with the serdes of its topic.
 type Bind = Box<dyn FnOnce(&Topology) -> Result<Source> + Send>;
@@ -158,7 +158,7 @@ impl Iterator for Reader {
     type Item = Result<Option<SourceRecord>>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.rows.recv_timeout(WAIT) {
+        match self.rows.recv_timeout(RECEIVE_TIMEOUT) {
             Ok(Ok(None)) => None,
             Ok(message) => Some(message),
             Err(RecvTimeoutError::Timeout) => Some(Ok(None)),

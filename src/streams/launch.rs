@@ -93,7 +93,7 @@ impl KafkaStreamsBuilder {
         let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
         let has_connectors = !(self.connectors.sources.is_empty() && self.connectors.sinks.is_empty());
         let mut setup = Setup::new(self.connectors, &topology, &config, &executor)?;
-        let engine = state_of(&config, &topology)?;
+        let engine = open_state_dir(&config, &topology)?;
         let clock = Clock::new();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
@@ -189,11 +189,11 @@ impl KafkaStreams {
 
     /// Waits until the instance has joined the group or has failed. Returns false after a timeout.
     pub(super) async fn until_joined(&self) -> bool {
-        let over = |s: &StateMachine| s.error().is_some() || s.state().is_final();
+        let has_ended = |s: &StateMachine| s.error().is_some() || s.state().is_final();
         // No timeout, because loading time depends on the size of the global topics. The global thread detects a
         // stalled load.
-        self.state.until(|s| s.are_globals_ready() || over(s)).await;
-        let known = |s: &StateMachine| s.all_joined() || over(s);
+        self.state.until(|s| s.are_globals_ready() || has_ended(s)).await;
+        let known = |s: &StateMachine| s.all_joined() || has_ended(s);
         tokio::time::timeout(self.join_timeout, self.state.until(known))
             .await
             .is_ok()
@@ -274,7 +274,7 @@ fn join_timeout(config: &StreamsConfig) -> Duration {
 }
 
 /// Opens and exclusively locks the state directory.
-fn state_of(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
+fn open_state_dir(config: &StreamsConfig, topology: &Topology) -> Result<StateEngine> {
     loop {
         match state_dir::open(config, topology) {
             // An instance that was just dropped may still hold the lock.

@@ -29,14 +29,14 @@ pub use crate::runtime::stream::UncaughtAction;
 #[derive(Clone, Copy, Debug)]
 pub struct CloseOptions {
     timeout: Duration,
-    stays: bool,
+    remains_in_group: bool,
 }
 
 impl Default for CloseOptions {
     fn default() -> Self {
         Self {
             timeout: Duration::from_secs(30),
-            stays: false,
+            remains_in_group: false,
         }
     }
 }
@@ -56,7 +56,7 @@ impl CloseOptions {
     #[doc(alias = "REMAIN_IN_GROUP")]
     #[doc(alias = "leaveGroup")]
     pub fn remain_in_group(mut self) -> Self {
-        self.stays = true;
+        self.remains_in_group = true;
         self
     }
 }
@@ -216,9 +216,9 @@ impl KafkaStreams {
     /// Like `until_stopped`, with close options. A service that a supervisor restarts can
     /// [remain in the group](CloseOptions::remain_in_group).
     pub async fn until_stopped_with(self, options: CloseOptions) -> Result<()> {
-        let over = self.state.until(|s| s.state().is_final());
+        let has_ended = self.state.until(|s| s.state().is_final());
         tokio::select! {
-            () = over => {}
+            () = has_ended => {}
             signal = stop_signal() => {
                 tracing::info!("{signal} received, closing");
                 return self.close(options).await;
@@ -234,23 +234,27 @@ impl KafkaStreams {
     /// The error that had stopped the instance, or `Timeout` if closing took too long.
     pub async fn close(mut self, options: CloseOptions) -> Result<()> {
         self.state.become_(State::PendingShutdown);
-        let over = |s: &StateMachine| s.state().is_final();
+        let has_ended = |s: &StateMachine| s.state().is_final();
         // Reserve time for a forced stop.
-        let last_moment = (options.timeout / 10).min(Duration::from_secs(1));
+        let forced_stop_timeout = (options.timeout / 10).min(Duration::from_secs(1));
         let in_time = !options.timeout.is_zero() && {
-            self.instance.request_stop(options.stays);
-            let in_order = options.timeout - last_moment;
-            tokio::time::timeout(in_order, self.state.until(over)).await.is_ok()
+            self.instance.request_stop(options.remains_in_group);
+            let clean_stop_timeout = options.timeout - forced_stop_timeout;
+            tokio::time::timeout(clean_stop_timeout, self.state.until(has_ended))
+                .await
+                .is_ok()
         };
         if in_time {
             return self.state.error().map_or(Ok(()), Err);
         }
         self.instance.kill();
-        let last_moment = match options.timeout.is_zero() {
+        let forced_stop_timeout = match options.timeout.is_zero() {
             true => Duration::from_secs(5),
-            false => last_moment.max(Duration::from_millis(200)),
+            false => forced_stop_timeout.max(Duration::from_millis(200)),
         };
-        let stopped = tokio::time::timeout(last_moment, self.state.until(over)).await.is_ok();
+        let stopped = tokio::time::timeout(forced_stop_timeout, self.state.until(has_ended))
+            .await
+            .is_ok();
         self.instance.detach();
         if let Some(error) = self.state.error() {
             return Err(error);

@@ -24,25 +24,25 @@ use crate::{
 
 /// Records a wake-up.
 #[derive(Debug, Default)]
-pub(super) struct Flag(AtomicBool);
+pub(super) struct WakeFlag(AtomicBool);
 
-impl Flag {
+impl WakeFlag {
     fn take(&self) -> bool {
         self.0.swap(false, SeqCst)
     }
 
-    fn is_up(&self) -> bool {
+    fn is_set(&self) -> bool {
         self.0.load(SeqCst)
     }
 }
 
-impl Waker for Flag {
+impl Waker for WakeFlag {
     fn wake(&self) {
         self.0.store(true, SeqCst);
     }
 }
 
-impl Park for Flag {
+impl Park for WakeFlag {
     /// A simulated thread cannot block inside a step, so the caller polls again.
     fn wait(&self, _limit: Duration) {}
 }
@@ -61,7 +61,7 @@ pub(super) enum Machine {
 pub(super) struct Actor {
     pub(super) name: String,
     pub(super) machine: Machine,
-    pub(super) flag: Arc<Flag>,
+    pub(super) flag: Arc<WakeFlag>,
     /// The time of the next step if there is no wake-up.
     due_us: u64,
     /// The actor is stalled until this time, even if it is woken.
@@ -70,7 +70,7 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    pub(super) fn new(name: String, machine: Machine, flag: Arc<Flag>) -> Self {
+    pub(super) fn new(name: String, machine: Machine, flag: Arc<WakeFlag>) -> Self {
         Self {
             name,
             machine,
@@ -90,7 +90,7 @@ impl Actor {
         if self.stopped {
             return u64::MAX;
         }
-        let wanted = if self.flag.is_up() { 0 } else { self.due_us };
+        let wanted = if self.flag.is_set() { 0 } else { self.due_us };
         wanted.max(self.busy_until_us)
     }
 

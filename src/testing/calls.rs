@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    actor::{Actor, Flag, Machine},
+    actor::{Actor, Machine, WakeFlag},
     run::micros,
     simulator::Plan,
     world::{SharedWorld, lock},
@@ -23,7 +23,7 @@ struct Simulated {
 
 /// Returns the executor of one incarnation of an instance, and the actor that steps it.
 pub(super) fn executor(instance: usize, world: &SharedWorld, plan: &Plan, started_us: u64) -> (Arc<dyn Spawn>, Actor) {
-    let flag = Arc::new(Flag::default());
+    let flag = Arc::new(WakeFlag::default());
     let woken = flag.clone();
     let stepped = Stepped::new(Arc::new(move || woken.wake()));
     let runtime = Arc::new(Simulated {
@@ -54,7 +54,7 @@ impl Spawn for Simulated {
 
     fn interference(&self) -> Option<(Duration, bool)> {
         let mut world = lock(&self.world);
-        world.happens("async call");
+        world.count_event("async call");
         let has_faults = world.now_us < self.faults_end_us;
         let (shortest, longest) = if has_faults && world.random.chance(300) {
             (20_000, 2_000_000)

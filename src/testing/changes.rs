@@ -9,7 +9,7 @@ use crate::cluster::codes::*;
 use crate::cluster::{ClusterError, memory::RequestKind};
 
 /// Mixed into the seed, so that this random sequence differs from that of the faults.
-const OWN_NUMBERS: u64 = 0x6a09_e667_f3bc_c908;
+const SEED_SALT: u64 = 0x6a09_e667_f3bc_c908;
 
 #[derive(Clone, Debug)]
 pub(super) enum Change {
@@ -71,14 +71,14 @@ pub(super) fn is_denied(code: i32) -> bool {
 
 /// The pending events, in reverse order.
 pub(super) struct Changes {
-    ahead: Vec<(u64, Change)>,
+    pending: Vec<(u64, Change)>,
 }
 
 impl Changes {
     pub(super) fn draw(plan: &Plan, seed: u64) -> Self {
-        let mut random = Random::new(seed ^ OWN_NUMBERS);
+        let mut random = Random::new(seed ^ SEED_SALT);
         let lasting = micros(plan.lasting);
-        let mut ahead = Vec::new();
+        let mut pending = Vec::new();
         for name in &plan.growing {
             let partitions = plan.topics.iter().find(|(topic, _)| topic == name).map_or(0, |t| t.1);
             let more = i32::try_from(random.between(1, 3)).unwrap_or(1);
@@ -86,38 +86,38 @@ impl Changes {
                 topic: name.clone(),
                 partitions: partitions + more,
             };
-            ahead.push((random.between(0, lasting), change));
+            pending.push((random.between(0, lasting), change));
         }
         for _ in 0..if plan.denials { random.between(1, 2) } else { 0 } {
             let at = random.between(0, lasting);
             if let Some(permission) = random.pick(&Permission::ALL).copied() {
                 let until_us = at + random.spread(20 * MS, 10 * SECOND);
-                ahead.push((at, Change::Deny { permission, until_us }));
+                pending.push((at, Change::Deny { permission, until_us }));
             }
         }
         if plan.cut_off_commits {
             let instance = random.below(plan.instances);
             // Long enough for the transaction to time out and another instance to repeat the work.
             let for_us = random.between(12 * SECOND, 25 * SECOND);
-            ahead.push((
+            pending.push((
                 random.between(0, lasting / 2),
                 Change::CutOffCommit { instance, for_us },
             ));
         }
-        ahead.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
-        Self { ahead }
+        pending.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
+        Self { pending }
     }
 
     pub(super) fn next_us(&self) -> u64 {
-        self.ahead.last().map_or(u64::MAX, |(at, _)| *at)
+        self.pending.last().map_or(u64::MAX, |(at, _)| *at)
     }
 
     pub(super) fn take_due(&mut self, now_us: u64) -> Option<Change> {
-        self.ahead.pop_if(|(at, _)| *at <= now_us).map(|(_, change)| change)
+        self.pending.pop_if(|(at, _)| *at <= now_us).map(|(_, change)| change)
     }
 
     /// Cancels all pending events.
     pub(super) fn end(&mut self) {
-        self.ahead.clear();
+        self.pending.clear();
     }
 }

@@ -18,7 +18,7 @@ pub(super) struct Feed {
     plain: Box<dyn Producer>,
     aborting: Box<dyn Producer>,
     /// The pending records with their send times, in reverse order.
-    ahead: Vec<(u64, Input)>,
+    pending: Vec<(u64, Input)>,
     /// A delay that is added to all send times.
     pub(super) delay_us: u64,
     aborts_per_mille: u32,
@@ -50,13 +50,13 @@ impl Feed {
             }
         }
         let scheduled = |(time, record): (u64, Input)| (record.written_at.map_or(time, micros), record);
-        let mut ahead: Vec<_> = times.into_iter().zip(input).map(scheduled).collect();
-        ahead.sort_by_key(|(time, _)| *time);
-        ahead.reverse();
+        let mut pending: Vec<_> = times.into_iter().zip(input).map(scheduled).collect();
+        pending.sort_by_key(|(time, _)| *time);
+        pending.reverse();
         Ok(Self {
             plain: cluster.producer(&config(None), Arc::new(NoopWaker))?,
             aborting,
-            ahead,
+            pending,
             delay_us: 0,
             aborts_per_mille,
             external: None,
@@ -64,7 +64,7 @@ impl Feed {
     }
 
     /// Refreshes the partition count, so that later records also go to the new partitions.
-    pub(super) fn has_grown(&mut self, topic: &str) -> Result<()> {
+    pub(super) fn on_partitions_added(&mut self, topic: &str) -> Result<()> {
         for producer in [&mut self.plain, &mut self.aborting] {
             let topic = producer.topic(topic)?;
             producer.partition_count_now(topic)?;
@@ -73,7 +73,7 @@ impl Feed {
     }
 
     pub(super) fn next_us(&self) -> u64 {
-        self.ahead
+        self.pending
             .last()
             .map_or(u64::MAX, |(at, _)| at.saturating_add(self.delay_us))
     }
@@ -82,7 +82,7 @@ impl Feed {
     pub(super) fn write_due(&mut self, now_us: u64, random: &mut Random) -> Result<(Vec<SeenRecord>, u64)> {
         let (mut written, mut aborted) = (Vec::new(), 0);
         while self.next_us() <= now_us {
-            let Some((_, input)) = self.ahead.pop() else { break };
+            let Some((_, input)) = self.pending.pop() else { break };
             if let Some(external) = &self.external {
                 external.publish(input, now_us);
                 continue;

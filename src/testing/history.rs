@@ -34,7 +34,7 @@ pub(super) fn warm_start(
             world.clone(),
         );
         let open: History = Box::new(move |partitions| {
-            lock(&world).happens("history opened");
+            lock(&world).count_event("history opened");
             let records = rows.into_iter().map(move |row| SourceRecord {
                 partition: row.key.as_deref().map_or(0, |key| partition_of(key, partitions)),
                 key: row.key,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    actor::{Actor, Flag, Machine},
+    actor::{Actor, Machine, WakeFlag},
     external::External,
     network::InstanceNetwork,
     pace::SlowFunctions,
@@ -56,7 +56,7 @@ pub(super) struct Instance {
     pub(super) external: Option<External>,
     cluster: MemoryCluster,
     world: SharedWorld,
-    pub(super) life: Life,
+    pub(super) lifecycle: Lifecycle,
     pub(super) paused_until_us: u64,
     /// The time at which a pause exceeds the session timeout, so that the instance resumes as a zombie.
     pub(super) zombie_from_us: u64,
@@ -70,7 +70,7 @@ pub(super) struct Instance {
     past: Counts,
 }
 
-pub(super) enum Life {
+pub(super) enum Lifecycle {
     Down,
     Starting {
         check: Box<StartupCheck>,
@@ -92,7 +92,7 @@ pub(super) struct Machines {
 
 /// The result of a step.
 pub(super) enum Stepped {
-    Went,
+    Continued,
     /// The instance has shut down cleanly.
     Stopped,
     /// The instance has failed with this error.
@@ -122,7 +122,7 @@ impl Instance {
             external: None,
             cluster: cluster.through(Arc::new(network)),
             world: world.clone(),
-            life: Life::Down,
+            lifecycle: Lifecycle::Down,
             paused_until_us: 0,
             zombie_from_us: u64::MAX,
             skew_ms: 0,
@@ -132,22 +132,26 @@ impl Instance {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        matches!(self.life, Life::Up(_))
+        matches!(self.lifecycle, Lifecycle::Up(_))
     }
 
     pub(super) fn is_down(&self) -> bool {
-        matches!(self.life, Life::Down)
+        matches!(self.lifecycle, Lifecycle::Down)
     }
 
     pub(super) fn is_running(&self) -> bool {
-        let Life::Up(machines) = &self.life else { return false };
+        let Lifecycle::Up(machines) = &self.lifecycle else {
+            return false;
+        };
         let state = &machines.assembly.b.state;
         state.state() == State::Running && !state.awaits_history()
     }
 
     /// Returns whether it has opened the stores of an active task.
     pub(super) fn has_active(&self, task: TaskId) -> bool {
-        let Life::Up(running) = &self.life else { return false };
+        let Lifecycle::Up(running) = &self.lifecycle else {
+            return false;
+        };
         let rows = running.assembly.b.views.of(task);
         rows.is_some_and(|rows| matches!(rows.role, Role::Active(_)))
     }
@@ -159,11 +163,11 @@ impl Instance {
 
     /// Returns the earliest time at which one of its actors can be stepped.
     pub(super) fn ready_us(&self) -> u64 {
-        let ready = match &self.life {
-            Life::Down if self.held => u64::MAX,
-            Life::Down => self.start_at_us,
-            Life::Starting { due_us, .. } => *due_us,
-            Life::Up(machines) => machines.actors.iter().map(Actor::ready_us).min().unwrap_or(u64::MAX),
+        let ready = match &self.lifecycle {
+            Lifecycle::Down if self.held => u64::MAX,
+            Lifecycle::Down => self.start_at_us,
+            Lifecycle::Starting { due_us, .. } => *due_us,
+            Lifecycle::Up(machines) => machines.actors.iter().map(Actor::ready_us).min().unwrap_or(u64::MAX),
         };
         ready.max(self.paused_until_us)
     }
@@ -173,8 +177,8 @@ impl Instance {
         if now_us < self.paused_until_us {
             return 0;
         }
-        match &self.life {
-            Life::Up(machines) => machines.actors.iter().filter(|a| a.ready_us() <= now_us).count(),
+        match &self.lifecycle {
+            Lifecycle::Up(machines) => machines.actors.iter().filter(|a| a.ready_us() <= now_us).count(),
             _ => usize::from(self.ready_us() <= now_us),
         }
     }
@@ -186,13 +190,13 @@ impl Instance {
         now_us: u64,
         plan: &Plan,
     ) -> (&'static str, usize, Result<Stepped>) {
-        match &mut self.life {
-            Life::Down => ("start", 0, self.begin(now_us, plan).map(|()| Stepped::Went)),
-            Life::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| Stepped::Went)),
-            Life::Up(machines) => {
+        match &mut self.lifecycle {
+            Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| Stepped::Continued)),
+            Lifecycle::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| Stepped::Continued)),
+            Lifecycle::Up(machines) => {
                 let now = local_time(now_us, machines.started_us, self.skew_ms);
                 let stepped = machines.step(nth_ready, now, now_us);
-                if !matches!(stepped.1, Stepped::Went) {
+                if !matches!(stepped.1, Stepped::Continued) {
                     self.go_down();
                 }
                 ("step", stepped.0, Ok(stepped.1))
@@ -210,7 +214,7 @@ impl Instance {
             lock(&self.world).lose_writes(self.index);
         }
         let cluster: Arc<dyn Cluster> = Arc::new(self.cluster.clone());
-        self.life = Life::Starting {
+        self.lifecycle = Lifecycle::Starting {
             warm_start: super::history::warm_start(plan, &self.topology, &cluster, &self.world)?,
             check: Box::new(StartupCheck::new(
                 &self.topology,
@@ -226,14 +230,14 @@ impl Instance {
     }
 
     fn check(&mut self, now_us: u64, plan: &Plan) -> Result<()> {
-        let Life::Starting {
+        let Lifecycle::Starting {
             check,
             deployment,
             warm_start,
             admin,
             due_us,
             started_us,
-        } = &mut self.life
+        } = &mut self.lifecycle
         else {
             return Ok(());
         };
@@ -259,7 +263,7 @@ impl Instance {
         let (description, unrecorded) = (deployment.description(), deployment.unrecorded());
         let compact_offsets = deployment.compact_offsets();
         let machines = self.assemble(now_us, plan, description, unrecorded, compact_offsets)?;
-        self.life = Life::Up(Box::new(machines));
+        self.lifecycle = Lifecycle::Up(Box::new(machines));
         Ok(())
     }
 
@@ -319,7 +323,7 @@ impl Instance {
 
     fn actors(&self, blueprint: Blueprint, executor: Actor, now_us: u64) -> Result<Machines> {
         let threads = blueprint.config.stream_threads;
-        let [for_control, for_updater, for_leader] = [(); 3].map(|()| Arc::new(Flag::default()));
+        let [for_control, for_updater, for_leader] = [(); 3].map(|()| Arc::new(WakeFlag::default()));
         let wakers = ServiceWakers {
             control: for_control.clone(),
             updater: for_updater.clone(),
@@ -335,13 +339,13 @@ impl Instance {
         if let Some(leader) = services.leader {
             actors.push(Actor::new(name("leader"), Machine::Leader(leader), for_leader));
         }
-        let flag = Arc::new(Flag::default());
+        let flag = Arc::new(WakeFlag::default());
         if let Some(maker) = assembly.globals(flag.clone()) {
             let runner = GlobalRunner::new(maker);
             actors.push(Actor::new(name("global"), Machine::Global(runner), flag));
         }
         for index in 0..threads {
-            let flag = Arc::new(Flag::default());
+            let flag = Arc::new(WakeFlag::default());
             let runner = StreamRunner::new(assembly.thread(index, flag.clone()));
             actors.push(Actor::new(
                 name(&format!("stream-{index}")),
@@ -349,7 +353,7 @@ impl Instance {
                 flag,
             ));
         }
-        for (runner, flag) in Runner::all::<Flag>(&assembly.b, &self.index.to_string())? {
+        for (runner, flag) in Runner::all::<WakeFlag>(&assembly.b, &self.index.to_string())? {
             actors.push(Actor::new(runner.name().to_owned(), Machine::Connector(runner), flag));
         }
         actors.extend((self.topology.has_async() || self.external.is_some()).then_some(executor));
@@ -363,8 +367,8 @@ impl Instance {
 
     pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
         let wall_ms = local_time(now_us, 0, self.skew_ms).wall_ms;
-        match &self.life {
-            Life::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.b, None, move || wall_ms))),
+        match &self.lifecycle {
+            Lifecycle::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.b, None, move || wall_ms))),
             _ => None,
         }
     }
@@ -378,18 +382,18 @@ impl Instance {
     }
 
     fn go_down(&mut self) {
-        if let Life::Up(machines) = &self.life {
+        if let Lifecycle::Up(machines) = &self.lifecycle {
             self.past = self.past.plus(machines.assembly.b.metrics.snapshot());
         }
-        self.life = Life::Down;
+        self.lifecycle = Lifecycle::Down;
         self.start_at_us = u64::MAX;
     }
 
-    /// Requests a graceful shutdown. If `stays` is set, the instance remains in the group.
-    pub(super) fn request_stop(&mut self, stays: bool) {
-        if let Life::Up(machines) = &self.life {
+    /// Requests a graceful shutdown. If `remains_in_group` is set, the instance remains in the group.
+    pub(super) fn request_stop(&mut self, remains_in_group: bool) {
+        if let Lifecycle::Up(machines) = &self.lifecycle {
             machines.assembly.b.state.become_(State::PendingShutdown);
-            match stays {
+            match remains_in_group {
                 true => machines.assembly.b.stop.request_staying(),
                 false => machines.assembly.b.stop.request(),
             }
@@ -401,15 +405,15 @@ impl Instance {
 
     /// Counters of all its incarnations.
     pub(super) fn counts(&self) -> Counts {
-        match &self.life {
-            Life::Up(machines) => self.past.plus(machines.assembly.b.metrics.snapshot()),
+        match &self.lifecycle {
+            Lifecycle::Up(machines) => self.past.plus(machines.assembly.b.metrics.snapshot()),
             _ => self.past,
         }
     }
 
     pub(super) fn actor_name(&self, number: usize) -> String {
-        match &self.life {
-            Life::Up(machines) => machines.actors.get(number).map(|a| a.name.clone()),
+        match &self.lifecycle {
+            Lifecycle::Up(machines) => machines.actors.get(number).map(|a| a.name.clone()),
             _ => None,
         }
         .unwrap_or_else(|| format!("{}", self.index))
@@ -417,14 +421,14 @@ impl Instance {
 
     /// Stalls the actor with this index until `until_us`.
     pub(super) fn keep_busy(&mut self, number: usize, until_us: u64) {
-        match &mut self.life {
-            Life::Up(machines) => {
+        match &mut self.lifecycle {
+            Lifecycle::Up(machines) => {
                 if let Some(actor) = machines.actors.get_mut(number) {
                     actor.busy_until_us = until_us;
                 }
             }
-            Life::Starting { due_us, .. } => *due_us = (*due_us).max(until_us),
-            Life::Down => {}
+            Lifecycle::Starting { due_us, .. } => *due_us = (*due_us).max(until_us),
+            Lifecycle::Down => {}
         }
     }
 }
@@ -462,7 +466,7 @@ impl Machines {
             .enumerate()
             .filter(|(_, a)| a.ready_us() <= now_us);
         let Some((number, actor)) = ready.nth(nth_ready) else {
-            return (0, Stepped::Went);
+            return (0, Stepped::Continued);
         };
         actor.step(now, self.started_us);
         if self.assembly.b.stop.requested() && actor.is_stream() && actor.stopped {
@@ -477,7 +481,7 @@ impl Machines {
             .iter()
             .all(|a| a.stopped || matches!(a.machine, Machine::Calls(_)))
         {
-            return (number, Stepped::Went);
+            return (number, Stepped::Continued);
         }
         self.assembly.b.state.end();
         let ended = match self.assembly.b.state.error() {

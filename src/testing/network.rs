@@ -2,7 +2,7 @@
 
 use super::{
     changes::is_denied,
-    world::{Leg, Parcel, SharedWorld, World, lock},
+    world::{InFlight, Leg, SharedWorld, World, lock},
 };
 use crate::{
     cluster::{
@@ -18,7 +18,7 @@ use crate::{
 /// The client's request timeout.
 const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 /// The maximum delay of a request that arrives after its sender has timed out.
-const LATEST_US: u64 = 20_000_000;
+const MAX_LATE_ARRIVAL_US: u64 = 20_000_000;
 
 /// The network endpoint of one incarnation of an instance.
 pub(super) struct InstanceNetwork {
@@ -31,10 +31,10 @@ impl InstanceNetwork {
     fn route(&self, world: &mut World, connection: Connection, kind: RequestKind) -> Vec<(u64, Leg)> {
         let now = world.now_us;
         if kind == RequestKind::EndTransaction {
-            world.is_committing(self.instance);
+            world.on_end_transaction(self.instance);
         }
         if world.is_cut_off(self.instance) {
-            world.happens("request of a cut-off instance");
+            world.count_event("request of a cut-off instance");
             return match world.random.chance(500) {
                 true => vec![(now + 1_000, Leg::Lose(NetworkError::NotSent))],
                 false => vec![(now + REQUEST_TIMEOUT_US, Leg::Lose(NetworkError::TimedOut))],
@@ -42,9 +42,9 @@ impl InstanceNetwork {
         }
         let (out, back) = (world.latency_us(), world.latency_us());
         let arrival = world.arrival(connection, out);
-        if let Some((event, code)) = self.refuses(world, kind) {
-            world.happens(event);
-            let response_us = world.return_(connection, arrival, back);
+        if let Some((event, code)) = self.rejection(world, kind) {
+            world.count_event(event);
+            let response_us = world.response_arrival(connection, arrival, back);
             return vec![(arrival, Leg::Refuse(code)), (response_us, Leg::Respond)];
         }
         let storm = now < world.network.storm_until_us;
@@ -52,13 +52,13 @@ impl InstanceNetwork {
         if world.random.chance(per_mille.min(700)) {
             return request_failure(world, kind, arrival, back);
         }
-        let response_us = world.return_(connection, arrival, back);
+        let response_us = world.response_arrival(connection, arrival, back);
         vec![(arrival, Leg::Arrive), (response_us, Leg::Respond)]
     }
 
     /// Returns the reason and error code if the broker rejects the request.
-    fn refuses(&self, world: &mut World, kind: RequestKind) -> Option<(&'static str, i32)> {
-        if world.is_away(kind) {
+    fn rejection(&self, world: &mut World, kind: RequestKind) -> Option<(&'static str, i32)> {
+        if world.is_unavailable(kind) {
             return Some(("refused: coordinator or leader has moved", retriable_error(world, kind)));
         }
         if let Some(code) = world.denial(self.instance, kind) {
@@ -83,11 +83,11 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64
     };
     match world.random.below(3) {
         0 => {
-            world.happens("request lost");
+            world.count_event("request lost");
             vec![end(arrival)]
         }
         1 => {
-            world.happens(match kind {
+            world.count_event(match kind {
                 RequestKind::EndTransaction => "answer of EndTxn lost",
                 RequestKind::Heartbeat => "answer of a heartbeat lost",
                 RequestKind::Produce => "answer of Produce lost",
@@ -96,15 +96,15 @@ fn request_failure(world: &mut World, kind: RequestKind, arrival: u64, back: u64
             vec![(arrival, Leg::Arrive), end(arrival + back)]
         }
         _ => {
-            world.happens(match kind {
+            world.count_event(match kind {
                 RequestKind::EndTransaction => "EndTxn arrives late",
                 RequestKind::InitProducerId => "InitProducerId arrives late",
                 RequestKind::Produce => "Produce arrives late",
                 _ => "request arrives late",
             });
-            let given_up = end(arrival);
-            let late = given_up.0 + world.random.spread(100, LATEST_US);
-            vec![given_up, (late, Leg::Arrive)]
+            let failure = end(arrival);
+            let late = failure.0 + world.random.spread(100, MAX_LATE_ARRIVAL_US);
+            vec![failure, (late, Leg::Arrive)]
         }
     }
 }
@@ -152,12 +152,12 @@ impl Network for InstanceNetwork {
         let mut world = lock(&self.world);
         let mut legs = self.route(&mut world, connection, message.kind());
         legs.reverse();
-        world.put_back(Parcel {
+        world.schedule(InFlight {
             instance: self.instance,
             connection,
             message,
             legs,
-            given_up: false,
+            is_abandoned: false,
         });
     }
 
@@ -166,13 +166,13 @@ impl Network for InstanceNetwork {
         if kind == RequestKind::Admin {
             world.blocked_us += world.latency_us();
         }
-        let unreachable = world.is_cut_off(self.instance) || world.is_away(kind);
+        let unreachable = world.is_cut_off(self.instance) || world.is_unavailable(kind);
         let per_mille = world.network.failure_per_mille;
         if !unreachable && !world.random.chance(per_mille) {
             return Delivery::Answered;
         }
         if kind == RequestKind::Admin {
-            world.happens("administration without answer");
+            world.count_event("administration without answer");
             world.blocked_us += REQUEST_TIMEOUT_US;
         }
         if !unreachable && world.random.chance(500) {
@@ -183,9 +183,9 @@ impl Network for InstanceNetwork {
     }
 
     fn clients_ask_again(&self, kind: RequestKind) -> bool {
-        let mistaken = is_injected(Mutant::ReuseProducer)
+        let has_retry_bug = is_injected(Mutant::ReuseProducer)
             || kind == RequestKind::AddOffsets && is_injected(Mutant::OffsetsAskedAgain);
-        mistaken || lock(&self.world).clients_retry
+        has_retry_bug || lock(&self.world).clients_retry
     }
 
     fn fetch_limit(&self, max_records: usize) -> usize {
@@ -198,9 +198,9 @@ impl Network for InstanceNetwork {
 
     fn fetches_former_end(&self) -> bool {
         let mut world = lock(&self.world);
-        let former = world.network.former_ends && world.random.chance(500);
+        let former = world.network.stale_end_offsets && world.random.chance(500);
         if former {
-            world.happens("former end fetched");
+            world.count_event("former end fetched");
         }
         former
     }

@@ -25,7 +25,7 @@ impl Pace for SlowFunctions {
         if cost_us == 0 {
             return None;
         }
-        world.happens("slow record");
+        world.count_event("slow record");
         world.blocked_us += cost_us;
         let now_us = world.now_us + world.blocked_us;
         Some(Duration::from_micros(now_us.saturating_sub(self.started_us)))

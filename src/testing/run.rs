@@ -23,7 +23,7 @@ use super::{
     random::Random,
     report::{Failure, Records, Run},
     simulator::Plan,
-    world::{Leg, Parcel, SharedWorld, World, lock},
+    world::{InFlight, Leg, SharedWorld, World, lock},
 };
 use crate::{
     cluster::{
@@ -262,7 +262,7 @@ impl<'a> Simulation<'a> {
     fn drain(&mut self) -> Step {
         let within = self.now() + 30 * SECOND + micros(self.plan.config.transaction_timeout);
         self.advance(within, |sim| {
-            let quiet = lock(&sim.world).next_parcel_us() == u64::MAX;
+            let quiet = lock(&sim.world).next_message_us() == u64::MAX;
             Ok(quiet && sim.cluster.open_transactions().is_empty())
         })
         .map(|_| ())
@@ -349,7 +349,7 @@ impl<'a> Simulation<'a> {
             world.observe(Observation::Produced(record));
         }
         if aborted > 0 {
-            world.happens("input of an aborted transaction");
+            world.count_event("input of an aborted transaction");
         }
         Ok(())
     }
@@ -361,7 +361,7 @@ impl<'a> Simulation<'a> {
         drop(world);
         match consequence {
             Consequence::None => {}
-            Consequence::Leap(by_us) => self.pass(by_us),
+            Consequence::Leap(by_us) => self.advance_clock(by_us),
             Consequence::Compacted => {
                 let newest_ms = self.plan.newest_record_ms();
                 self.cluster.clean_logs_as_of(newest_ms.unwrap_or(i64::MAX));
@@ -395,42 +395,42 @@ impl<'a> Simulation<'a> {
     fn grow(&mut self, topic: &str, partitions: i32) -> Step {
         let grown = self.cluster.add_partitions(topic, partitions);
         grown
-            .and_then(|()| self.feed.has_grown(topic))
+            .and_then(|()| self.feed.on_partitions_added(topic))
             .map_err(|e| format!("no partitions can be added: {e}"))?;
-        self.checker.has_grown(topic, partitions)
+        self.checker.on_partitions_added(topic, partitions)
     }
 
     /// Executes the next due leg of a message. Returns `false` if none is due.
     fn deliver(&mut self) -> Step<bool> {
-        let Some((mut parcel, leg)) = lock(&self.world).take_due() else {
+        let Some((mut in_flight, leg)) = lock(&self.world).take_due() else {
             return Ok(false);
         };
         // The world must be unlocked here, because the cluster wakes clients when a message arrives.
         let rejection = match leg {
-            Leg::Arrive => parcel.message.arrive().err(),
+            Leg::Arrive => in_flight.message.arrive().err(),
             Leg::Refuse(code) => {
-                parcel.message.refuse(refused(code));
+                in_flight.message.refuse(refused(code));
                 None
             }
             Leg::Respond => {
-                parcel.message.answer();
+                in_flight.message.answer();
                 None
             }
             Leg::Lose(failure) => {
-                parcel.message.lose(failure);
-                parcel.given_up = true;
+                in_flight.message.lose(failure);
+                in_flight.is_abandoned = true;
                 None
             }
         };
         let mut world = lock(&self.world);
-        note_leg(&mut world, &parcel, leg, rejection.as_ref());
-        let committed = parcel.message.kind() == RequestKind::CommitOffsets && matches!(leg, Leg::Arrive);
-        world.put_back(parcel);
+        note_leg(&mut world, &in_flight, leg, rejection.as_ref());
+        let committed = in_flight.message.kind() == RequestKind::CommitOffsets && matches!(leg, Leg::Arrive);
+        world.schedule(in_flight);
         drop(world);
         if committed && self.script_errors.is_none() {
             self.checker.check_committed_offsets()?;
         }
-        self.pass(20);
+        self.advance_clock(20);
         Ok(true)
     }
 
@@ -474,7 +474,7 @@ impl<'a> Simulation<'a> {
             instance.keep_busy(part, now + blocked);
         }
         let error = match stepped {
-            Ok(Stepped::Went) => None,
+            Ok(Stepped::Continued) => None,
             Ok(Stepped::Stopped) => {
                 world.note(&name, "stopped", String::new);
                 if self.restarting {
@@ -507,7 +507,7 @@ impl<'a> Simulation<'a> {
             instance.kill(if self.restarting { again } else { u64::MAX });
         }
         drop(world);
-        self.pass(cost);
+        self.advance_clock(cost);
         Ok(())
     }
 
@@ -524,7 +524,7 @@ impl<'a> Simulation<'a> {
         let instances = self.instances.iter().map(Instance::ready_us);
         let next = instances
             .chain([
-                lock(&self.world).next_parcel_us(),
+                lock(&self.world).next_message_us(),
                 self.feed.next_us(),
                 self.next_check_us,
                 fault_us,
@@ -533,11 +533,11 @@ impl<'a> Simulation<'a> {
                 timer.max(now + MS),
             ])
             .min();
-        self.pass(next.unwrap_or(until_us).saturating_sub(now).max(1));
+        self.advance_clock(next.unwrap_or(until_us).saturating_sub(now).max(1));
         self.cluster.run_timers();
     }
 
-    fn pass(&mut self, by_us: u64) {
+    fn advance_clock(&mut self, by_us: u64) {
         let mut world = lock(&self.world);
         let before_ms = world.now_us / MS;
         world.now_us += by_us;
@@ -581,12 +581,12 @@ impl<'a> Simulation<'a> {
 fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
     (plan.restart_after)(error)
         || plan.denials && (denied || is_denial(error))
-        || !plan.growing.is_empty() && has_grown(error)
+        || !plan.growing.is_empty() && is_caused_by_added_partitions(error)
 }
 
 /// Returns whether added partitions can explain the error. An instance that misses them gets `TopologyChanged`, because
 /// the others have restarted with them.
-fn has_grown(error: &crate::Error) -> bool {
+fn is_caused_by_added_partitions(error: &crate::Error) -> bool {
     use crate::ErrorKind::{PartitionsAdded, TopologyChanged};
     matches!(error.kind(), PartitionsAdded | TopologyChanged)
 }
@@ -599,41 +599,41 @@ fn draw_network_conditions(world: &mut World, faults: Faults) {
         world.network.slow_per_mille = u32::try_from(world.random.spread(2, 100)).unwrap_or(2);
     }
     world.network.small_fetches = world.random.chance(500);
-    world.network.former_ends = world.random.chance(500);
+    world.network.stale_end_offsets = world.random.chance(500);
     world.clients_retry = faults.losses && world.random.chance(500);
     if faults.refusals {
         world.network.fenced_per_mille = u32::try_from(world.random.spread(1, 10)).unwrap_or(1);
     }
 }
 
-fn note_leg(world: &mut World, parcel: &Parcel, leg: Leg, rejection: Option<&crate::cluster::ClusterError>) {
-    let kind = parcel.message.kind();
+fn note_leg(world: &mut World, in_flight: &InFlight, leg: Leg, rejection: Option<&crate::cluster::ClusterError>) {
+    let kind = in_flight.message.kind();
     if let (Leg::Arrive, Some(error)) = (leg, rejection) {
-        world.happens(match error.code {
+        world.count_event(match error.code {
             47 | 49 | 90 => "producer fenced",
             22 | 25 | 110 | 113 => "member fenced",
             88 => "offsets unstable",
             _ => "request refused",
         });
         match kind {
-            RequestKind::EndTransaction if parcel.given_up => world.happens("late EndTxn refused"),
-            RequestKind::AddOffsets if parcel.given_up => world.happens("late offsets refused"),
+            RequestKind::EndTransaction if in_flight.is_abandoned => world.count_event("late EndTxn refused"),
+            RequestKind::AddOffsets if in_flight.is_abandoned => world.count_event("late offsets refused"),
             _ => {}
         }
     }
-    if matches!(leg, Leg::Arrive) && rejection.is_none() && kind == RequestKind::Heartbeat && parcel.given_up {
-        world.happens("answer to a heartbeat that nobody waited for");
+    if matches!(leg, Leg::Arrive) && rejection.is_none() && kind == RequestKind::Heartbeat && in_flight.is_abandoned {
+        world.count_event("answer to a heartbeat that nobody waited for");
     }
-    let name = format!("{}", parcel.instance);
+    let name = format!("{}", in_flight.instance);
     world.note(&name, "net", || {
-        let client = parcel.connection.client;
-        let number = parcel.connection.number;
+        let client = in_flight.connection.client;
+        let number = in_flight.connection.number;
         let outcome = rejection
             .map(|e| format!(" -> {} {}", e.code, e.message))
             .unwrap_or_default();
         format!(
             "{client}/{number} {leg:?} {kind:?} {}{outcome}",
-            parcel.message.describe()
+            in_flight.message.describe()
         )
     });
 }

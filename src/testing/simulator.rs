@@ -64,7 +64,7 @@ pub(super) struct Plan {
     pub(super) record_cost: Duration,
     pub(super) adapters: Option<Adapters>,
     /// The first invalid setting.
-    refused: Option<String>,
+    invalid_setting: Option<String>,
     #[cfg(feature = "mutants")]
     mutant: Option<crate::mutants::Mutant>,
 }
@@ -146,7 +146,7 @@ impl Simulator {
                 settling: Duration::ZERO,
                 record_cost: Duration::ZERO,
                 adapters: None,
-                refused: None,
+                invalid_setting: None,
                 #[cfg(feature = "mutants")]
                 mutant: None,
             },
@@ -264,7 +264,9 @@ impl Simulator {
                     written_at: None,
                 }),
                 (Err(e), _) | (_, Err(e)) => {
-                    self.plan.refused.get_or_insert(format!("a record for {topic}: {e}"));
+                    self.plan
+                        .invalid_setting
+                        .get_or_insert(format!("a record for {topic}: {e}"));
                 }
             }
         }
@@ -277,7 +279,7 @@ impl Simulator {
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         match self.plan.input.last_mut() {
             Some(input) => input.headers.push((name.to_owned(), value.as_ref().to_vec())),
-            None => self.plan.refused = Some(format!("the header {name} precedes all records")),
+            None => self.plan.invalid_setting = Some(format!("the header {name} precedes all records")),
         }
         self
     }
@@ -452,7 +454,7 @@ impl Simulator {
     }
 
     fn start(&self, seed: u64, keep_trace: bool) -> Result<Simulation<'_>, Failure> {
-        let refused = |violation: String| Failure {
+        let failure = |violation: String| Failure {
             seed,
             violation,
             at_ms: 0,
@@ -460,14 +462,14 @@ impl Simulator {
             observed: Vec::new(),
             trace: None,
         };
-        self.plan.check().map_err(refused)?;
+        self.plan.check().map_err(failure)?;
         #[cfg(feature = "mutants")]
         {
             use crate::mutants::{Mutant, inject, is_injected};
             inject(self.plan.mutant);
             millstream_memory::NO_DEDUPLICATION.set(is_injected(Mutant::NoDeduplication));
         }
-        Simulation::new(&self.plan, seed, keep_trace).map_err(refused)
+        Simulation::new(&self.plan, seed, keep_trace).map_err(failure)
     }
 }
 
@@ -494,9 +496,9 @@ impl Plan {
     }
 
     pub(super) fn recovery_bound_us(&self) -> u64 {
-        let time_outs = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
+        let timeouts = micros(self.config.transaction_timeout).max(SESSION_TIMEOUT_MS.unsigned_abs() * 1_000);
         // A request in flight may arrive, and fence a client, twenty seconds later.
-        time_outs + micros(self.config.effective_commit_interval()) + micros(self.settling) + 60_000_000
+        timeouts + micros(self.config.effective_commit_interval()) + micros(self.settling) + 60_000_000
     }
 
     /// Returns the highest input timestamp, if every record has an explicit one. Retention is measured from it, so that
@@ -508,8 +510,8 @@ impl Plan {
 
     /// Rejects settings that cannot be simulated.
     fn check(&self) -> Result<(), String> {
-        if let Some(refused) = &self.refused {
-            return Err(refused.clone());
+        if let Some(invalid_setting) = &self.invalid_setting {
+            return Err(invalid_setting.clone());
         }
         if self.sorted && (!self.config.exactly_once() || self.newest_record_ms().is_none()) {
             return Err("check_event_time_order requires exactly-once, and all input from timed_records".into());

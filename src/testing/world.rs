@@ -29,16 +29,16 @@ pub(super) enum Leg {
 }
 
 /// An in-flight message with its remaining legs, in reverse order.
-pub(super) struct Parcel {
+pub(super) struct InFlight {
     pub(super) instance: usize,
     pub(super) connection: Connection,
     pub(super) message: Box<dyn Message>,
     pub(super) legs: Vec<(u64, Leg)>,
     /// Whether the client has timed out.
-    pub(super) given_up: bool,
+    pub(super) is_abandoned: bool,
 }
 
-impl Parcel {
+impl InFlight {
     fn is_write_in_flight(&self) -> bool {
         self.legs.iter().any(|(_, leg)| matches!(leg, Leg::Arrive)) && self.message.kind() == RequestKind::Produce
     }
@@ -54,9 +54,9 @@ pub(super) struct NetworkConditions {
     /// The probability that a message is slow, per mille.
     pub(super) slow_per_mille: u32,
     /// The group coordinator is unavailable until this time. The next fields do the same for transactions and writes.
-    pub(super) group_away_until_us: u64,
-    pub(super) transactions_away_until_us: u64,
-    pub(super) leaders_away_until_us: u64,
+    pub(super) group_unavailable_until_us: u64,
+    pub(super) transactions_unavailable_until_us: u64,
+    pub(super) leaders_unavailable_until_us: u64,
     /// The time until which each instance is unreachable.
     pub(super) cut_off_until_us: Vec<u64>,
     /// How long each instance is unreachable after its next commit begins.
@@ -70,7 +70,7 @@ pub(super) struct NetworkConditions {
     /// Whether fetches return only a few records.
     pub(super) small_fetches: bool,
     /// Whether fetches see a stale end offset.
-    pub(super) former_ends: bool,
+    pub(super) stale_end_offsets: bool,
 }
 
 impl NetworkConditions {
@@ -97,7 +97,7 @@ pub(super) struct World {
     pub(super) blocked_us: u64,
     /// Whether producers retry EndTxn internally, as librdkafka does.
     pub(super) clients_retry: bool,
-    parcels: BTreeMap<(u64, u64), Parcel>,
+    messages: BTreeMap<(u64, u64), InFlight>,
     sent: u64,
     /// The arrival times of each connection's last request and last response, which keep messages in order.
     order: BTreeMap<Connection, (u64, u64)>,
@@ -121,19 +121,19 @@ impl World {
             denied_at_us: vec![None; instances],
             blocked_us: 0,
             clients_retry: false,
-            parcels: BTreeMap::new(),
+            messages: BTreeMap::new(),
             sent: 0,
             order: BTreeMap::new(),
         }
     }
 
-    pub(super) fn happens(&mut self, what: &'static str) {
+    pub(super) fn count_event(&mut self, what: &'static str) {
         *self.happened.entry(what).or_default() += 1;
     }
 
     /// Counts and records a fault.
     pub(super) fn record_fault(&mut self, instance: Option<usize>, what: &'static str) {
-        self.happens(what);
+        self.count_event(what);
         self.observe(Observation::Fault { instance, what });
     }
 
@@ -159,40 +159,40 @@ impl World {
     }
 
     /// Returns when the next leg of any message is due.
-    pub(super) fn next_parcel_us(&self) -> u64 {
-        self.parcels.keys().next().map_or(u64::MAX, |(at, _)| *at)
+    pub(super) fn next_message_us(&self) -> u64 {
+        self.messages.keys().next().map_or(u64::MAX, |(at, _)| *at)
     }
 
     /// Whether a produce request has yet to reach its broker.
     pub(super) fn has_writes_in_flight(&self) -> bool {
         // The producer retries a lost request.
-        let is_open = |parcel: &Parcel| {
-            parcel
+        let is_open = |in_flight: &InFlight| {
+            in_flight
                 .legs
                 .iter()
                 .any(|(_, leg)| matches!(leg, Leg::Arrive | Leg::Lose(_)))
         };
-        (self.parcels.values()).any(|parcel| parcel.message.kind() == RequestKind::Produce && is_open(parcel))
+        (self.messages.values()).any(|in_flight| in_flight.message.kind() == RequestKind::Produce && is_open(in_flight))
     }
 
     /// Discards the produce requests of an instance that have not reached their broker.
     pub(super) fn lose_writes(&mut self, instance: usize) {
-        self.parcels
-            .retain(|_, parcel| parcel.instance != instance || !parcel.is_write_in_flight());
+        self.messages
+            .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_write_in_flight());
     }
 
     /// Removes the message whose next leg is due.
-    pub(super) fn take_due(&mut self) -> Option<(Parcel, Leg)> {
-        let first = self.parcels.first_entry().filter(|e| e.key().0 <= self.now_us)?;
-        let mut parcel = first.remove();
-        let (_, leg) = parcel.legs.pop()?;
-        Some((parcel, leg))
+    pub(super) fn take_due(&mut self) -> Option<(InFlight, Leg)> {
+        let first = self.messages.first_entry().filter(|e| e.key().0 <= self.now_us)?;
+        let mut in_flight = first.remove();
+        let (_, leg) = in_flight.legs.pop()?;
+        Some((in_flight, leg))
     }
 
-    pub(super) fn put_back(&mut self, parcel: Parcel) {
-        if let Some((at, _)) = parcel.legs.last() {
+    pub(super) fn schedule(&mut self, in_flight: InFlight) {
+        if let Some((at, _)) = in_flight.legs.last() {
             self.sent += 1;
-            self.parcels.insert((*at, self.sent), parcel);
+            self.messages.insert((*at, self.sent), in_flight);
         }
     }
 
@@ -204,7 +204,7 @@ impl World {
     }
 
     /// Like `arrival`, for a response.
-    pub(super) fn return_(&mut self, connection: Connection, from_us: u64, latency_us: u64) -> u64 {
+    pub(super) fn response_arrival(&mut self, connection: Connection, from_us: u64, latency_us: u64) -> u64 {
         let order = self.order.entry(connection).or_default();
         order.1 = order.1.max(from_us + latency_us);
         order.1
@@ -213,7 +213,7 @@ impl World {
     pub(super) fn latency_us(&mut self) -> u64 {
         let slow = self.network.slow_per_mille;
         if self.random.chance(slow) {
-            self.happens("slow message");
+            self.count_event("slow message");
             self.random.spread(5_000, 1_000_000)
         } else {
             self.random.spread(100, 3_000)
@@ -221,18 +221,18 @@ impl World {
     }
 
     /// Returns whether the coordinator or leader for this kind of request is unavailable.
-    pub(super) fn is_away(&self, kind: RequestKind) -> bool {
+    pub(super) fn is_unavailable(&self, kind: RequestKind) -> bool {
         let network = &self.network;
         let until = match kind {
             RequestKind::Heartbeat
             | RequestKind::CommitOffsets
             | RequestKind::FetchOffsets
-            | RequestKind::DescribeMember => network.group_away_until_us,
+            | RequestKind::DescribeMember => network.group_unavailable_until_us,
             RequestKind::InitProducerId
             | RequestKind::AddPartition
             | RequestKind::AddOffsets
-            | RequestKind::EndTransaction => network.transactions_away_until_us,
-            RequestKind::Produce | RequestKind::Fetch => network.leaders_away_until_us,
+            | RequestKind::EndTransaction => network.transactions_unavailable_until_us,
+            RequestKind::Produce | RequestKind::Fetch => network.leaders_unavailable_until_us,
             _ => 0,
         };
         self.now_us < until
@@ -257,7 +257,7 @@ impl World {
     }
 
     /// Called when the instance ends a transaction, which may trigger a scheduled network partition.
-    pub(super) fn is_committing(&mut self, instance: usize) {
+    pub(super) fn on_end_transaction(&mut self, instance: usize) {
         let planned = self.network.cut_off_commits.get_mut(instance).and_then(Option::take);
         if let (Some(for_us), Some(slot)) = (planned, self.network.cut_off_until_us.get_mut(instance)) {
             *slot = self.now_us + for_us;

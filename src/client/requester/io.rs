@@ -39,7 +39,7 @@ struct Sender {
     partitions: i32,
     next_refresh: Instant,
     /// The time since which each partition has been waiting for an acknowledgement.
-    owes_since: BTreeMap<i32, Instant>,
+    unacknowledged_since: BTreeMap<i32, Instant>,
     next_flush: Instant,
     has_unflushed: bool,
 }
@@ -66,7 +66,7 @@ impl Sender {
             topic,
             partitions,
             next_refresh: Instant::now(),
-            owes_since: BTreeMap::new(),
+            unacknowledged_since: BTreeMap::new(),
             next_flush: Instant::now(),
             has_unflushed: false,
         })
@@ -89,7 +89,7 @@ impl Sender {
         pending.table().is_flush_scheduled = false;
         self.producer.serve()?;
         self.producer.take_acknowledged(&mut |_, partition, _| {
-            self.owes_since.remove(&partition);
+            self.unacknowledged_since.remove(&partition);
         });
         let (mut from, now) = (0, Instant::now());
         let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
@@ -103,14 +103,14 @@ impl Sender {
                 self.refresh_partitions(now)?;
                 break;
             }
-            if (self.owes_since.get(&partition)).is_some_and(|since| now > *since + STALLED_AFTER) {
+            if (self.unacknowledged_since.get(&partition)).is_some_and(|since| now > *since + STALLED_AFTER) {
                 from = partition + 1;
                 continue;
             }
             let print = RecordPrint::of(request.key.as_deref(), request.value.as_deref(), Some(now_ms));
             match self.send(partition, request, &pending.correlation_id(number), now_ms) {
                 Ok(Sent::Queued) => {
-                    self.owes_since.entry(partition).or_insert(now);
+                    self.unacknowledged_since.entry(partition).or_insert(now);
                     self.has_unflushed = true;
                     table.mark_sent(number, print);
                 }
@@ -132,8 +132,10 @@ impl Sender {
         }
         // The flush ends the linger. If the broker recognized a batch as a duplicate, there is no offset to
         // acknowledge, so only a completed flush confirms it.
-        if (has_unflushed || !self.owes_since.is_empty()) && matches!(self.producer.poll_flush()?, Step::Done(())) {
-            self.owes_since.clear();
+        if (has_unflushed || !self.unacknowledged_since.is_empty())
+            && matches!(self.producer.poll_flush()?, Step::Done(()))
+        {
+            self.unacknowledged_since.clear();
         }
         Ok(())
     }
@@ -269,7 +271,7 @@ pub(super) fn start(
     spawn("millstream-requester", move || io.run())?;
     let follower = pending.clone();
     spawn("millstream-metadata", move || {
-        metadata::follow(admin, topics, &follower)
+        metadata::refresh_counts(admin, topics, &follower)
     })
     .inspect_err(|_| pending.close())
 }
@@ -290,12 +292,12 @@ impl Io {
                 let mut table = self.pending.table();
                 table.last_error = Some(format!("the last error was: {error}"));
                 // Skip the backoff after a rejection, so that one bad request does not block the others.
-                let pause = if std::mem::take(&mut table.has_rejected) {
+                let backoff = if std::mem::take(&mut table.has_rejected) {
                     Duration::ZERO
                 } else {
                     BACKOFF
                 };
-                self.open_at = Instant::now() + pause;
+                self.open_at = Instant::now() + backoff;
                 false
             });
             if !has_records {

@@ -11,9 +11,9 @@ use crate::{client::TIMEOUT, cluster::Admin, dsl::operators::request_headers::ME
 const CONFIRMATIONS: u32 = 5;
 
 #[derive(Default)]
-pub(super) struct Count(AtomicI32);
+pub(super) struct PartitionCount(AtomicI32);
 
-impl Count {
+impl PartitionCount {
     pub(super) fn get(&self) -> i32 {
         self.0.load(Relaxed)
     }
@@ -24,7 +24,7 @@ impl Count {
     }
 }
 
-pub(super) fn follow(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
+pub(super) fn refresh_counts(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
     let topics = [requests.to_string(), replies.to_string()];
     let mut counts = [(&pending.request_partitions, 0), (&pending.reply_partitions, 0)];
     while !pending.is_closed() {

@@ -11,7 +11,7 @@ use std::{
 use rustc_hash::FxHashMap;
 use tokio::sync::oneshot;
 
-use super::{RequestError, metadata::Count};
+use super::{RequestError, metadata::PartitionCount};
 use crate::{
     cluster::{Headers, RecordPrint, Waker},
     runtime::wake::ThreadWaker,
@@ -61,7 +61,7 @@ struct Attempt {
     bytes: usize,
     caller: oneshot::Sender<Outcome>,
     /// The fingerprint of the record, set once the producer has accepted it.
-    print: Option<RecordPrint>,
+    fingerprint: Option<RecordPrint>,
 }
 
 #[derive(Default)]
@@ -87,17 +87,20 @@ impl Table {
             .inspect(|attempt| self.bytes -= attempt.bytes)
     }
 
-    pub(super) fn mark_sent(&mut self, number: u64, print: RecordPrint) {
+    pub(super) fn mark_sent(&mut self, number: u64, fingerprint: RecordPrint) {
         self.waiting
             .entry(number)
-            .and_modify(|attempt| attempt.print = Some(print));
+            .and_modify(|attempt| attempt.fingerprint = Some(fingerprint));
     }
 
     /// Fails the attempt that a broker has rejected. If several attempts have this fingerprint, none is failed, because
     /// some may have been written.
-    pub(super) fn reject(&mut self, print: RecordPrint, why: String) {
+    pub(super) fn reject(&mut self, fingerprint: RecordPrint, why: String) {
         self.has_rejected = true;
-        let equal = self.waiting.iter().filter(|(_, attempt)| attempt.print == Some(print));
+        let equal = self
+            .waiting
+            .iter()
+            .filter(|(_, attempt)| attempt.fingerprint == Some(fingerprint));
         if let [number] = equal.map(|(number, _)| *number).collect::<Vec<_>>()[..] {
             self.complete(number, Err(RequestError::Rejected(why)));
         }
@@ -116,8 +119,8 @@ pub(super) struct Pending {
     client: [u8; 16],
     table: Mutex<Table>,
     pub(super) waker: Arc<ThreadWaker>,
-    pub(super) request_partitions: Count,
-    pub(super) reply_partitions: Count,
+    pub(super) request_partitions: PartitionCount,
+    pub(super) reply_partitions: PartitionCount,
     is_closed: AtomicBool,
 }
 
@@ -127,8 +130,8 @@ impl Pending {
             client: uuid::Uuid::new_v4().into_bytes(),
             table: Mutex::default(),
             waker: Arc::default(),
-            request_partitions: Count::default(),
-            reply_partitions: Count::default(),
+            request_partitions: PartitionCount::default(),
+            reply_partitions: PartitionCount::default(),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -186,8 +189,15 @@ impl Pending {
         let number = table.next;
         table.next += 1;
         table.bytes += bytes;
-        let print = None;
-        table.waiting.insert(number, Attempt { bytes, caller, print });
+        let fingerprint = None;
+        table.waiting.insert(
+            number,
+            Attempt {
+                bytes,
+                caller,
+                fingerprint,
+            },
+        );
         table.unsent.insert((partition, number), request);
         if !table.is_flush_scheduled {
             drop(table);

@@ -1,7 +1,7 @@
 //! Applies loaded entries to a configuration, collecting warnings and reporting all problems in one error.
 use super::{
     names::{Meaning, meaning, rank},
-    values::Given,
+    values::RawValue,
 };
 use crate::{
     cluster::connection::{Verdict, judge},
@@ -15,7 +15,7 @@ pub(super) struct Source {
     /// Syntax errors, with the line numbers by which they are sorted.
     pub(super) errors: Vec<(usize, String)>,
     /// Whether every entry is meant for Millstream, which makes an unknown name an error.
-    pub(super) ours_alone: bool,
+    pub(super) rejects_unknown_names: bool,
     /// Formats a setting's name as this source would spell it.
     pub(super) spelling: Box<dyn Fn(&str) -> String>,
 }
@@ -55,7 +55,7 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
     let mut errors = source.errors.clone();
     let mut notes = Vec::new();
     for (entry, meaning) in entries {
-        match take(&mut config, entry, meaning, &source) {
+        match apply_entry(&mut config, entry, meaning, &source) {
             Ok(note) => notes.extend(note.map(|what| (entry.line, format!("{}: {what}", entry.place)))),
             Err(what) => errors.push((entry.line, format!("{}: {what}", entry.place))),
         }
@@ -71,12 +71,12 @@ pub(super) fn apply(mut config: StreamsConfig, source: Source) -> Result<Streams
     Ok(config)
 }
 
-fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &Source) -> Outcome {
+fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &Source) -> Outcome {
     let is_used = match &meaning {
         Meaning::Unknown(_) => registry::is_setting(&entry.name),
-        Meaning::Elsewhere(..) => false,
+        Meaning::Unsupported(..) => false,
         // A reserved name that accepts even this placeholder accepts any value, so its value is not used.
-        Meaning::Reserved(found) => !(found.fits)(config, "${}"),
+        Meaning::Reserved(found) => !(found.accepts)(config, "${}"),
         _ => true,
     };
     let text = match &entry.value {
@@ -87,14 +87,14 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
     };
     match meaning {
         Meaning::Setting(setting, name) => {
-            let given = Given { name, text };
-            (setting.take)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
+            let given = RawValue { name, text };
+            (setting.apply)(config, &given).ok_or_else(|| format!("expected {}", setting.expected))?;
             // Rules that involve other settings must wait for `validate`, because later sources may change those.
             let mut alone = StreamsConfig::new("application");
-            (setting.take)(&mut alone, &given);
+            (setting.apply)(&mut alone, &given);
             let own = setting.names.first().copied().unwrap_or(name);
             config.origins.insert(own, entry.place.clone());
-            rules::broken_by(&alone, own).map_or(Ok(None), |must| Err(must.into()))
+            rules::first_violation(&alone, own).map_or(Ok(None), |must| Err(must.into()))
         }
         Meaning::Tag(tag) => {
             config.client_tags.retain(|(known, _)| *known != tag);
@@ -103,7 +103,7 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
         }
         Meaning::Reserved(_) if text.is_empty() => Ok(None),
         Meaning::Reserved(_) if reserved::is_input_isolation(&entry.name) => isolation_level(config, text),
-        Meaning::Reserved(found) if (found.fits)(config, text) => Ok(Some(without_effect(found.instead))),
+        Meaning::Reserved(found) if (found.accepts)(config, text) => Ok(Some(without_effect(found.instead))),
         Meaning::Reserved(found) => {
             let instead = found.instead;
             let why = instead
@@ -125,11 +125,11 @@ fn take(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, source: &So
             Verdict::Needless(instead) => Ok(Some(without_effect(&instead))),
             Verdict::Refused(why) => Err(why),
         },
-        Meaning::Elsewhere(instead, true) => Err(format!("use {instead}")),
-        Meaning::Elsewhere(instead, false) => Ok(Some(without_effect(instead))),
+        Meaning::Unsupported(instead, true) => Err(format!("use {instead}")),
+        Meaning::Unsupported(instead, false) => Ok(Some(without_effect(instead))),
         Meaning::Unknown(_) if registry::is_setting(&entry.name) => Ok(registry::set(config, &entry.name, text)),
         Meaning::Unknown(Some(meant)) => Err(format!("is not known; did you mean {}?", (source.spelling)(&meant))),
-        Meaning::Unknown(None) if source.ours_alone => Err("is not known".into()),
+        Meaning::Unknown(None) if source.rejects_unknown_names => Err("is not known".into()),
         // Not an error: the file or the environment may serve other libraries too.
         Meaning::Unknown(None) => Ok(Some("is not known and has no effect".into())),
     }

@@ -38,7 +38,7 @@ pub(super) fn read(prefix: &str, variables: impl Iterator<Item = (OsString, OsSt
     Source {
         entries,
         errors,
-        ours_alone: false,
+        rejects_unknown_names: false,
         spelling: Box::new(move |known| format!("{prefix}{}", known.replace(['.', '-'], "_").to_ascii_uppercase())),
     }
 }

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use super::{
-    Found,
+    ParsedFile,
     apply::{Entry, Source},
     names::{Meaning, meaning},
     properties, references, text,
@@ -37,7 +37,7 @@ pub(super) fn read(path: &Path) -> Result<Source, String> {
     Ok(Source {
         entries: entries.collect(),
         errors: errors.collect(),
-        ours_alone: is_toml,
+        rejects_unknown_names: is_toml,
         spelling: Box::new(str::to_owned),
     })
 }
@@ -50,13 +50,13 @@ fn can_be_shown(name: &str) -> bool {
 }
 
 #[cfg(feature = "toml")]
-fn read_toml(text: &str) -> Found {
+fn read_toml(text: &str) -> ParsedFile {
     super::toml::read(text)
 }
 
 #[cfg(not(feature = "toml"))]
-fn read_toml(_: &str) -> Found {
-    Found {
+fn read_toml(_: &str) -> ParsedFile {
+    ParsedFile {
         pairs: Vec::new(),
         errors: vec![(
             1,

@@ -25,7 +25,7 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The entries and the syntax errors of a file, each with its line number.
 #[derive(Default)]
-struct Found {
+struct ParsedFile {
     pairs: Vec<(usize, String, String)>,
     errors: Vec<(usize, String)>,
 }

@@ -14,13 +14,13 @@ pub(super) enum Meaning {
     /// A client property: its prefix and its name.
     Client(&'static str, &'static str),
     /// A Kafka Streams name that has no effect here: the alternative, and whether using the name is an error.
-    Elsewhere(&'static str, bool),
+    Unsupported(&'static str, bool),
     /// An unknown name, with the closest known one.
     Unknown(Option<String>),
 }
 
 /// Settings that are properties of individual clients in Java.
-const OF_CLIENTS: [&str; 4] = [
+const JAVA_CLIENT_SETTINGS: [&str; 4] = [
     "session.timeout.ms",
     "max.poll.interval.ms",
     "transaction.timeout.ms",
@@ -38,37 +38,37 @@ pub(super) fn meaning(name: &str) -> Meaning {
     if let Some(tag) = strip_prefix(name, TAGS).filter(|tag| !tag.is_empty()) {
         return Meaning::Tag(tag.into());
     }
-    let (prefix, bare) = split(name);
-    if strip_prefix(bare, HTTP_TOKEN).is_some() {
+    let (prefix, unprefixed) = split(name);
+    if strip_prefix(unprefixed, HTTP_TOKEN).is_some() {
         // Such as `http_token_file`: ignoring it would serve state without authentication.
         return Meaning::Unknown(Some(HTTP_TOKEN.into()));
     }
-    if let Some((setting, known)) = setting(bare) {
+    if let Some((setting, known)) = setting(unprefixed) {
         let for_all = matches!(prefix, "producer." | "consumer." | "main.consumer.");
-        if for_all && OF_CLIENTS.contains(&known) {
+        if for_all && JAVA_CLIENT_SETTINGS.contains(&known) {
             return Meaning::Setting(setting, known);
         }
         // There is only one cluster. Other settings with a client prefix have no effect in Kafka Streams either.
-        return Meaning::Elsewhere(setting.method, same(known, "bootstrap.servers"));
+        return Meaning::Unsupported(setting.method, same(known, "bootstrap.servers"));
     }
     if let Some(reserved) = RESERVED
         .iter()
-        .find(|reserved| reserved.names().any(|name| same(name, bare)))
+        .find(|reserved| reserved.names().any(|name| same(name, unprefixed)))
     {
         return Meaning::Reserved(reserved);
     }
-    if let Some(known) = connection::names().find(|known| same(known, bare)) {
+    if let Some(known) = connection::names().find(|known| same(known, unprefixed)) {
         return match prefix {
             "" | "producer." | "consumer." => Meaning::Client(prefix, known),
             "main.consumer." => Meaning::Client("consumer.", known),
             // All clients share one set of security settings, so an override cannot be honoured.
-            _ => Meaning::Elsewhere(ALL_CLIENTS, is_security(known)),
+            _ => Meaning::Unsupported(ALL_CLIENTS, is_security(known)),
         };
     }
     if strip_prefix(name, TOPICS).is_some() {
-        return Meaning::Elsewhere("topic_config(..) of the store, or defaults of the brokers", false);
+        return Meaning::Unsupported("topic_config(..) of the store, or defaults of the brokers", false);
     }
-    Meaning::Unknown(closest(prefix, bare))
+    Meaning::Unknown(closest(prefix, unprefixed))
 }
 
 /// Returns the precedence of a name. A client prefix overrides a general property, regardless of their order.
@@ -99,10 +99,10 @@ fn strip_prefix<'a>(name: &'a str, prefix: &str) -> Option<&'a str> {
     same(start, prefix).then_some(rest)
 }
 
-fn closest(prefix: &str, bare: &str) -> Option<String> {
+fn closest(prefix: &str, unprefixed: &str) -> Option<String> {
     let ours = SETTINGS.iter().flat_map(|setting| setting.names).copied();
     let reserved = RESERVED.iter().flat_map(Reserved::names);
-    let known = closest_of(bare, ours.chain(reserved).chain(connection::names()))?;
+    let known = closest_of(unprefixed, ours.chain(reserved).chain(connection::names()))?;
     Some(format!("{prefix}{known}"))
 }
 
@@ -116,7 +116,7 @@ mod tests {
             Meaning::Tag(tag) => format!("tag {tag}"),
             Meaning::Reserved(reserved) => format!("reserved {}", reserved.names),
             Meaning::Client(prefix, known) => format!("client {prefix}{known}"),
-            Meaning::Elsewhere(_, wrong) => format!("elsewhere {wrong}"),
+            Meaning::Unsupported(_, wrong) => format!("elsewhere {wrong}"),
             Meaning::Unknown(meant) => format!("unknown {}", meant.unwrap_or_default()),
         }
     }

@@ -2,14 +2,14 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::Found;
+use super::ParsedFile;
 
 /// Whitespace as Java defines it, including the form feed.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Parses `text`, whose lines must end in `\n`.
-pub(super) fn read(text: &str) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str) -> ParsedFile {
+    let mut found = ParsedFile::default();
     let mut lines = text.split('\n').zip(1..);
     while let Some((line, number)) = lines.next() {
         let mut natural = line.trim_start_matches(BLANKS);

@@ -1,7 +1,7 @@
 //! Every application setting and its effect. The tables in `docs/configuration.md` are generated from this one.
 use std::sync::Arc;
 
-use super::values::{DURATION, Given, NUMBER, SIZE, YES_OR_NO};
+use super::values::{DURATION, NUMBER, RawValue, SIZE, YES_OR_NO};
 use crate::{
     cluster::kafka::Client,
     config::{GroupProtocol, ProcessingGuarantee, StreamsConfig, TopologyChanges},
@@ -17,7 +17,7 @@ pub(crate) struct Setting {
     /// A description of the valid values.
     pub(super) expected: &'static str,
     /// Applies a value, or returns `None` if it is invalid.
-    pub(super) take: fn(&mut StreamsConfig, &Given<'_>) -> Option<()>,
+    pub(super) apply: fn(&mut StreamsConfig, &RawValue<'_>) -> Option<()>,
     /// Section, default and description in the manual.
     #[cfg(test)]
     pub(super) manual: [&'static str; 3],
@@ -32,7 +32,7 @@ macro_rules! settings {
             names: &[stringify!($name), $($alias),*],
             method: [$($method,)? concat!(stringify!($name), "(..)")][0],
             expected: $expected,
-            take: |$config, $given| {
+            apply: |$config, $given| {
                 $take;
                 Some(())
             },
@@ -190,7 +190,7 @@ fn handlers(config: &mut StreamsConfig) -> &mut Handlers {
 }
 
 /// Parses a handler setting, and returns whether failed records are logged and skipped.
-fn continues(given: &Given<'_>) -> Option<bool> {
+fn continues(given: &RawValue<'_>) -> Option<bool> {
     match given.class() {
         "continue" | "LogAndContinueExceptionHandler" | "LogAndContinueProcessingExceptionHandler" => Some(true),
         "fail"

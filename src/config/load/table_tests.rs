@@ -67,7 +67,7 @@ fn every_setting_has_its_default_and_an_effect_from_a_file_and_the_environment()
                 // Handlers cannot be compared, but they must have been replaced.
                 let before = StreamsConfig::new("app");
                 let mut after = before.clone();
-                (setting.take)(&mut after, &super::values::Given { name, text: "continue" }).unwrap();
+                (setting.apply)(&mut after, &super::values::RawValue { name, text: "continue" }).unwrap();
                 assert!(!Arc::ptr_eq(&before.handlers, &after.handlers), "{name}");
                 continue;
             }

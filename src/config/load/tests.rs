@@ -139,7 +139,7 @@ fn a_java_file_means_the_same_as_code_in_every_encoding() {
     }
 }
 
-const OURS: [(&str, &str); 35] = [
+const NATIVE_SETTINGS: [(&str, &str); 35] = [
     ("bootstrap_servers", "a:1,b:2"),
     ("client_id", "me"),
     ("processing_guarantee", "exactly-once"),
@@ -190,7 +190,7 @@ fn all_in_code() -> StreamsConfig {
 
 #[test]
 fn our_names_mean_the_same_in_files_and_variables() {
-    let lines: String = OURS
+    let lines: String = NATIVE_SETTINGS
         .iter()
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
@@ -198,7 +198,7 @@ fn our_names_mean_the_same_in_files_and_variables() {
     assert_eq!(shown(&file), shown(&all_in_code()));
 
     let variable = |name: &str| format!("SHOP_{}", name.replace('.', "_").to_uppercase());
-    let owned = OURS.map(|(name, value)| (variable(name), value));
+    let owned = NATIVE_SETTINGS.map(|(name, value)| (variable(name), value));
     let variables: Vec<(&str, &str)> = owned.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     let environment = from_variables("SHOP_", &variables).unwrap().application_id("shop");
     assert_eq!(shown(&environment), shown(&all_in_code()));
@@ -207,7 +207,7 @@ fn our_names_mean_the_same_in_files_and_variables() {
 #[cfg(feature = "toml")]
 #[test]
 fn our_names_mean_the_same_in_toml() {
-    let lines: String = OURS
+    let lines: String = NATIVE_SETTINGS
         .iter()
         .map(|(name, value)| format!("{name} = \"{value}\"\n"))
         .collect();
@@ -222,7 +222,7 @@ fn our_names_mean_the_same_in_toml() {
 
 #[cfg(not(feature = "toml"))]
 #[test]
-fn a_build_without_toml_says_so() {
+fn a_build_without_toml_names_the_missing_feature() {
     let error = from("shop.toml", "stream_threads = 4").unwrap_err();
     assert!(error.message().contains("cargo feature `toml`"), "{error}");
 }
@@ -350,7 +350,7 @@ fn oversized_or_missing_file_is_rejected() {
 }
 
 /// The names in Kafka Streams' `StreamsConfig`, except those that only its clients use.
-const OF_KAFKA_STREAMS: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
+const KAFKA_STREAMS_NAMES: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
     auto.include.jmx.reporter bootstrap.servers buffered.records.per.partition built.in.metrics.version \
     cache.max.bytes.buffering client.id client.tag.zone commit.interval.ms config.providers connections.max.idle.ms \
     default.client.supplier default.deserialization.exception.handler default.dsl.store default.key.serde \
@@ -373,7 +373,7 @@ const OF_KAFKA_STREAMS: &str = "acceptable.recovery.lag allow.os.group.write.acc
 
 #[test]
 fn every_kafka_streams_name_is_known() {
-    for name in OF_KAFKA_STREAMS.split_whitespace() {
+    for name in KAFKA_STREAMS_NAMES.split_whitespace() {
         assert!(!matches!(meaning(name), Meaning::Unknown(_)), "{name}");
     }
 }

@@ -1,15 +1,15 @@
 //! Parses TOML configuration files.
 use toml::de::{DeTable, DeValue};
 
-use super::Found;
+use super::ParsedFile;
 
 /// Millstream's table in a file that is shared with other programs.
 const OWN: &str = "millstream";
 
 /// Returns the entries of the `[millstream]` table, or of the whole file if it has none. Table names are joined by
 /// dots.
-pub(super) fn read(text: &str) -> Found {
-    let mut found = Found::default();
+pub(super) fn read(text: &str) -> ParsedFile {
+    let mut found = ParsedFile::default();
     let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
     let (document, errors) = DeTable::parse_recoverable(text);
     for error in errors {

@@ -4,7 +4,7 @@ use std::{str::FromStr, time::Duration};
 use super::units;
 
 /// A raw value and the name under which it was set, which in Java may imply a unit.
-pub(super) struct Given<'a> {
+pub(super) struct RawValue<'a> {
     pub(super) name: &'a str,
     pub(super) text: &'a str,
 }
@@ -15,7 +15,7 @@ pub(super) const SIZE: &str = "a size: a number of bytes, or one like 512Mi, 64 
 pub(super) const NUMBER: &str = "a whole number";
 pub(super) const YES_OR_NO: &str = "true or false";
 
-impl Given<'_> {
+impl RawValue<'_> {
     pub(super) fn number<T: FromStr>(&self) -> Option<T> {
         self.text.replace('_', "").parse().ok()
     }
@@ -63,11 +63,11 @@ impl Given<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::Given;
+    use super::RawValue;
 
     #[test]
     fn durations_have_a_unit_or_javas_name() {
-        let read = |name, text| Given { name, text }.duration().map(|read| read.as_millis());
+        let read = |name, text| RawValue { name, text }.duration().map(|read| read.as_millis());
         for (text, milliseconds) in [
             ("100ms", 100),
             ("30 s", 30_000),
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn sizes_default_to_bytes() {
-        let read = |text| Given { name: "", text }.bytes();
+        let read = |text| RawValue { name: "", text }.bytes();
         for (text, bytes) in [
             ("10485760", 10 << 20),
             ("64 MiB", 64 << 20),

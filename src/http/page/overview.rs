@@ -59,7 +59,11 @@ pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Respons
         .into_iter()
         .map(|address| sources.instance(address, queries))
         .collect();
-    let (others, brokers) = join(join_all(requests), in_time(sources.input(running.progress.clone()))).await;
+    let (others, brokers) = join(
+        join_all(requests),
+        with_timeout(sources.input(running.progress.clone())),
+    )
+    .await;
     let overview = json!({
         "local": status::of(&shared.handle)?,
         "others": others,
@@ -69,7 +73,7 @@ pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Respons
 }
 
 /// Applies the timeout, and reduces an error to its root cause.
-async fn in_time(request: impl Future<Output = Outcome>) -> Result<Value, String> {
+async fn with_timeout(request: impl Future<Output = Outcome>) -> Result<Value, String> {
     let outcome = timeout(TIMEOUT, request).await;
     let outcome = outcome.map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?;
     outcome.map_err(|error| {
@@ -90,7 +94,7 @@ impl Sources {
     }
 
     async fn instance(&self, address: String, queries: &Queries) -> Value {
-        let status = in_time(self.status(&address, queries)).await;
+        let status = with_timeout(self.status(&address, queries)).await;
         match status {
             Ok(status) => json!({ "address": address, "status": status }),
             Err(error) => json!({ "address": address, "error": error }),

@@ -1,21 +1,21 @@
 //! Exports metrics to the recorder of the `metrics` crate.
 use ::metrics::{Label, counter, gauge};
 
-use super::{super::MetricsHandle, MetricKind, singles};
+use super::{super::MetricsHandle, MetricKind, scalars};
 
 impl MetricsHandle {
     /// Publishes all metrics to the recorder of the `metrics` crate. Call it periodically, for example every 10 s. That
     /// crate's counters are integers, so sums of seconds are published as gauges.
     #[cfg_attr(docsrs, doc(cfg(feature = "metrics")))]
     pub fn record(&self) {
-        for single in singles(self.report().families()) {
-            for (labels, value) in single.samples {
+        for scalar in scalars(self.report().families()) {
+            for (labels, value) in scalar.samples {
                 let labels: Vec<Label> = labels
                     .into_iter()
                     .map(|(name, value)| Label::new(name, value.to_string()))
                     .collect();
-                let name = single.name.clone();
-                match (single.kind, single.unit) {
+                let name = scalar.name.clone();
+                match (scalar.kind, scalar.unit) {
                     (MetricKind::Counter, "" | "records") => counter!(name, labels).absolute(value as u64),
                     _ => gauge!(name, labels).set(value),
                 }
@@ -42,9 +42,9 @@ mod tests {
     use crate::metrics::counters::Metrics;
 
     #[derive(Default)]
-    struct Kept(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
+    struct TestRecorder(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 
-    impl Kept {
+    impl TestRecorder {
         fn cell(&self, key: &Key) -> Arc<AtomicU64> {
             let labels = key.labels().map(|label| label.value().to_owned());
             let name = [key.name().to_owned()]
@@ -56,7 +56,7 @@ mod tests {
         }
     }
 
-    impl Recorder for Kept {
+    impl Recorder for TestRecorder {
         fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
         fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
         fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
@@ -75,7 +75,7 @@ mod tests {
     fn recorder_gets_every_metric_with_its_labels() {
         let metrics = Arc::new(Metrics::default());
         metrics.records_processed.store(7, Relaxed);
-        let kept = Kept::default();
+        let kept = TestRecorder::default();
         with_local_recorder(&kept, || MetricsHandle(metrics).record());
         let kept = kept.0.lock().unwrap();
         assert_eq!(kept["millstream_processed_records"].load(Relaxed), 7);

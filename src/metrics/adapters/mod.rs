@@ -8,7 +8,7 @@ use super::{Histogram, Labels, MetricFamily, MetricKind, MetricValue};
 
 /// A metric with scalar values. Neither library accepts histogram buckets, so a histogram's count and sum become
 /// counters.
-struct Single {
+struct ScalarMetric {
     name: String,
     kind: MetricKind,
     unit: &'static str,
@@ -16,9 +16,9 @@ struct Single {
     samples: Vec<(Labels, f64)>,
 }
 
-fn singles(families: Vec<MetricFamily>) -> impl Iterator<Item = Single> {
+fn scalars(families: Vec<MetricFamily>) -> impl Iterator<Item = ScalarMetric> {
     families.into_iter().flat_map(|family| {
-        let single = |end: &str, kind, unit, read: fn(&MetricValue) -> f64| Single {
+        let scalar = |end: &str, kind, unit, read: fn(&MetricValue) -> f64| ScalarMetric {
             name: format!("{}{end}", family.name),
             kind,
             unit,
@@ -31,16 +31,16 @@ fn singles(families: Vec<MetricFamily>) -> impl Iterator<Item = Single> {
         };
         match family.kind {
             MetricKind::Histogram => vec![
-                single("_count", MetricKind::Counter, "", |value| match value {
+                scalar("_count", MetricKind::Counter, "", |value| match value {
                     MetricValue::Histogram(Histogram { count, .. }) => *count as f64,
                     _ => 0.0,
                 }),
-                single("_sum", MetricKind::Counter, family.unit, |value| match value {
+                scalar("_sum", MetricKind::Counter, family.unit, |value| match value {
                     MetricValue::Histogram(Histogram { sum_seconds, .. }) => *sum_seconds,
                     _ => 0.0,
                 }),
             ],
-            kind => vec![single("", kind, family.unit, |value| match value {
+            kind => vec![scalar("", kind, family.unit, |value| match value {
                 MetricValue::Whole(value) => *value as f64,
                 MetricValue::Real(value) => *value,
                 MetricValue::Histogram(_) => 0.0,

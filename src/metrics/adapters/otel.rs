@@ -11,27 +11,27 @@ use opentelemetry::{
 
 use super::{
     super::{MetricsHandle, MetricsReport},
-    MetricKind, Single, singles,
+    MetricKind, ScalarMetric, scalars,
 };
 
 /// A collection calls each instrument separately, in quick succession, so they share a report up to this age.
-const FRESH: Duration = Duration::from_millis(500);
+const REPORT_MAX_AGE: Duration = Duration::from_millis(500);
 
 /// Caches the last report.
 struct ReportCache {
     handle: MetricsHandle,
-    last: Mutex<Option<(Instant, Arc<Vec<Single>>)>>,
+    last: Mutex<Option<(Instant, Arc<Vec<ScalarMetric>>)>>,
 }
 
 impl ReportCache {
-    fn singles(&self) -> Arc<Vec<Single>> {
+    fn scalars(&self) -> Arc<Vec<ScalarMetric>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         match &*last {
-            Some((at, singles)) if at.elapsed() < FRESH => singles.clone(),
+            Some((at, scalars)) if at.elapsed() < REPORT_MAX_AGE => scalars.clone(),
             _ => {
-                let singles: Arc<Vec<Single>> = Arc::new(singles(self.handle.report().families()).collect());
-                *last = Some((Instant::now(), singles.clone()));
-                singles
+                let scalars: Arc<Vec<ScalarMetric>> = Arc::new(scalars(self.handle.report().families()).collect());
+                *last = Some((Instant::now(), scalars.clone()));
+                scalars
             }
         }
     }
@@ -47,22 +47,22 @@ impl MetricsHandle {
             last: Mutex::default(),
         });
         // An empty report lists every metric name.
-        for (index, single) in singles(MetricsReport::default().families()).enumerate() {
+        for (index, scalar) in scalars(MetricsReport::default().families()).enumerate() {
             let cache = cache.clone();
             let observe = move |instrument: &dyn AsyncInstrument<f64>| {
-                for (labels, value) in cache.singles().get(index).iter().flat_map(|single| &single.samples) {
+                for (labels, value) in cache.scalars().get(index).iter().flat_map(|scalar| &scalar.samples) {
                     let labels = labels
                         .iter()
                         .map(|(name, value)| KeyValue::new(*name, value.to_string()));
                     instrument.observe(*value, &labels.collect::<Vec<_>>());
                 }
             };
-            if single.kind == MetricKind::Counter {
-                let counter = meter.f64_observable_counter(single.name).with_unit(unit(single.unit));
-                counter.with_description(single.help).with_callback(observe).build();
+            if scalar.kind == MetricKind::Counter {
+                let counter = meter.f64_observable_counter(scalar.name).with_unit(unit(scalar.unit));
+                counter.with_description(scalar.help).with_callback(observe).build();
             } else {
-                let gauge = meter.f64_observable_gauge(single.name).with_unit(unit(single.unit));
-                gauge.with_description(single.help).with_callback(observe).build();
+                let gauge = meter.f64_observable_gauge(scalar.name).with_unit(unit(scalar.unit));
+                gauge.with_description(scalar.help).with_callback(observe).build();
             }
         }
     }

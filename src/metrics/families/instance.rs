@@ -1,6 +1,6 @@
 //! Metrics of the instance as a whole, and of its threads.
 
-use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, times, whole};
+use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, whole};
 use crate::metrics::{MetricsReport, MetricsSnapshot, ThreadReport};
 
 pub(super) fn counters(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -126,7 +126,7 @@ pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) 
             "When the last commit succeeded, since the epoch.",
             |t| Some(MetricValue::Real(t.last_commit_ms? as f64 / 1_000.0)),
         ),
-        times("thread_commit_latency", "How long commits took.", |t| {
+        histogram("thread_commit_latency", "How long commits took.", |t| {
             Some(MetricValue::Histogram(t.commit_latency.clone()))
         }),
     ];

@@ -140,7 +140,7 @@ fn gauge<T>(
 }
 
 /// Defines a histogram of durations.
-fn times<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<MetricValue>) -> Metric<T> {
+fn histogram<T>(name: &'static str, help: &'static str, value: fn(&T) -> Option<MetricValue>) -> Metric<T> {
     Metric {
         kind: MetricKind::Histogram,
         ..counter(name, "seconds", help, value)

@@ -1,6 +1,6 @@
 //! Metrics of tasks, their input partitions and their stores. Labels stay the same when a task changes threads.
 
-use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, times, whole};
+use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, whole};
 use crate::metrics::{BlockedTask, MetricsReport, PartitionReport, StoreReport, TaskReport};
 
 pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
@@ -79,7 +79,7 @@ pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a Metri
             "Age of the next record to process; 0 when all are processed.",
             |p| p.lag_seconds.map(MetricValue::Real),
         ),
-        times(
+        histogram(
             "task_end_to_end_latency",
             "Age of the newest record of each commit when it was committed.",
             |p| Some(MetricValue::Histogram(p.end_to_end_latency.clone())),

@@ -15,27 +15,29 @@ type Checked<T = ()> = Result<T, ConnectError>;
 /// How long a call may take, and how long the system may take to deliver the next message.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-fn broken(rule: &str, observed: impl Display) -> ConnectError {
+fn violation(rule: &str, observed: impl Display) -> ConnectError {
     ConnectError::fatal(format!("the adapter breaks the rule `{rule}`: {observed}"))
 }
 
 fn require(holds: bool, rule: &str, observed: impl Display) -> Checked {
-    if holds { Ok(()) } else { Err(broken(rule, observed)) }
+    if holds { Ok(()) } else { Err(violation(rule, observed)) }
 }
 
 /// Returns the adapter's result, or fails if there is none in time.
-async fn in_time<T>(method: &str, call: impl Future<Output = T>) -> Checked<T> {
+async fn with_timeout<T>(method: &str, call: impl Future<Output = T>) -> Checked<T> {
     let result = tokio::time::timeout(TIMEOUT, call).await;
-    result.map_err(|_| broken("waiting", format!("`{method}` did not return within {TIMEOUT:?}")))
+    result.map_err(|_| violation("waiting", format!("`{method}` did not return within {TIMEOUT:?}")))
 }
 
 /// Makes a call that must succeed.
 async fn call<T>(method: &str, call: impl Future<Output = Checked<T>>) -> Checked<T> {
-    in_time(method, call).await?.map_err(|error| failed(method, &error))
+    with_timeout(method, call)
+        .await?
+        .map_err(|error| failed(method, &error))
 }
 
 fn failed(method: &str, error: &ConnectError) -> ConnectError {
-    broken("success", format!("`{method}` failed as {:?}: {error}", error.kind()))
+    violation("success", format!("`{method}` failed as {:?}: {error}", error.kind()))
 }
 
 fn check_description(description: &str) -> Checked {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use super::{Checked, broken, call, check_description, in_time, require};
+use super::{Checked, call, check_description, require, violation, with_timeout};
 use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRecord, SinkWriter};
 
 /// Checks a sink against a running system whose target is empty.
@@ -138,11 +138,11 @@ impl Run<'_> {
             value: Some(vec![0xff, 0]),
             ..good.clone()
         };
-        if let Err(error) = in_time("write", writer.write(&[good.clone(), bad])).await? {
+        if let Err(error) = with_timeout("write", writer.write(&[good.clone(), bad])).await? {
             let observed = format!("a bad record fails as {:?}: {error}", error.kind());
             require(error.kind() == ConnectErrorKind::Rejected, "rejection", observed)?;
-            let retry = in_time("write", writer.write(&[good])).await?;
-            retry.map_err(|error| broken("rejection", format!("the next write fails: {error}")))?;
+            let retry = with_timeout("write", writer.write(&[good])).await?;
+            retry.map_err(|error| violation("rejection", format!("the next write fails: {error}")))?;
         }
         self.write(writer, [offset + 2]).await
     }
@@ -162,10 +162,10 @@ impl Run<'_> {
 
     async fn write_as_zombie(&mut self, zombie: &mut dyn SinkWriter, offset: i64) -> Checked {
         let record = self.record(offset, Expected::Fenced);
-        match in_time("write", zombie.write(&[record])).await? {
-            Ok(()) => Err(broken("zombie", "a write succeeds after that of another writer")),
+        match with_timeout("write", zombie.write(&[record])).await? {
+            Ok(()) => Err(violation("zombie", "a write succeeds after that of another writer")),
             Err(error) if error.kind() == ConnectErrorKind::Unavailable => Ok(()),
-            Err(error) => Err(broken("zombie", format!("its write fails as {:?}", error.kind()))),
+            Err(error) => Err(violation("zombie", format!("its write fails as {:?}", error.kind()))),
         }
     }
 
@@ -178,7 +178,7 @@ impl Run<'_> {
             let count = counts.entry(number).or_insert(0);
             *count += 1;
             if let Some(previous) = previous.filter(|previous| *count == 1 && *previous > number) {
-                return Err(broken("order", format!("record {number} follows {previous}")));
+                return Err(violation("order", format!("record {number} follows {previous}")));
             }
             previous = previous.max(Some(number));
         }
@@ -193,7 +193,7 @@ impl Run<'_> {
                 (_, 2..) if self.stores_offsets => "stored offset",
                 _ => continue,
             };
-            return Err(broken(rule, format!("the target has record {number} {count} times")));
+            return Err(violation(rule, format!("the target has record {number} {count} times")));
         }
         Ok(())
     }

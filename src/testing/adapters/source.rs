@@ -8,7 +8,7 @@ use std::{
 use futures::future::select_ok;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Checked, TIMEOUT, broken, call, check_description, failed, in_time, require};
+use super::{Checked, TIMEOUT, call, check_description, failed, require, violation, with_timeout};
 use crate::connect::{Batch, ConnectError, ConnectErrorKind, Limit, Message, Recovery, Source, SourceReader};
 
 const WAIT: Duration = Duration::from_millis(100);
@@ -92,7 +92,7 @@ async fn check(source: &dyn Source, is_ordered: bool, mut publish: impl AsyncFnM
     publish(run.ledger.next_values(1)).await;
     run.fail_after_a_long_read().await?;
     run.read_all(SMALL).await?;
-    run.check_acknowledged_stay_away().await
+    run.check_acknowledged_are_not_redelivered().await
 }
 
 fn value(number: usize) -> String {
@@ -113,7 +113,7 @@ impl Split {
     async fn open(source: &dyn Source, name: String, position: Option<Vec<u8>>) -> Checked<Self> {
         let deadline = Instant::now() + TIMEOUT;
         let reader = loop {
-            match in_time("open", source.open(&name, position.as_deref())).await? {
+            match with_timeout("open", source.open(&name, position.as_deref())).await? {
                 Ok(reader) => break reader,
                 Err(e) if e.kind() == ConnectErrorKind::Unavailable && Instant::now() < deadline => sleep(WAIT).await,
                 Err(error) => return Err(failed("open", &error)),
@@ -182,13 +182,13 @@ impl Ledger {
 
     fn identify(&mut self, message: &Message) -> Checked<usize> {
         if let Some(error) = &message.error {
-            return Err(broken("delivery", format!("a message has the error: {error}")));
+            return Err(violation("delivery", format!("a message has the error: {error}")));
         }
         let number = (0..self.published).find(|n| message.value.as_deref() == Some(value(*n).as_bytes()));
-        let number = number.ok_or_else(|| broken("delivery", "a message has a value that was not published"))?;
+        let number = number.ok_or_else(|| violation("delivery", "a message has a value that was not published"))?;
         if self.window.is_some() {
             let id = message.id.as_ref();
-            let id = id.ok_or_else(|| broken("message ID", format!("message {number} has none")))?;
+            let id = id.ok_or_else(|| violation("message ID", format!("message {number} has none")))?;
             let is_kept = self.ids.entry(number).or_insert_with(|| id.clone()) == id;
             require(is_kept, "message ID", format!("that of message {number} has changed"))?;
             let is_distinct = self.ids.values().filter(|other| *other == id).count() == 1;
@@ -215,7 +215,7 @@ impl Ledger {
             let observed = format!("message {number} was published before a read that reported it, and arrived later");
             require(!is_new || number >= split.complete_below, "caught up", observed)?;
             if let Some(previous) = split.latest.replace(number).filter(|n| self.is_ordered && *n > number) {
-                return Err(broken("order", format!("message {number} arrived after {previous}")));
+                return Err(violation("order", format!("message {number} arrived after {previous}")));
             }
         }
         let has_position = self.window.is_some() || batch.messages.is_empty() || batch.position.is_some();
@@ -233,7 +233,7 @@ impl Ledger {
             (true, None) => "position",
             (true, Some(_)) => "redelivery",
         };
-        broken(rule, format!("message {number} is lost"))
+        violation(rule, format!("message {number} is lost"))
     }
 }
 
@@ -340,12 +340,12 @@ impl Run<'_> {
                 Checked::Ok(())
             })
         });
-        in_time("read", select_ok(reads)).await??;
+        with_timeout("read", select_ok(reads)).await??;
         self.reopen().await
     }
 
     /// An acknowledgement can be lost with its connection, so a message may return, but not every time.
-    async fn check_acknowledged_stay_away(&mut self) -> Checked {
+    async fn check_acknowledged_are_not_redelivered(&mut self) -> Checked {
         for _ in 0..3 {
             self.catch_up().await?;
             self.reopen().await?;
@@ -355,6 +355,9 @@ impl Run<'_> {
                 return Ok(());
             }
         }
-        Err(broken("acknowledgement", "each new reader gets acknowledged messages"))
+        Err(violation(
+            "acknowledgement",
+            "each new reader gets acknowledged messages",
+        ))
     }
 }

@@ -150,20 +150,22 @@ impl Checker {
                 let Some(changelog) = comparable(store) else { continue };
                 let place = at(&changelog.full_name(&self.application_id).into(), id.partition);
                 let log = changelogs.get(&place).map_or(&[][..], Vec::as_slice);
-                let mark = database.offset(index).unwrap_or(0);
-                if compacted && log.last().is_some_and(|last| last.record.offset >= mark) {
+                let checkpoint = database.offset(index).unwrap_or(0);
+                if compacted && log.last().is_some_and(|last| last.record.offset >= checkpoint) {
                     continue;
                 }
-                let below = &log[..log.partition_point(|l| l.record.offset < mark)];
+                let below = &log[..log.partition_point(|l| l.record.offset < checkpoint)];
                 let records: Vec<ChangelogRecord<'_>> = below.iter().map(|l| change(&l.record)).collect();
-                fresh.restore(index, &records, mark).map_err(text)?;
+                fresh.restore(index, &records, checkpoint).map_err(text)?;
                 let rows = database.rows(index).map_err(text)?;
                 let expected = fresh.rows(index).map_err(text)?;
                 let concurrent =
                     (self.isolation == Isolation::ReadUncommitted).then_some(ConcurrentWrites { below, compacted });
                 if let Some(what) = changelog::difference(&rows, &expected, concurrent.as_ref()) {
                     let of = format!("the store {} of task {task}", store.spec.name);
-                    return Err(format!("{of} differs from its changelog below offset {mark}: {what}"));
+                    return Err(format!(
+                        "{of} differs from its changelog below offset {checkpoint}: {what}"
+                    ));
                 }
                 compared += rows.len() as u64;
                 let end = self.bounds(&place, self.isolation)?.1;

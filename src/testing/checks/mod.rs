@@ -133,7 +133,7 @@ impl Checker {
     }
 
     /// Starts reading the new partitions of a topic.
-    pub(super) fn has_grown(&mut self, topic: &str, partitions: i32) -> Check {
+    pub(super) fn on_partitions_added(&mut self, topic: &str, partitions: i32) -> Check {
         for watched in self.watched.iter_mut().filter(|watched| *watched.topic == *topic) {
             for partition in (0..partitions).skip(watched.seen.len()) {
                 let place = at(&watched.topic, partition);
@@ -233,7 +233,7 @@ impl Checker {
                     ));
                 }
                 if first > self.purged.insert(partition, first).unwrap_or(0) {
-                    lock(&self.world).happens("repartition topic purged");
+                    lock(&self.world).count_event("repartition topic purged");
                 }
             }
         }

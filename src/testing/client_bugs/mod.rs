@@ -33,12 +33,12 @@ impl<C: Cluster> Mistaken<C> {
 
 impl<C: Cluster> Cluster for Mistaken<C> {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
-        let config = mistaken(config);
+        let config = with_injected_bug(config);
         Ok(BuggyConsumer::around(self.cluster.consumer(&config, waker)?, &config))
     }
 
     fn consumer_of(&self, group_id: &str, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
-        let config = mistaken(config);
+        let config = with_injected_bug(config);
         let consumer = self.cluster.consumer_of(group_id, &config, waker)?;
         Ok(BuggyConsumer::around(consumer, &config))
     }
@@ -69,7 +69,7 @@ fn restores(config: &ConsumerConfig) -> bool {
     config.client_id.ends_with("-restore-consumer")
 }
 
-fn mistaken(config: &ConsumerConfig) -> ConsumerConfig {
+fn with_injected_bug(config: &ConsumerConfig) -> ConsumerConfig {
     let mut config = config.clone();
     if restores(&config) && is_injected(Mutant::RestoreUncommitted) {
         config.isolation = Isolation::ReadUncommitted;

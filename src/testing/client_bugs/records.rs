@@ -104,7 +104,7 @@ impl Consumer for BuggyConsumer {
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched> {
         Ok(match self.0.fetch(partition, max_records)? {
             Fetched::Records(batch) if is_injected(Mutant::TombstonesNotRestored) => {
-                Fetched::Records(Box::new(WithoutDeletions::of(batch)))
+                Fetched::Records(Box::new(WithoutTombstones::of(batch)))
             }
             fetched => fetched,
         })
@@ -144,12 +144,12 @@ impl Consumer for BuggyConsumer {
 }
 
 /// A batch without tombstones. The last record is always kept, because it marks the end of the batch.
-struct WithoutDeletions {
+struct WithoutTombstones {
     batch: Box<dyn RecordBatch>,
     left: Vec<usize>,
 }
 
-impl WithoutDeletions {
+impl WithoutTombstones {
     fn of(batch: Box<dyn RecordBatch>) -> Self {
         let is_left = |index: &usize| batch.get(*index).value.is_some() || *index + 1 == batch.len();
         let left = (0..batch.len()).filter(is_left).collect();
@@ -157,7 +157,7 @@ impl WithoutDeletions {
     }
 }
 
-impl RecordBatch for WithoutDeletions {
+impl RecordBatch for WithoutTombstones {
     fn len(&self) -> usize {
         self.left.len()
     }

@@ -55,16 +55,16 @@ struct Systems {
 }
 
 impl Systems {
-    fn happens(&mut self, what: &'static str) {
+    fn count_event(&mut self, what: &'static str) {
         *self.happened.entry(what).or_default() += 1;
     }
 
     fn fault(&mut self, per_mille: u32, what: &'static str) -> bool {
-        let happens = self.now_us < self.faults_end_us && self.failure_per_mille > 0 && self.random.chance(per_mille);
-        if happens {
-            self.happens(what);
+        let occurs = self.now_us < self.faults_end_us && self.failure_per_mille > 0 && self.random.chance(per_mille);
+        if occurs {
+            self.count_event(what);
         }
-        happens
+        occurs
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) enum State {
     /// The message can be delivered from this time on. Each delivery postpones that time by the lease.
     Due(u64),
     /// The message was acknowledged, but is delivered once more if it is read before this time.
-    Echo(u64),
+    Redeliverable(u64),
     Done,
 }
 
@@ -144,7 +144,7 @@ impl Cursor {
         let is_due = |n: &usize| match entries[*n].state {
             _ if !is_queue => *n >= self.next,
             State::Due(at_us) => at_us <= now_us,
-            State::Echo(until_us) => now_us < until_us,
+            State::Redeliverable(until_us) => now_us < until_us,
             State::Done => false,
         };
         let mut due: Vec<usize> = (0..entries.len()).filter(is_due).collect();
@@ -156,7 +156,7 @@ impl Cursor {
             repeated += u64::from(*state != State::Due(0));
             *state = match state {
                 State::Due(_) => State::Due(now_us + LEASE_US),
-                State::Echo(_) | State::Done => State::Done,
+                State::Redeliverable(_) | State::Done => State::Done,
             };
         }
         self.next += due.len();
@@ -173,7 +173,7 @@ impl Cursor {
 
     fn acknowledge(&mut self, systems: &mut Systems, topic: &str) -> Result<(), ConnectError> {
         let state = match systems.fault(100, "redelivery after the acknowledgement") {
-            true => State::Echo(systems.now_us + WINDOW_US),
+            true => State::Redeliverable(systems.now_us + WINDOW_US),
             false => State::Done,
         };
         let batch = self.held.pop_front();
@@ -216,7 +216,7 @@ impl SourceReader for Reader {
 
     async fn keep_alive(&mut self) -> Result<(), ConnectError> {
         let systems = &mut *self.link.systems();
-        systems.happens("lease extended");
+        systems.count_event("lease extended");
         self.cursor
             .postpone(systems, &self.link.topic, systems.now_us + LEASE_US);
         Ok(())

@@ -69,11 +69,11 @@ impl Writer {
     fn apply(&self, systems: &mut Systems, records: &[SinkRecord]) -> Result<Option<i64>, ConnectError> {
         let target = systems.targets.get_mut(&*self.link.topic).ok_or_else(unknown_topic)?;
         if records.iter().any(|record| target.rejects(record.offset)) {
-            systems.happens("batch rejected by a target");
+            systems.count_event("batch rejected by a target");
             return Err(ConnectError::rejected("a constraint is violated"));
         }
         if target.next_offset(self.partition) != self.next {
-            systems.happens("sink fenced by a stored offset");
+            systems.count_event("sink fenced by a stored offset");
             return Err(ConnectError::unavailable("another writer has changed the offset"));
         }
         target

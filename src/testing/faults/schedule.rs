@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::Faults;
 use crate::cluster::{Cluster, NoopWaker, ProducerConfig, memory::MemoryCluster};
 use crate::testing::{
-    instance::{Instance, Life},
+    instance::{Instance, Lifecycle},
     random::Random,
     run::{MS, SECOND},
     world::World,
@@ -148,14 +148,14 @@ pub(crate) fn inject_fault(
             return Consequence::Compacted;
         }
         FaultKind::Storm | FaultKind::CutOff | FaultKind::CutOffForLong | FaultKind::Move => {
-            disturb(world, victim, fault)
+            inject_network_fault(world, victim, fault)
         }
     }
     Consequence::None
 }
 
 /// Injects a network or broker fault.
-fn disturb(world: &mut World, victim: usize, fault: FaultKind) {
+fn inject_network_fault(world: &mut World, victim: usize, fault: FaultKind) {
     let now = world.now_us;
     match fault {
         FaultKind::Storm => {
@@ -177,9 +177,9 @@ fn disturb(world: &mut World, victim: usize, fault: FaultKind) {
             let until = now + world.random.spread(20 * MS, 5 * SECOND);
             world.record_fault(None, "coordinator or leader moves");
             match world.random.below(3) {
-                0 => world.network.group_away_until_us = until,
-                1 => world.network.transactions_away_until_us = until,
-                _ => world.network.leaders_away_until_us = until,
+                0 => world.network.group_unavailable_until_us = until,
+                1 => world.network.transactions_unavailable_until_us = until,
+                _ => world.network.leaders_unavailable_until_us = until,
             }
         }
     }
@@ -219,7 +219,7 @@ fn pause(world: &mut World, instance: &mut Instance) {
 fn stall(world: &mut World, instance: &mut Instance) {
     let for_us = world.random.spread(10 * MS, 20 * SECOND);
     let index = instance.index;
-    if let Life::Up(machines) = &mut instance.life {
+    if let Lifecycle::Up(machines) = &mut instance.lifecycle {
         let actor = world.random.below(machines.actors.len());
         if let Some(actor) = machines.actors.get_mut(actor) {
             world.record_fault(Some(index), "a thread stalled");

@@ -35,7 +35,7 @@ impl Simulation<'_> {
         let has_rolled = rollout.kind == RolloutKind::Rolling && self.roll(&rollout.version)?;
         let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
         self.rejections = None;
-        lock(&self.world).happens(match is_accepted {
+        lock(&self.world).count_event(match is_accepted {
             true => "deployment accepted",
             false => "deployment rejected",
         });
@@ -79,7 +79,7 @@ impl Simulation<'_> {
                 return Ok(false);
             }
         }
-        lock(&self.world).happens("rolling restart");
+        lock(&self.world).count_event("rolling restart");
         self.adopt(version).map(|()| true)
     }
 
@@ -123,7 +123,7 @@ impl Simulation<'_> {
             let group = groups
                 .as_mut()
                 .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
-            let is_quiet = lock(&sim.world).next_parcel_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
+            let is_quiet = lock(&sim.world).next_message_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
             Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
         })
         .map(drop)
@@ -137,7 +137,7 @@ impl Simulation<'_> {
     }
 
     pub(super) fn start_all(&mut self, version: &Version) -> Step {
-        lock(&self.world).happens("deployment");
+        lock(&self.world).count_event("deployment");
         (0..self.instances.len()).for_each(|index| self.start(index, version));
         self.adopt(version)
     }

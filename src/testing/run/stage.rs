@@ -50,7 +50,7 @@ impl Stage<'_> {
     /// Counts an event and adds it to the trace.
     pub fn record(&self, event: &'static str, detail: impl FnOnce() -> String) {
         let mut world = lock(&self.0.world);
-        world.happens(event);
+        world.count_event(event);
         world.note("script", event, detail);
     }
 
@@ -61,7 +61,7 @@ impl Stage<'_> {
 
     /// Returns whether no request or response is in flight.
     pub fn is_network_idle(&self) -> bool {
-        lock(&self.0.world).next_parcel_us() == u64::MAX
+        lock(&self.0.world).next_message_us() == u64::MAX
     }
 
     /// Asks an instance to close, or kills it. It stays down until [`start`](Self::start).

@@ -98,7 +98,7 @@ impl Simulation<'_> {
         }
         let merges =
             |(topic, new): &(String, i32)| self.plan.topics.iter().any(|(t, old)| t == topic && new % old != 0);
-        lock(&self.world).happens(match topics.iter().any(merges) {
+        lock(&self.world).count_event(match topics.iter().any(merges) {
             true => "state moved to a count that is no multiple",
             false => "state moved to a multiple",
         });
