@@ -33,17 +33,18 @@ impl Problem {
         }))
     }
 
-    /// One row is unreadable.
+    /// Creates the error for one unreadable row.
     pub(crate) fn row(cause: impl Into<String>) -> Self {
         Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
     }
 
-    /// The program must set an option. Skipping rows would skip most of the file.
+    /// Creates an error that the program must fix with an option. It is fatal, because skipping rows would skip most of
+    /// the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }
 
-    /// The rest of the file cannot be read or written.
+    /// Creates an error after which the rest of the file cannot be read or written.
     pub(crate) fn file(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Fatal, cause.into(), advice)
     }
@@ -120,7 +121,7 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// Serde's own messages, and those of most types, quote the value.
+/// Overrides the default messages, because those of serde and of most types quote the value.
 impl de::Error for Problem {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self::row("the field's type rejects the value")

@@ -16,7 +16,7 @@ const BILLION: i128 = 1_000_000_000;
 /// The years 1980 to 2286, in seconds. The ranges of different units do not overlap, and exclude digits such as
 /// 20250304 and 202503041030.
 const PLAUSIBLE_SECONDS: std::ops::Range<i128> = 315_532_800..10_000_000_000;
-/// Digits such as 2025030410, for the years 2000 to 2029. As seconds, they are in 2033 or 2034.
+/// Numbers such as 2025030410, which may be a date and an hour in 2000 to 2029, or epoch seconds in 2033 or 2034.
 const DATE_AND_HOUR: std::ops::Range<i128> = 2_000_000_000..2_030_000_000;
 
 /// Milliseconds since the epoch, as a field of a row.
@@ -253,7 +253,8 @@ fn formatted(format: &str, text: &str) -> Option<i64> {
     Some(milliseconds(parsed.to_datetime().ok()?, parsed.offset()))
 }
 
-/// Does not use `jiff::Timestamp`, which lacks 9999-12-31, a common value for "never".
+/// Converts a time to epoch milliseconds. It avoids `jiff::Timestamp`, which cannot hold 9999-12-31, a common value for
+/// "never".
 fn milliseconds(time: DateTime, offset: Option<Offset>) -> i64 {
     let since_epoch = time.duration_since(DateTime::constant(1970, 1, 1, 0, 0, 0, 0));
     let ms = since_epoch.as_nanos().div_euclid(1_000_000) as i64;

@@ -8,7 +8,8 @@ const LISTED_COLUMNS: usize = 40;
 /// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
 /// not reach a log. Not a stable interface.
 ///
-/// A row has a time or a number. Names such as `V1` are no numbers, and a name that `is_known` shows that there is a header.
+/// A row of data has a time or a number, and names such as `V1` do not count as numbers. A name for which `is_known`
+/// returns true indicates a header.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
     let has_long_number = |name: &String| name.bytes().filter(u8::is_ascii_digit).count() >= 6;
@@ -35,7 +36,7 @@ pub(super) fn same_name(a: &str, b: &str) -> bool {
 #[derive(Debug)]
 pub(super) enum Binding {
     Column(usize),
-    /// A column whose type is not guessed.
+    /// A column that is always read as text.
     Text(usize),
     /// The columns `field.a` and `field.b`, as the CSV writer names them.
     Group(Vec<(String, Binding)>),
@@ -169,7 +170,8 @@ fn index_of(binding: &Binding) -> Option<usize> {
     }
 }
 
-/// Prefers the exact name. A column that has the exact name of one of `others` belongs to that field.
+/// Finds the column of a field, preferring an exact match. A column that has the exact name of one of `others` belongs
+/// to that field instead.
 fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Binding>, Problem> {
     let columns = || names.iter().map(String::as_str).zip(0_usize..);
     let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();

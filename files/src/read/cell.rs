@@ -101,7 +101,7 @@ impl<'a> Cell<'a> {
         })
     }
 
-    /// A 64-bit field also takes a time in text, as milliseconds.
+    /// Like `to_integer`, but also converts a time in text to milliseconds. Used for 64-bit fields.
     pub(super) fn to_integer_or_time(&self, times: &TimeParser) -> Result<i128, Problem> {
         self.to_integer().or_else(|problem| {
             let has_date = |text: &&str| text.trim().split(['-', '/', '.', ':']).count() > 2;
@@ -132,7 +132,7 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// Gives text the type that it appears to have, for a field that accepts any.
+    /// Infers the type of text, for a field that accepts any type.
     pub(super) fn guessed(self) -> Result<Cell<'a>, Problem> {
         let plain = match &self {
             Self::Untyped(..) if self.is_null() => return Ok(Self::Null),

@@ -54,7 +54,7 @@ impl CsvSource {
         if self.records.is_unterminated && width < expected {
             Problem::file(format!("the file is truncated: {cause}"), EXPORT_AGAIN)
         } else if self.records.spans_lines {
-            // Skipping it could skip many rows.
+            // This is fatal, because skipping a record that spans lines could skip many rows.
             Problem::file(cause, "look for a quote that is not closed on this line")
         } else {
             Problem::row(cause)

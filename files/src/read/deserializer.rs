@@ -69,7 +69,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             // Older Parquet writers do not mark text as such.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
-                // Not as bytes, which a `serde_json::Value` and a flattened `Vec<u8>` reject.
+                // Visit a sequence instead of bytes, which a `serde_json::Value` and a flattened `Vec<u8>` reject.
                 Err(_) => SeqDeserializer::<_, Problem>::new(bytes.iter().copied()).deserialize_any(visitor),
             },
             Cell::List(cells) => {
@@ -157,7 +157,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
         visitor: V,
     ) -> Result<V::Value, Problem> {
         if let Cell::Map(entries) = self.0 {
-            // In columns, the other variants are null.
+            // The writers give each variant its own column, so all variants but one are null.
             let present = entries.into_iter().filter(|(_, value)| !value.is_null());
             let entries = Entries::new(present.map(|(name, value)| (name, Ok(value))), Some(variants), self.1);
             return visitor.visit_enum(MapAccessDeserializer::new(entries));
@@ -178,7 +178,7 @@ impl<'de> IntoDeserializer<'de, Problem> for CellDeserializer<'_> {
 /// The fields of a row or a struct, or the entries of a map.
 pub(super) struct Entries<'a, I> {
     entries: I,
-    /// The names that errors may show, or `None` for all. The keys of a nested map are data.
+    /// The names that errors may show, or `None` for all. The keys of a nested map are data, so they are not shown.
     shown: Option<&'a [&'static str]>,
     times: &'a TimeParser,
     current: Option<(Cell<'a>, Result<Cell<'a>, Problem>)>,

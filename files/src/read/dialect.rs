@@ -8,7 +8,7 @@ pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
 /// The header must be one of this many non-empty rows.
 const HEADER_ROWS: usize = 20;
-/// In order of preference.
+/// The delimiters that are detected, in order of preference.
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
 pub(super) struct Dialect {
@@ -21,7 +21,7 @@ pub(super) struct Dialect {
 struct SampleRow {
     line: u64,
     width: usize,
-    /// Without trailing blank fields.
+    /// The fields, without trailing blank ones.
     fields: Vec<String>,
 }
 
@@ -93,7 +93,8 @@ fn split(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Opti
     (rows, problem)
 }
 
-/// A header has no numbers or times, and is wider than the titles above it. Otherwise rows of data would be skipped.
+/// Returns whether a row can be the header: it has no numbers or times, and is wider than the titles above it. Without
+/// this check, rows of data could be skipped.
 fn is_plausible(header: &SampleRow, above: &[SampleRow]) -> bool {
     let is_value = |field: &String| {
         let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
@@ -103,7 +104,7 @@ fn is_plausible(header: &SampleRow, above: &[SampleRow]) -> bool {
     !header.fields.iter().any(is_value) && above.iter().all(is_narrower)
 }
 
-/// Spreadsheets pad a title with empty fields to the width of the table.
+/// Returns whether a row looks like a title. Spreadsheets pad a title with empty fields to the width of the table.
 fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
     row.fields.len() < row.width && next.is_some_and(|next| next.fields.len() > row.fields.len())
         || row.fields.len() == 1 && row.width > 2

@@ -30,7 +30,8 @@ pub(super) struct JsonSource {
     line: String,
     number: u64,
     has_rows: bool,
-    /// Otherwise a first line with a list of objects is a whole document.
+    /// Whether a row may be a list. If not, a list of objects in the first line means that the file is one JSON
+    /// document.
     reads_lists: bool,
     names: Vec<String>,
     has_new_names: bool,

@@ -21,7 +21,7 @@ struct File<V, K> {
     path: PathBuf,
     size: u64,
     reader: Option<Box<Reader>>,
-    /// The key and value of the row that waits for its turn. A whole `Row` is not `Send`.
+    /// The key and value of the file's next row. A whole `Row` is not stored, because it is not `Send`.
     head: (Option<K>, Option<V>),
 }
 
@@ -115,7 +115,8 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
     }
 }
 
-/// Bad rows are reported when the file is read again.
+/// Returns the time of a file's first readable row. Bad rows are skipped here, and reported when the file is read
+/// again.
 fn first_time<V: DeserializeOwned, K>(mut reader: Reader, decoder: &Decoder<V, K>) -> Result<i64, InputError> {
     loop {
         match reader.next(decoder) {

@@ -267,7 +267,7 @@ impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInpu
 
     fn rewind(&mut self) -> bool {
         self.files = None;
-        // A pipe would block, or continue with other rows.
+        // Only regular files can be read again. A pipe would block, or continue with other rows.
         self.paths()
             .is_ok_and(|paths| paths.iter().all(|(path, _)| path.is_file()))
     }

@@ -14,7 +14,7 @@ pub(crate) enum Mark {
     LikelyPoint,
     /// Other rows have this mark.
     Seen(char),
-    /// The program has set it, so a number with the other mark is an error.
+    /// The program has set this mark, so a number with the other mark is an error.
     Set(char),
 }
 
@@ -49,7 +49,7 @@ fn evidence(text: &str) -> Evidence {
 }
 
 impl Mark {
-    /// Returns what the first values of a column show, or `default` if none of them shows its mark.
+    /// Infers the mark from the first values of a column. Returns `default` if none of them reveals it.
     pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
         let mut proven = values.filter_map(proven_mark);
         match proven.next() {
@@ -60,7 +60,7 @@ impl Mark {
     }
 }
 
-/// Returns the decimal mark that a number proves, if any.
+/// Returns the decimal mark of a number, if it is unambiguous.
 fn proven_mark(text: &str) -> Option<char> {
     let Evidence::Decimal(mark) = evidence(text.trim()) else {
         return None;
@@ -69,7 +69,7 @@ fn proven_mark(text: &str) -> Option<char> {
     plain.parse::<f64>().is_ok().then_some(mark)
 }
 
-/// Rewrites a number as Rust parses it. Returns `None` if its separators are misplaced.
+/// Rewrites a number into the syntax that Rust parses. Returns `None` if its separators are misplaced.
 pub(super) fn plain(text: &str, mark: Mark) -> Result<Option<Cow<'_, str>>, Problem> {
     let text = text.trim();
     let decimal = match (mark, evidence(text)) {

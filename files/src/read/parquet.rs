@@ -29,7 +29,7 @@ use crate::{
 };
 
 const BATCH_ROWS: usize = 4096;
-/// The rows that decide the decimal mark of a text column.
+/// The number of rows from which the decimal mark of a text column is inferred.
 const SAMPLE_ROWS: usize = 200;
 const DAY_MS: i64 = 86_400_000;
 
@@ -39,9 +39,9 @@ pub(super) struct ParquetSource {
     projection: Vec<usize>,
     /// The current batch, by the column's index in the file.
     columns: Vec<Option<ArrayRef>>,
-    /// The values of the names after those of the file's own columns.
+    /// The values of the partition columns, which follow the file's own columns in `names`.
     partition_values: Vec<Option<String>>,
-    /// By column. A text column has one from its first batch on.
+    /// The decimal mark of each column. Unless it is set, a text column's mark is inferred from its first batch.
     marks: Vec<Option<Mark>>,
     batch_rows: usize,
     index: usize,
@@ -67,7 +67,7 @@ impl ParquetSource {
                 partition_values.push(value);
             }
         }
-        // The first row reports an error of the bindings. A file without rows needs no columns.
+        // A binding error is left for the first row to report, because a file without rows needs no columns.
         let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
@@ -103,8 +103,8 @@ fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String
     })
 }
 
-/// Ignores the writer's Arrow schema, so that each Parquet type has one Arrow type. Reads INT96 as microseconds, like
-/// Spark, because nanoseconds overflow after the year 2262.
+/// Loads the metadata. The writer's Arrow schema is ignored, so that each Parquet type has one Arrow type. INT96 is
+/// read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
 fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let metadata = ArrowReaderMetadata::load(file, options.clone())?;
@@ -127,7 +127,7 @@ fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }
 
-/// The decoder panics on some corrupt files.
+/// Converts the decoder's errors and panics into a `Problem`. It panics on some corrupt files.
 fn guarded<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
     let cause = match catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(value)) => return Ok(value),

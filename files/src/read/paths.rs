@@ -29,7 +29,8 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
     paths.into_iter().map(sized).collect()
 }
 
-/// Spark and Hive put markers, checksums and unfinished work next to the data. A file that may be either is an error.
+/// Returns the data files in a directory, without the markers, checksums and unfinished files of Spark and Hive. A file
+/// that may or may not be data is an error.
 fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
     let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
     let is_marked = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
@@ -50,7 +51,7 @@ fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>
     Ok(paths)
 }
 
-/// Leaves out hidden files, such as an unfinished output.
+/// Returns the files that match a glob pattern, except hidden ones such as an unfinished output.
 fn matches(pattern: &str) -> Result<Vec<PathBuf>, Problem> {
     let options = MatchOptions {
         require_literal_leading_dot: true,

@@ -21,7 +21,7 @@ pub(crate) struct Records<R> {
     pub(super) is_unterminated: bool,
 }
 
-/// Counts LF, CRLF and CR.
+/// Counts line breaks: LF, CRLF and CR.
 #[derive(Default)]
 struct Lines {
     count: u64,
@@ -68,7 +68,7 @@ impl<R: BufRead> Records<R> {
         Ok(())
     }
 
-    /// Returns whether a record follows.
+    /// Skips line breaks, and returns whether a record follows.
     fn skip_line_breaks(&mut self) -> Result<bool, Problem> {
         loop {
             let buffer = self.input.fill_buf().map_err(Problem::reading)?;

@@ -4,13 +4,13 @@ use crate::{VALUE_COLUMN, format::Format, problem::Problem, time::TimeParser};
 
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    /// `None` selects it by each file's extension.
+    /// The format, or `None` to select it by each file's extension.
     pub(super) format: Option<Format>,
     pub(super) shape: Shape,
     pub(super) key_column: Option<String>,
     pub(super) time_column: Option<String>,
     pub(super) tombstone_column: Option<String>,
-    /// Fields, each with its column.
+    /// Pairs of a field and the differently named column that it is read from.
     pub(super) renamed: Vec<(String, String)>,
     pub(super) texts: Vec<String>,
     pub(super) times: TimeParser,

@@ -1,4 +1,4 @@
-//! Finds out which columns a type reads, before there is a row.
+//! Determines which columns a type reads, before any row has been read.
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 
 use crate::{problem::Problem, time::TIMESTAMP};
@@ -23,7 +23,7 @@ impl Shape {
     }
 }
 
-/// Records what the type asks for, and fails.
+/// A deserializer that records which shape the type requests, and then fails.
 struct Probe<'a>(&'a mut Shape);
 
 impl Probe<'_> {

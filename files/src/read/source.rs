@@ -21,7 +21,7 @@ pub(super) trait Source: Send {
     fn advance(&mut self) -> Result<bool, Problem>;
     fn names(&self) -> &[String];
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem>;
-    /// Returns the place of the current row, such as `line 7`.
+    /// Returns the position of the current row, such as `line 7`.
     fn position(&self) -> String;
     fn bytes_read(&self) -> u64;
 
@@ -57,7 +57,7 @@ pub(super) enum Key<V, K> {
     Column(fn(CellDeserializer<'_>) -> Result<K, Problem>),
 }
 
-/// Everything that is needed to make a row.
+/// Builds a typed row from the cells of a source.
 pub(super) struct Decoder<V, K> {
     pub(super) settings: Settings,
     pub(super) key: Key<V, K>,

@@ -19,7 +19,7 @@ type Bytes = Box<dyn Read + Send>;
 
 pub(crate) struct Text {
     pub(crate) reader: Box<dyn BufRead + Send>,
-    /// Counts the bytes of the file itself.
+    /// The bytes read from the file, before decompression and decoding.
     pub(super) bytes_read: Arc<AtomicU64>,
 }
 

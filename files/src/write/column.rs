@@ -90,7 +90,7 @@ impl Column {
     /// Returns an empty column with the type of a value.
     pub(super) fn like(sample: &impl Serialize) -> Self {
         let mut column = Self::default();
-        // A new column takes any type.
+        // This cannot conflict, because a new column accepts any type.
         let _ = sample.serialize(&mut column);
         column.clear();
         column

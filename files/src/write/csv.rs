@@ -70,7 +70,7 @@ impl CsvEncoder {
             self.buffer.extend((index > 0).then_some(self.delimiter));
             write(self, cell);
         }
-        // Readers skip an empty line.
+        // Write an empty quoted field, because readers skip an empty line.
         if self.buffer.len() == start {
             self.buffer.extend(b"\"\"");
         }
@@ -88,7 +88,8 @@ impl CsvEncoder {
         self.quoted(prefix, text);
     }
 
-    /// Also quotes the delimiters of other dialects, which a spreadsheet may assume.
+    /// Appends a field, quoted if necessary. The delimiters of other dialects are quoted too, because a spreadsheet may
+    /// assume them.
     fn quoted(&mut self, prefix: &[u8], text: &[u8]) {
         let quote = text.iter().any(|byte| b",;\t|\"\r\n".contains(byte)).then_some(b'"');
         self.buffer.extend(quote);

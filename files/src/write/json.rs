@@ -39,7 +39,7 @@ impl JsonWriter {
         }
     }
 
-    /// Parses the value only if its text contains the name of an added column.
+    /// Rejects duplicate column names. The value is parsed only if its text contains the name of an added column.
     fn check_names<K>(&self, layout: &Layout<K>) -> Result<(), Problem> {
         let key = layout.key.as_ref().map(|key| key.name.as_str());
         let added = key

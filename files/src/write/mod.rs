@@ -35,7 +35,7 @@ struct Layout<K> {
     key: Option<KeyColumn<K>>,
     time: Option<String>,
     tombstone: Option<String>,
-    /// A value of the type of each rolling feature, by its column.
+    /// A sample value for each rolling feature column, which determines the type of a column that has only nulls.
     samples: serde_json::Value,
 }
 
@@ -55,7 +55,7 @@ enum State {
     New,
     Writing(Writer, Target),
     Flushed(Staged, Target),
-    /// Committed or failed.
+    /// The output was committed or has failed.
     Closed,
 }
 
@@ -122,7 +122,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
         self
     }
 
-    /// Adds a column that is true for a tombstone, which tells it from a value that has only nulls.
+    /// Adds a column that is true for a tombstone, which distinguishes it from a value that has only nulls.
     pub fn tombstone_column(mut self, name: impl Into<String>) -> Self {
         self.layout.tombstone = Some(name.into());
         self
@@ -192,7 +192,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
         Ok((staged, target))
     }
 
-    /// Deletes the temporary file, which may lack rows.
+    /// Closes the output after an error. This deletes the temporary file, which may lack rows.
     fn fail(&mut self, problem: Problem) -> Error {
         self.state = State::Closed;
         problem.at(self.path.display())

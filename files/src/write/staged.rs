@@ -17,11 +17,11 @@ use crate::problem::Problem;
 /// The targets of this process's unfinished outputs.
 static TARGETS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// The exclusive right to replace a file.
+/// A claim on a path, which keeps other outputs of this process from writing the same file.
 pub(super) struct Target(pub(super) PathBuf);
 
 impl Target {
-    /// Resolves symbolic links, because a rename would replace the link.
+    /// Claims a path. Symbolic links are resolved, because a rename would replace the link.
     pub(super) fn claim(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(Problem::writing)?;
         let path = match (path.parent(), path.file_name()) {

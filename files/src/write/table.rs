@@ -56,7 +56,7 @@ impl Table {
         row.value.serialize(&mut self.value)
     }
 
-    /// Takes the columns from a row that is left out, in case no row follows.
+    /// Learns the columns from a row that is left out, so that the file has them even if no row follows.
     pub(super) fn describe<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
         if !self.is_described {
             self.append(row, layout)?;

@@ -1,4 +1,4 @@
-//! Files as people save them give the same rows as a clean one.
+//! Files in any common dialect or encoding give the same rows as a clean one.
 use millstream_files::{Csv, FileInput, Timestamp};
 use serde::Deserialize;
 use serde_json::{Value, json};

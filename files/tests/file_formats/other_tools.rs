@@ -76,7 +76,7 @@ mod extended {
         note: String,
     }
 
-    /// The same as `flat` in the script. More than one batch, and a column that starts late.
+    /// Returns the same rows as `flat` in the script. They span several batches, and one column is null in the first.
     fn flat() -> impl Iterator<Item = Flat> {
         let notes = ["plain", "a,b;c", "say \"é😀\"", "two\nlines"];
         (0..5_000).map(move |n: i64| Flat {

@@ -35,7 +35,7 @@ struct Wide {
     extra: Option<String>,
 }
 
-/// Everything optional is absent from the first batch.
+/// Returns row `n`. All optional fields are absent in the first batch.
 fn wide(n: u64) -> Wide {
     let late = (n > 4_200 && n.is_multiple_of(2)).then_some(n);
     Wide {

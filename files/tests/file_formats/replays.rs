@@ -118,7 +118,7 @@ fn copy(input: impl millstream::replay::Input, to: std::path::PathBuf) -> String
         .to_string()
 }
 
-/// Limits that do not compress.
+/// Returns cards whose limits do not compress well.
 fn cards(count: i64) -> impl Iterator<Item = Card> + Send {
     (0..count).map(|n| Card {
         limit: n.wrapping_mul(0x1e37_79b9_7f4a_7c15),
@@ -148,7 +148,7 @@ fn truncated_input_leaves_no_output() {
     }
 }
 
-/// A limit on the size of files makes writes fail as on a full disk. It applies to a whole process.
+/// A file size limit makes writes fail as on a full disk. It applies to a whole process, so this uses a child process.
 #[cfg(unix)]
 #[test]
 fn full_disk_keeps_the_old_output() {
@@ -160,7 +160,7 @@ fn full_disk_keeps_the_old_output() {
         let output = child.env(IS_LIMITED, "1").output().unwrap();
         return has(&String::from_utf8_lossy(&output.stdout), &["ok. 1 passed"]);
     }
-    // Few rows fail when the file is completed, and many while they are written.
+    // With few rows the write fails when the file is completed, and with many it fails earlier.
     let names = ["o.csv", "o.csv.gz", "o.jsonl", "o.jsonl.gz", "o.parquet"];
     for (name, count) in names.into_iter().flat_map(|name| [(name, 1_500), (name, 10_000)]) {
         let folder = Folder::new();

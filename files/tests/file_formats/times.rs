@@ -1,4 +1,4 @@
-//! The forms of times.
+//! Parsing of times in every supported format.
 use millstream_files::{FileInput, TimeUnit, Timestamp};
 use serde::Deserialize;
 
