@@ -83,11 +83,11 @@ impl Problem {
 
     /// Replaces the name of a field with that of its column. Returns whether the error is about that field.
     pub(crate) fn rename_column(&mut self, field: &str, column: &str) -> bool {
-        let is_it = self.0.column.as_deref() == Some(field);
-        if is_it {
+        let is_match = self.0.column.as_deref() == Some(field);
+        if is_match {
             self.0.column = Some(column.to_owned());
         }
-        is_it
+        is_match
     }
 
     /// Returns the name of the absent column, if that is the cause.
@@ -95,7 +95,7 @@ impl Problem {
         self.0.missing.as_deref().filter(|_| self.0.column.is_none())
     }
 
-    pub(crate) fn is_of_one_row(&self) -> bool {
+    pub(crate) fn is_row_error(&self) -> bool {
         self.0.kind == ErrorKind::Processing
     }
 
@@ -106,7 +106,7 @@ impl Problem {
     }
 
     pub(crate) fn in_input(self, place: impl fmt::Display) -> InputError {
-        match self.is_of_one_row() {
+        match self.is_row_error() {
             true => InputError::BadRow(self.at(place)),
             false => InputError::Fatal(self.at(place)),
         }

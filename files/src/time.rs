@@ -80,7 +80,7 @@ impl<'de> de::Visitor<'de> for TimestampVisitor {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Timestamp, E> {
-        let ms = calendar(text.trim()).ok_or_else(|| E::invalid_type(de::Unexpected::Other("text"), &self));
+        let ms = parse_calendar_time(text.trim()).ok_or_else(|| E::invalid_type(de::Unexpected::Other("text"), &self));
         ms.map(Timestamp)
     }
 }
@@ -150,12 +150,13 @@ impl TimeParser {
     pub(crate) fn text(&self, text: &str) -> Result<i64, Problem> {
         let text = text.trim();
         if let Some(format) = &self.format {
-            return formatted(format, text).ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
+            return parse_with_format(format, text)
+                .ok_or_else(|| Problem::row(format!("the time does not match `{format}`")));
         }
         if let Some((whole, billionths)) = decimal(text) {
             return self.epoch(whole, billionths);
         }
-        calendar(text).ok_or_else(|| match has_ambiguous_date(text) {
+        parse_calendar_time(text).ok_or_else(|| match has_ambiguous_date(text) {
             true => Problem::setting(
                 "the date is ambiguous, because the day or the month may come first, or a year of two digits",
                 "set the time format (`time_format`), such as \"%d/%m/%Y %H:%M:%S\", \"%m/%d/%Y %H:%M\" or \"%d.%m.%y\"",
@@ -168,7 +169,9 @@ impl TimeParser {
         if whole == 0 && billionths == 0 {
             return Ok(0);
         }
-        if self.unit.is_none() && DATE_AND_HOUR.contains(&whole) && formatted("%Y%m%d%H", &whole.to_string()).is_some()
+        if self.unit.is_none()
+            && DATE_AND_HOUR.contains(&whole)
+            && parse_with_format("%Y%m%d%H", &whole.to_string()).is_some()
         {
             return Err(Problem::setting(
                 "the time is ambiguous, because it may be epoch seconds, or a date and an hour",
@@ -212,10 +215,10 @@ fn decimal(text: &str) -> Option<(i128, i128)> {
 }
 
 /// Parses ISO 8601, and the other forms in which the order of day and month is certain.
-fn calendar(text: &str) -> Option<i64> {
+fn parse_calendar_time(text: &str) -> Option<i64> {
     iso(text).or_else(|| {
         let (date, rest) = text.split_once([' ', 'T']).unwrap_or((text, ""));
-        let (year, month, day) = match (three(date, &['/', '-']), three(date, &['.'])) {
+        let (year, month, day) = match (date_parts(date, &['/', '-']), date_parts(date, &['.'])) {
             (Some([year, month, day]), _) | (_, Some([year, month, day])) if year.len() == 4 => (year, month, day),
             (_, Some([day, month, year])) if year.len() == 4 => (year, month, day),
             _ => return None,
@@ -241,7 +244,7 @@ fn iso(text: &str) -> Option<i64> {
     Some(milliseconds(pieces.date().to_datetime(time), offset))
 }
 
-fn formatted(format: &str, text: &str) -> Option<i64> {
+fn parse_with_format(format: &str, text: &str) -> Option<i64> {
     let parsed = strtime::parse(format, text).ok()?;
     if let Some(time) = parsed.timestamp() {
         return Some(time.as_millisecond());
@@ -262,7 +265,7 @@ fn milliseconds(time: DateTime, offset: Option<Offset>) -> i64 {
 }
 
 /// Splits a date into three groups of digits.
-fn three<'a>(date: &'a str, separators: &[char]) -> Option<[&'a str; 3]> {
+fn date_parts<'a>(date: &'a str, separators: &[char]) -> Option<[&'a str; 3]> {
     let parts: [&str; 3] = date.splitn(4, separators).collect::<Vec<_>>().try_into().ok()?;
     let is_number = |part: &&str| (1..=4).contains(&part.len()) && part.bytes().all(|byte| byte.is_ascii_digit());
     parts.iter().all(is_number).then_some(parts)
@@ -271,5 +274,5 @@ fn three<'a>(date: &'a str, separators: &[char]) -> Option<[&'a str; 3]> {
 fn has_ambiguous_date(text: &str) -> bool {
     let date = text.split([' ', 'T', ',']).next().unwrap_or_default();
     let is_short = |[first, _, last]: [&str; 3]| first.len() <= 2 && (last.len() <= 2 || !date.contains('.'));
-    three(date, &['/', '-', '.']).is_some_and(is_short)
+    date_parts(date, &['/', '-', '.']).is_some_and(is_short)
 }

@@ -71,7 +71,7 @@ impl Binding {
                 None => members.push((name.to_owned(), Self::Column(index))),
                 Some((first, _)) if members.iter().any(|(name, _)| name == first) => {}
                 Some((first, _)) => {
-                    let inner = within(columns.iter().copied(), |prefix| prefix == first);
+                    let inner = columns_with_prefix(columns.iter().copied(), |prefix| prefix == first);
                     members.push((first.to_owned(), Self::group(&inner, depth + 1)));
                 }
             }
@@ -81,10 +81,13 @@ impl Binding {
 }
 
 /// Returns the columns whose names have this first part, without it.
-fn within<'a>(columns: impl Iterator<Item = (&'a str, usize)>, is_it: impl Fn(&str) -> bool) -> Vec<(&'a str, usize)> {
+fn columns_with_prefix<'a>(
+    columns: impl Iterator<Item = (&'a str, usize)>,
+    is_match: impl Fn(&str) -> bool,
+) -> Vec<(&'a str, usize)> {
     let inner = |(name, index): (&'a str, usize)| {
         let (first, rest) = name.split_once('.')?;
-        is_it(first).then_some((rest, index))
+        is_match(first).then_some((rest, index))
     };
     columns.filter_map(inner).collect()
 }
@@ -181,7 +184,7 @@ fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Bindin
     match found[..] {
         [(_, index)] => Ok(Some(Binding::Column(index))),
         [] => {
-            let members = within(columns(), |first| same_name(first, wanted));
+            let members = columns_with_prefix(columns(), |first| same_name(first, wanted));
             Ok((!members.is_empty()).then(|| Binding::group(&members, 0)))
         }
         _ => Err(ambiguous(wanted)),

@@ -1,11 +1,11 @@
 //! One value of any format, and its conversions to the type that a field asks for.
 use std::borrow::Cow;
 
-use super::number::{self, Mark};
+use super::number::{self, DecimalMark};
 use crate::{Timestamp, problem::Problem, time::TimeParser};
 
 /// Every integer up to this is exact as an `f64`.
-const EXACT: f64 = (1_u64 << 53) as f64;
+const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
 
 #[derive(Debug)]
 #[cfg_attr(
@@ -23,9 +23,9 @@ pub(super) enum Cell<'a> {
     Time(i64),
     Text(Cow<'a, str>),
     /// A CSV field, which may be of any type.
-    Untyped(&'a str, Mark),
+    Untyped(&'a str, DecimalMark),
     /// A value of a Parquet text column, with the decimal mark that it has if it is read as a number.
-    Marked(&'a str, Mark),
+    Marked(&'a str, DecimalMark),
     Bytes(&'a [u8]),
     List(Vec<Cell<'a>>),
     Map(Vec<(Cell<'a>, Cell<'a>)>),
@@ -69,7 +69,7 @@ impl<'a> Cell<'a> {
             Self::Untyped(text, mark) | Self::Marked(text, mark) => number::plain(text, *mark),
             _ => self
                 .as_str()
-                .map_or(Ok(None), |text| number::plain(text, Mark::LikelyPoint)),
+                .map_or(Ok(None), |text| number::plain(text, DecimalMark::LikelyPoint)),
         }
     }
 
@@ -90,7 +90,7 @@ impl<'a> Cell<'a> {
             Self::Int(value) => Some(*value),
             Self::Bool(value) => Some(i128::from(*value)),
             Self::Time(ms) => Some(i128::from(*ms)),
-            Self::Float(value) => (value.fract() == 0.0 && value.abs() <= EXACT).then_some(*value as i128),
+            Self::Float(value) => (value.fract() == 0.0 && value.abs() <= MAX_EXACT_INTEGER).then_some(*value as i128),
             _ => self.plain_number()?.and_then(|plain| number::integer(&plain)),
         };
         integer.ok_or_else(|| match self.to_float() {

@@ -11,7 +11,7 @@ use std::{
 use super::{
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
-    number::Mark,
+    number::DecimalMark,
     records::Records,
     settings::Settings,
     source::Source,
@@ -28,7 +28,7 @@ pub(super) struct CsvSource {
     names: Vec<String>,
     /// The header's width with its trailing unnamed columns, which a row may have or omit.
     max_width: usize,
-    marks: Vec<Mark>,
+    marks: Vec<DecimalMark>,
 }
 
 impl CsvSource {
@@ -82,7 +82,7 @@ impl Source for CsvSource {
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
         Ok(Cell::Untyped(
             text,
-            self.marks.get(index).copied().unwrap_or(Mark::Unknown),
+            self.marks.get(index).copied().unwrap_or(DecimalMark::Unknown),
         ))
     }
 

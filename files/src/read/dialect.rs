@@ -1,7 +1,7 @@
 //! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
 use std::cmp::Reverse;
 
-use super::{binding::same_name, number::Mark, records::Records, settings::Settings};
+use super::{binding::same_name, number::DecimalMark, records::Records, settings::Settings};
 use crate::{MAX_ROW_BYTES, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
@@ -15,7 +15,7 @@ pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) header_line: u64,
     /// The decimal mark of each column of the header.
-    pub(super) marks: Vec<Mark>,
+    pub(super) marks: Vec<DecimalMark>,
 }
 
 struct SampleRow {
@@ -36,8 +36,8 @@ impl Dialect {
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
             for (index, header) in rows.iter().enumerate().take(candidates) {
-                let is_there = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
-                let found = expected.iter().filter(is_there).count();
+                let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
+                let found = expected.iter().filter(is_in_header).count();
                 if found == 0 && settings.header_line.is_none() && !is_plausible(header, &rows[..index]) {
                     continue;
                 }
@@ -110,26 +110,26 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
         || row.fields.len() == 1 && row.width > 2
 }
 
-fn marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<Mark> {
+fn marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
     let mut marks = Vec::from_iter((0..width).map(|column| mark(rows, column, delimiter, settings)));
     // Next to a column with decimal commas, `1.000` may well be a thousand.
-    if marks.contains(&Mark::Seen(',')) {
-        let guessed = marks.iter_mut().filter(|mark| **mark == Mark::LikelyPoint);
-        guessed.for_each(|mark| *mark = Mark::Unknown);
+    if marks.contains(&DecimalMark::Seen(',')) {
+        let guessed = marks.iter_mut().filter(|mark| **mark == DecimalMark::LikelyPoint);
+        guessed.for_each(|mark| *mark = DecimalMark::Unknown);
     }
     marks
 }
 
-fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> Mark {
+fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> DecimalMark {
     if let Some(mark) = settings.decimal_mark {
-        return Mark::Set(mark);
+        return DecimalMark::Set(mark);
     }
     let values = rows.iter().filter_map(|row| row.fields.get(column));
     // Spreadsheets use semicolons where the decimal mark is a comma.
     let default = if delimiter == b';' {
-        Mark::Unknown
+        DecimalMark::Unknown
     } else {
-        Mark::LikelyPoint
+        DecimalMark::LikelyPoint
     };
-    Mark::of(values.map(String::as_str), default)
+    DecimalMark::of(values.map(String::as_str), default)
 }

@@ -72,7 +72,7 @@ impl JsonSource {
         let line = &self.line;
         let items = line.trim_start().strip_prefix('[');
         if !self.has_rows && !self.reads_lists && items.is_some_and(|items| items.trim_start().starts_with('{')) {
-            return Err(document());
+            return Err(not_json_lines());
         }
         let fields = match line.trim_start().starts_with('{') {
             true => serde_json::from_str(line).map(|Object(fields)| fields),
@@ -80,7 +80,7 @@ impl JsonSource {
         };
         let fields = fields.map_err(|error| match error.is_eof() {
             true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
-            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => document(),
+            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => not_json_lines(),
             _ => invalid(error),
         })?;
         if fields.len() > MAX_COLUMNS {
@@ -135,7 +135,7 @@ impl Source for JsonSource {
     }
 }
 
-fn document() -> Problem {
+fn not_json_lines() -> Problem {
     Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
 }
 

@@ -198,7 +198,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         while source.names().is_empty() {
             match source.advance() {
                 Ok(false) => break,
-                Err(problem) if !problem.is_of_one_row() => return Err(problem.at(path.display())),
+                Err(problem) if !problem.is_row_error() => return Err(problem.at(path.display())),
                 _ => {}
             }
         }

@@ -8,7 +8,7 @@ const OTHER_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
 /// What is known about the decimal mark of a column. Only numbers such as `1.234` and `1,234` need it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum DecimalMark {
     Unknown,
     /// `1.234` is a fraction, but `1,234` is ambiguous.
     LikelyPoint,
@@ -48,7 +48,7 @@ fn evidence(text: &str) -> Evidence {
     }
 }
 
-impl Mark {
+impl DecimalMark {
     /// Infers the mark from the first values of a column. Returns `default` if none of them reveals it.
     pub(super) fn of<'a>(values: impl Iterator<Item = &'a str>, default: Self) -> Self {
         let mut proven = values.filter_map(proven_mark);
@@ -70,11 +70,11 @@ fn proven_mark(text: &str) -> Option<char> {
 }
 
 /// Rewrites a number into the syntax that Rust parses. Returns `None` if its separators are misplaced.
-pub(super) fn plain(text: &str, mark: Mark) -> Result<Option<Cow<'_, str>>, Problem> {
+pub(super) fn plain(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, str>>, Problem> {
     let text = text.trim();
     let decimal = match (mark, evidence(text)) {
-        (Mark::Set(mark), _) | (_, Evidence::Decimal(mark)) | (Mark::Seen(mark), _) => mark,
-        (_, Evidence::None) | (Mark::LikelyPoint, Evidence::Ambiguous('.')) => '.',
+        (DecimalMark::Set(mark), _) | (_, Evidence::Decimal(mark)) | (DecimalMark::Seen(mark), _) => mark,
+        (_, Evidence::None) | (DecimalMark::LikelyPoint, Evidence::Ambiguous('.')) => '.',
         (_, Evidence::Ambiguous(mark)) => {
             return Err(Problem::setting(
                 format!("the number is ambiguous, because `{mark}` may be the decimal mark or separate thousands"),

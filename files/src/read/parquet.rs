@@ -22,7 +22,7 @@ use parquet::{
 };
 use percent_encoding::percent_decode_str;
 
-use super::{binding::Bindings, cell::Cell, number::Mark, settings::Settings, source::Source, text::too_wide};
+use super::{binding::Bindings, cell::Cell, number::DecimalMark, settings::Settings, source::Source, text::too_wide};
 use crate::{
     MAX_COLUMNS,
     problem::{EXPORT_AGAIN, Problem},
@@ -42,7 +42,7 @@ pub(super) struct ParquetSource {
     /// The values of the partition columns, which follow the file's own columns in `names`.
     partition_values: Vec<Option<String>>,
     /// The decimal mark of each column. Unless it is set, a text column's mark is inferred from its first batch.
-    marks: Vec<Option<Mark>>,
+    marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
     index: usize,
     /// The current row, from 1.
@@ -55,7 +55,7 @@ impl ParquetSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let file = File::open(path).map_err(Problem::reading)?;
         let total_bytes = file.metadata().map_err(Problem::reading)?.len();
-        let metadata = guarded(|| metadata(&file))?;
+        let metadata = catch_decoder_failure(|| metadata(&file))?;
         let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
             return Err(too_wide());
@@ -75,10 +75,10 @@ impl ParquetSource {
         let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         Ok(Self {
-            batches: guarded(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
+            batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
             partition_values,
-            marks: vec![settings.decimal_mark.map(Mark::Set); width],
+            marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
             names,
             projection,
             batch_rows: 0,
@@ -128,7 +128,7 @@ fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
 }
 
 /// Converts the decoder's errors and panics into a `Problem`. It panics on some corrupt files.
-fn guarded<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
+fn catch_decoder_failure<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
     let cause = match catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(value)) => return Ok(value),
         Ok(Err(error)) => error.to_string(),
@@ -151,7 +151,7 @@ impl Source for ParquetSource {
         self.index += 1;
         self.row += 1;
         while self.index >= self.batch_rows {
-            let Some(batch) = guarded(|| self.batches.next().transpose())? else {
+            let Some(batch) = catch_decoder_failure(|| self.batches.next().transpose())? else {
                 return match self.row <= self.total_rows {
                     true => Err(Problem::file("the file has fewer rows than it declares", EXPORT_AGAIN)),
                     false => Ok(false),
@@ -160,7 +160,7 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.marks[index].get_or_insert_with(|| Mark::of(sample, Mark::LikelyPoint));
+                    self.marks[index].get_or_insert_with(|| DecimalMark::of(sample, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }
@@ -176,7 +176,7 @@ impl Source for ParquetSource {
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
         let Some(column) = self.columns.get(index) else {
             let value = self.partition_values[index - self.columns.len()].as_deref();
-            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, Mark::LikelyPoint)));
+            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint)));
         };
         let column = column.as_deref();
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;

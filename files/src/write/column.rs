@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::problem::Problem;
 
 /// Every integer up to this is exact as an `f64`.
-const EXACT: u128 = 1 << 53;
+const MAX_EXACT_INTEGER: u128 = 1 << 53;
 
 #[derive(Debug, Default)]
 pub(super) struct Column {
@@ -139,7 +139,7 @@ impl Column {
                 values.push(value);
                 (*min, *max) = (value.min(*min), value.max(*max));
             }
-            Data::Float(values) if value.unsigned_abs() <= EXACT => values.push(value as f64),
+            Data::Float(values) if value.unsigned_abs() <= MAX_EXACT_INTEGER => values.push(value as f64),
             other => return Err(other.conflict("integers")),
         }
         Ok(())
@@ -148,7 +148,7 @@ impl Column {
     pub(super) fn push_float(&mut self, value: f64) -> Result<(), Problem> {
         let data = self.begin(|| Data::Float(Vec::new()));
         if let Data::Int { values, min, max } = data
-            && min.unsigned_abs().max(max.unsigned_abs()) <= EXACT
+            && min.unsigned_abs().max(max.unsigned_abs()) <= MAX_EXACT_INTEGER
         {
             *data = Data::Float(values.iter().map(|value| *value as f64).collect());
         }

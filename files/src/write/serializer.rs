@@ -247,9 +247,9 @@ impl<'a> Fields<'a> {
 
 /// Returns the index of a field. A new one is null in all earlier rows.
 fn find(fields: &mut Vec<(String, Column)>, name: &[u8], guess: usize, row: usize) -> Result<usize, Problem> {
-    let is_it = |(other, _): &(String, Column)| other.as_bytes() == name;
-    let found = fields.get(guess).is_some_and(is_it).then_some(guess);
-    match found.or_else(|| fields.iter().position(is_it)) {
+    let is_match = |(other, _): &(String, Column)| other.as_bytes() == name;
+    let found = fields.get(guess).is_some_and(is_match).then_some(guess);
+    match found.or_else(|| fields.iter().position(is_match)) {
         Some(index) if fields[index].1.len() > row => Err(duplicate(&fields[index].0)),
         Some(index) => Ok(index),
         None if fields.len() >= MAX_COLUMNS => Err(Problem::file(
