@@ -57,7 +57,7 @@ pub(crate) fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
     })
 }
 
-/// The error never quotes the input, which may be a password.
+/// Splits `KEY=VALUE`. The error never quotes the input, which may be a password.
 fn pair(text: &str) -> Result<(&str, &str)> {
     let wrong = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
     let (key, value) = text

@@ -20,12 +20,12 @@ use crate::{
 pub(crate) struct Positions {
     /// The time of the last commit of each source.
     pub(crate) sources: BTreeMap<String, i64>,
-    /// The keys of a warm start.
+    /// The keys under which a warm start has stored its positions.
     pub(crate) histories: BTreeSet<Vec<u8>>,
 }
 
 impl Positions {
-    /// `topics` are those of the cluster.
+    /// Reads the positions topic, if it is among `topics`, which lists all topics of the cluster.
     pub(crate) fn read(cluster: &dyn Cluster, application: &str, topics: &[String]) -> Result<Self> {
         let (topic, mut found) = (HistoryPlan::positions_topic(application), Self::default());
         if !topics.contains(&topic) {
@@ -45,7 +45,7 @@ impl Positions {
         Ok(found)
     }
 
-    /// Makes the next warm start load its history again, and leaves the positions of the sources.
+    /// Makes the next warm start load its history again. The positions of the sources are kept.
     pub(crate) fn forget_histories(&self, cluster: &dyn Cluster, application: &str) -> Result {
         if self.histories.is_empty() {
             return Ok(());
@@ -69,13 +69,13 @@ pub(crate) struct SinkGroup {
     pub(crate) lag: Option<i64>,
 }
 
-/// `groups` are those of the cluster.
+/// Finds the application's sinks among `groups`, which lists all groups of the cluster.
 pub(crate) fn sinks(operator: &mut Operator, application: &str, groups: &[String]) -> Vec<SinkGroup> {
     let prefix = format!("{application}-sink-");
     let sink = |group: &String| {
         let name = group.strip_prefix(&prefix)?.to_owned();
         let offsets = operator.committed(group).ok();
-        // Another application can have such a name. An offset that an operator has set has no metadata.
+        // Check the metadata, because another application can have such a name. A manually set offset has none.
         let is_of_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
         if !offsets.iter().flatten().all(|offset| is_of_sink(&offset.metadata)) {
             return None;

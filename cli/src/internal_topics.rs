@@ -1,7 +1,8 @@
 //! Recognizes the internal topics of an application by their names.
 use millstream::dsl::topology::{HistoryPlan, manifest};
 
-/// Whether the name is that of a changelog, repartition, foreign-key subscription, history, positions or manifest topic of the application.
+/// Returns whether the name is that of a changelog, repartition, foreign-key subscription, history, positions or
+/// manifest topic of the application.
 pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
     let name = topic.strip_prefix(application).filter(|name| name.starts_with('-'));
     topic == manifest::topic(application)
@@ -18,7 +19,8 @@ pub(crate) fn is_changelog(topic: &str) -> bool {
     topic.ends_with("-changelog")
 }
 
-/// A foreign-key join has two topics, named after the join or, if it has no name, numbered.
+/// Returns whether this is one of the two topics of a foreign-key join. They are named after the join, or numbered if
+/// it has no name.
 pub(crate) fn is_subscription(topic: &str) -> bool {
     let Some(name) = topic.strip_suffix("-topic") else {
         return false;

@@ -27,7 +27,7 @@ struct Entry {
     name: String,
     protocol: Option<&'static str>,
     members: usize,
-    /// `None` if the offsets or the topics cannot be read.
+    /// The total lag, or `None` if the offsets or the topics cannot be read.
     lag: Option<i64>,
     /// The time of each source's last commit. `None` if the positions topic cannot be read.
     sources: Option<BTreeMap<String, i64>>,
@@ -72,7 +72,7 @@ impl List {
 
 /// Returns whether a group's offsets carry the stream time of a task, as those of Kafka Streams do too.
 fn has_task_offsets(operator: &mut Operator, group: &str) -> Result<bool> {
-    // Base64 of a version byte and eight bytes of time.
+    // Task metadata is the Base64 of a version byte and eight bytes of time.
     let is_of_task = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
     match operator.groups.committed(group, LIMIT) {
         // Only a group that processes in transactions has pending offsets.

@@ -49,7 +49,7 @@ impl Operator {
         Ok(Self { admin, groups })
     }
 
-    /// Every committed offset of a group.
+    /// Returns every committed offset of a group.
     pub(crate) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let start = Instant::now();
         loop {
@@ -63,7 +63,7 @@ impl Operator {
 
     pub(crate) fn application(&mut self, name: &str) -> Result<Application> {
         let topology = match self.groups.describe(name, LIMIT) {
-            // A cluster without streams groups.
+            // The cluster does not support streams groups.
             Err(error) if error.code == UNSUPPORTED_VERSION => None,
             group => group?.and_then(|group| group.topology),
         };
@@ -107,7 +107,7 @@ impl Operator {
 }
 
 impl Application {
-    /// Returns the topics that it reads, including its repartition topics.
+    /// Returns the topics that the application reads, including its repartition topics.
     pub(crate) fn inputs(&self) -> BTreeSet<String> {
         let committed = self.committed.keys().map(|partition| partition.topic.to_string());
         let described = self.topology.iter().flat_map(|topology| &topology.subtopologies);

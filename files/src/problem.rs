@@ -14,7 +14,7 @@ pub(crate) struct Problem(Box<Details>);
 
 #[derive(Debug)]
 struct Details {
-    /// `Processing` if only one row is affected.
+    /// The error kind, which is `Processing` if only one row is affected.
     kind: ErrorKind,
     cause: String,
     advice: &'static str,

@@ -38,7 +38,7 @@ impl Hazard {
 
     pub(super) fn is_accepted(self, options: ReplayOptions) -> bool {
         match self {
-            // An empty record in its place could delete a row.
+            // Sending an empty record instead of the payload could delete a row.
             Self::NoSourceRecord | Self::PayloadOmitted => false,
             Self::HadEffects | Self::TaskFailed => options.force,
             Self::Unknown => options.force || options.include_unknown,

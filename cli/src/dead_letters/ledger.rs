@@ -18,7 +18,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Returns `None` if another program committed the offset.
+    /// Parses a committed offset and its metadata. Returns `None` if another program committed it.
     pub(super) fn read(next: i64, metadata: &str) -> Option<Self> {
         let mut ledger = Self { next, done: Vec::new() };
         if metadata.is_empty() {

@@ -6,7 +6,7 @@ use millstream::{cluster::TopicPartition, dsl::engine::RawRecord, state::Headers
 use super::hazard::{Hazard, REPLAY_HEADER};
 use crate::arguments::Filter;
 
-/// Headers that the library adds (KIP-1034).
+/// The prefix of the headers that the library adds (KIP-1034).
 const ADDED: &str = "__streams.errors.";
 
 /// A record that could not be processed, with the reason.
@@ -19,9 +19,9 @@ pub(super) struct Letter {
     pub(super) value: Option<Vec<u8>>,
     /// The headers of the source record.
     pub(super) headers: Headers,
-    /// `None` if the record is not a dead letter.
+    /// The position of the source record, or `None` if this record is not a dead letter.
     pub(super) source: Option<Source>,
-    /// `None` if it is safe to replay.
+    /// The reason to skip the letter, or `None` if it is safe to replay.
     pub(super) hazard: Option<Hazard>,
     /// The error kind.
     pub(super) error: String,

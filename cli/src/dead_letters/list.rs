@@ -15,7 +15,7 @@ use crate::{
 pub(super) fn run(cluster: &dyn Cluster, filter: &Filter, values: bool, terminal: &mut Terminal<'_>) -> Result {
     let extent = Extent::of(&mut Operator::open(cluster)?, &filter.topic)?;
     let mut count = 0_u64;
-    // A progress bar would be interleaved with the output.
+    // The progress bar is hidden, because it would be interleaved with the output.
     extent.read(cluster, &indicatif::ProgressBar::hidden(), &mut |_, letter| {
         if !letter.passes(filter) {
             return Ok(());
@@ -54,7 +54,8 @@ fn text(letter: &Letter, values: bool) -> String {
     text
 }
 
-/// Binary data gets a different field name, so that its hex digits are not mistaken for text.
+/// Adds a key or value to a JSON object. Binary data gets a different field name, so that its hex digits are not
+/// mistaken for text.
 fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => object[name] = Value::Null,

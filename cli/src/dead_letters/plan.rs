@@ -50,7 +50,7 @@ impl Entry {
 /// The decision for a letter that has not been replayed.
 pub(super) enum Decision<'a> {
     Send(&'a RecordId),
-    /// Its record was sent for another letter.
+    /// The source record was already sent for another letter.
     Duplicate,
     Skip(Hazard),
 }
@@ -100,7 +100,7 @@ impl Records {
 pub(super) struct Plan {
     /// Records to write, by the topic they came from.
     letters: BTreeMap<String, u64>,
-    /// Partitions of those topics that exist.
+    /// The partition counts of those topics, if they exist.
     pub(super) topics: BTreeMap<String, i32>,
     replayed: u64,
     duplicates: u64,

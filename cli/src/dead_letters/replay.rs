@@ -51,7 +51,7 @@ pub(super) fn run(
     }
     terminal.confirm(yes)?;
     let writer = Writer::open(cluster, &id)?;
-    // Read them again, because another replay may have been running until now.
+    // Read the ledgers again, because another replay may have been running until the writer fenced it.
     let ledgers = self::ledgers(&mut operator, &id, &extent)?;
     let mut replay = Replay {
         records: Records::new(&entries, &ledgers, options),
@@ -147,7 +147,8 @@ impl Replay<'_> {
             self.left += 1;
             return Ok(());
         };
-        // Before the next record, so that the duplicates of the last one are in its transaction.
+        // Commit before the next record instead of after the last one, so that the duplicates of the last one are in
+        // its transaction.
         if self.sent >= BATCH {
             self.commit()?;
         }

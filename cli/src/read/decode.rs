@@ -90,7 +90,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn without_schema(&self, bytes: &[u8], failure: &Failure) -> Value {
-        // Eight bytes that start with zero are usually a number.
+        // Do not warn about eight bytes that start with zero, because they are usually a number.
         if bytes.len() != 8 && !self.has_warned.replace(true) {
             tracing::warn!("records that seem to have a schema ID are not decoded: {failure}");
         }
@@ -104,7 +104,7 @@ fn has_schema_id(bytes: &[u8], at: &SerdeContext<'_>) -> bool {
     } else {
         "__value_schema_id"
     };
-    // No schema has the ID zero, which spares most numbers a request.
+    // No schema has the ID zero, so most numbers need no registry request.
     matches!(bytes, [0, a, b, c, d, _, ..] if a | b | c | d != 0) || at.headers.last(header).is_some()
 }
 
@@ -125,7 +125,7 @@ pub(super) fn guess(bytes: &[u8]) -> Value {
         return json.unwrap_or_else(|| text.into());
     }
     if let Ok(bytes) = bytes.try_into() {
-        // As an integer, a float of an everyday magnitude exceeds 10^18.
+        // Prefer a float of everyday magnitude, because as an integer it would exceed 10^18.
         let float = f64::from_be_bytes(bytes);
         return match (1e-9..1e15).contains(&float.abs()) {
             true => json!(float),

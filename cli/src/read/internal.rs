@@ -14,7 +14,7 @@ fn is_repartition(topic: &str) -> bool {
     topic.ends_with("-repartition") || is_subscription(topic)
 }
 
-/// Returns whether a record carries no data of the application, but its progress or clocks.
+/// Returns whether a record carries internal progress or clocks instead of application data.
 pub(super) fn is_bookkeeping(topic: &str, record: &RawRecord<'_>) -> bool {
     if is_changelog(topic) {
         let extends_retention = record.key.is_some_and(|key| key.starts_with(b"millstream-retention-"));
@@ -41,14 +41,14 @@ pub(super) fn value(topic: &str, bytes: Option<&[u8]>, decode: Decode<'_>) -> Re
     unwrapped.map_or_else(|| decode(bytes), Ok)
 }
 
-/// An update of a grouped table: `old ++ 0`, `new ++ 1`, or `varint(length) ++ new ++ old ++ 2`. Other values can end
-/// in these bytes too, so the parts must be text or an eight-byte number.
+/// Decodes an update of a grouped table: `old ++ 0`, `new ++ 1`, or `varint(length) ++ new ++ old ++ 2`. Other values
+/// can end in these bytes too, so the parts must be text or an eight-byte number.
 fn table_change(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
     let part = |part: &[u8]| {
         let is_plausible = part.len() == 8 || !part.is_empty() && as_text(part).is_some();
         is_plausible.then(|| decode(part).ok()).flatten()
     };
-    // A schema ID starts with a zero byte, and is not zero itself.
+    // Skip values with a schema ID, which is a zero byte followed by a non-zero ID.
     if matches!(bytes, [0, a, b, c, d, ..] if a | b | c | d != 0) {
         return None;
     }
@@ -73,7 +73,8 @@ fn after_hash(version: u8, rest: &[u8]) -> Option<&[u8]> {
     rest.get(if version < 0x80 { 16 } else { 0 }..)
 }
 
-/// `version ++ instruction ++ hash ++ primary key`, and since version 1 its partition.
+/// Decodes a subscription: `version ++ instruction ++ hash ++ primary key`, followed by the key's partition since
+/// version 1.
 fn subscription(bytes: &[u8]) -> Option<Value> {
     let ([version, instruction], rest) = bytes.split_first_chunk()?;
     let rest = after_hash(*version, rest)?;
@@ -85,7 +86,7 @@ fn subscription(bytes: &[u8]) -> Option<Value> {
     Some(json!({ "subscribed": *instruction >= 2, "primary_key": guess(key) }))
 }
 
-/// `version ++ hash ++ foreign value`.
+/// Decodes a subscription response: `version ++ hash ++ foreign value`.
 fn response(bytes: &[u8], decode: Decode<'_>) -> Option<Value> {
     let (version, rest) = bytes.split_first()?;
     match after_hash(*version, rest)? {

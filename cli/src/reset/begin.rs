@@ -41,8 +41,8 @@ pub(super) fn positions(
     Ok(positions)
 }
 
-/// Returns an offset for every partition, and warnings. Even the first offset is committed, because a source may be
-/// declared to start elsewhere.
+/// Returns an offset for every partition, and warnings. Even the earliest offset is committed, because a source may
+/// have another reset policy.
 pub(super) fn offsets(
     operator: &mut Operator,
     positions: &BTreeMap<String, Begin>,
@@ -75,7 +75,8 @@ pub(super) fn offsets(
     Ok((offsets, warnings))
 }
 
-/// The cluster does not record which topics an application reads as tables. Compaction is the only hint.
+/// Returns a warning about state that the reset may lose. The cluster does not record which topics an application reads
+/// as tables, so compaction is the only hint.
 fn warning(operator: &mut Operator, topic: &str, skips: bool) -> Option<String> {
     // Without the DescribeConfigs ACL the warning is only less specific.
     let policies = operator

@@ -25,14 +25,14 @@ use crate::{
 pub(super) struct Plan<'a> {
     pub(super) cluster: &'a dyn Cluster,
     pub(super) application: String,
-    /// Its directory on this machine, if there is one.
+    /// The state directory and the application's subdirectory in it, if that exists on this machine.
     pub(super) state: Option<(PathBuf, PathBuf)>,
     /// The start offsets of the input.
     pub(super) begin: Vec<OffsetToCommit>,
     warnings: Vec<String>,
-    /// Includes the subscription topics of foreign-key joins.
+    /// The repartition topics to delete, including the subscription topics of foreign-key joins.
     pub(super) repartition: Vec<String>,
-    /// Includes the manifest topic, which must not be deleted before the state that it describes.
+    /// The changelogs to delete, and the manifest topic, which must not be deleted before the state that it describes.
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
     others: BTreeMap<String, String>,
@@ -96,7 +96,7 @@ impl<'a> Plan<'a> {
             true => kept_positions.histories.clear(),
             false => own.retain(|topic| *topic != HistoryPlan::positions_topic(name)),
         }
-        // They are only shown, so the right to list groups is not required.
+        // The groups are only displayed, so the ACL to list them is not required.
         let groups = operator.groups.groups(LIMIT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
@@ -218,8 +218,8 @@ pub(super) fn refuse_members(name: &str, application: &Application) -> Result {
 struct Owners(BTreeMap<String, bool>);
 
 impl Owners {
-    /// `shop-eu-counts-changelog` looks like a topic of `shop`, but belongs to `shop-eu` if that group exists. A group
-    /// that we are not authorised to describe is assumed to exist.
+    /// Returns the other application that may own a topic. `shop-eu-counts-changelog` looks like a topic of `shop`, but
+    /// belongs to `shop-eu` if that group exists. A group that the principal may not describe is assumed to exist.
     fn other(&mut self, operator: &mut Operator, name: &str, topic: &str) -> Result<Option<String>> {
         for (at, _) in topic.match_indices('-').filter(|(at, _)| *at > name.len()) {
             let candidate = topic.get(..at).unwrap_or_default();

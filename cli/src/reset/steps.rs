@@ -20,7 +20,7 @@ use crate::{
     operator::{LIMIT, Operator},
 };
 
-/// Deleted topics can stay in the metadata for a while.
+/// How long to wait for deleted topics, which can stay in the metadata for a while.
 const VANISHING: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 

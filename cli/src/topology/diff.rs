@@ -21,7 +21,7 @@ pub(super) struct Changes {
 
 pub(super) struct Diff {
     pub(super) operators: Changes,
-    /// Excludes the stores of global tables.
+    /// The changed stores, except those of global tables.
     pub(super) stores: Changes,
     pub(super) repartition_topics: Changes,
     /// This field and the next are keyed by store name.
@@ -75,7 +75,7 @@ fn named(shapes: BTreeMap<&str, Shape>) -> Shapes {
         .collect()
 }
 
-/// A resource takes its shape from the operators that use it.
+/// Derives the shape of each store or topic from the shapes of the operators that use it.
 fn used<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
     let mut shapes: BTreeMap<String, Vec<Shape>> = BTreeMap::new();
     for (name, shape) in users {

@@ -41,7 +41,7 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
     Ok(if is_unsafe { Exit::StateLost } else { Exit::Done })
 }
 
-/// Windows PowerShell redirects output as UTF-16.
+/// Decodes UTF-8, or the UTF-16 in which Windows PowerShell redirects output.
 fn decode(bytes: &[u8]) -> Option<String> {
     let unit = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
@@ -61,7 +61,7 @@ fn read(path: &Path) -> Result<(Operators, Option<Manifest>)> {
     let wrong = |what: String| Failure::new(Exit::Usage, format!("{}: {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
     let text = decode(&bytes).ok_or_else(|| wrong("the file is neither UTF-8 nor UTF-16".to_owned()))?;
-    // A byte order mark or log output may precede it.
+    // A byte order mark or log output may precede the manifest.
     let is_manifest = |line: &&str| line.starts_with(r#"{"version":"#) && line.contains(r#""manifest":"#);
     let line = text
         .lines()

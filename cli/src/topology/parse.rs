@@ -1,11 +1,11 @@
 //! Parses a topology description.
 use std::collections::BTreeMap;
 
-/// Appended to the name of a store, they name its time index.
+/// The suffixes that turn the name of a store into that of its time index.
 pub(super) const TTL_INDEX: &str = ".ttl-index";
 pub(super) const TIMER_INDEX: &str = ".timer-index";
 
-/// By name.
+/// The operators of a topology, by name.
 pub(super) type Operators = BTreeMap<String, Operator>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -17,14 +17,15 @@ pub(super) struct Operator {
     pub(super) indexes: Vec<String>,
     pub(super) parents: Vec<String>,
     pub(super) is_sink: bool,
-    /// A global store is reloaded from its topic, so its name does not matter.
+    /// Whether the operator belongs to a global store. Such a store is reloaded from its topic, so its name does not
+    /// matter.
     pub(super) is_global: bool,
 }
 
 /// Parses the description. An error names the invalid line.
 pub(super) fn operators(text: &str) -> Result<Operators, String> {
     let mut lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    // A byte order mark or log output may precede it.
+    // A byte order mark or log output may precede the description.
     if !lines.any(|(_, line)| line.trim().ends_with("Topologies:")) {
         return Err("it does not begin with `Topologies:`".to_owned());
     }
@@ -59,7 +60,7 @@ pub(super) fn operators(text: &str) -> Result<Operators, String> {
     if operators.is_empty() {
         return Err("it has no operators".to_owned());
     }
-    // Lost operators would hide the state that they have.
+    // Reject a truncated description, because missing operators would hide their state.
     let parents = operators.values().flat_map(|operator| &operator.parents);
     if let Some(name) = children
         .iter()

@@ -95,7 +95,7 @@ fn with_above<'a>(above: &BTreeMap<&'a str, Vec<&'a str>>, own: BTreeMap<&'a str
     marks
 }
 
-/// The topics that the application does not write itself.
+/// Returns the source topics upstream of an operator, except repartition topics.
 fn origin<'a>(operators: &'a Operators, above: &BTreeMap<&'a str, Vec<&'a str>>, name: &'a str) -> BTreeSet<&'a str> {
     let (mut topics, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
     while let Some(name) = open.pop().filter(|_| seen.len() <= operators.len()) {
@@ -116,7 +116,7 @@ fn origin<'a>(operators: &'a Operators, above: &BTreeMap<&'a str, Vec<&'a str>>,
     topics
 }
 
-/// The parents of a repartition source are the sinks that write its topic.
+/// Returns the parents of an operator. Those of a repartition source are the sinks that write its topic.
 fn parents<'a>(operators: &'a Operators, operator: &'a Operator) -> Vec<&'a str> {
     let mut parents: Vec<&str> = operator.parents.iter().map(String::as_str).collect();
     if !operator.is_sink {

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use self::fakes::{Broker, Target, message, now_ms};
 use crate::support::{APP, TIMEOUT, cluster, counts, succeed, topology};
 
-/// A log with the line `a b`, and an empty target.
+/// Returns a source with the line `a b`, and an empty sink target.
 fn systems() -> (Broker, Target) {
     let (log, mut line) = (Broker::new(Recovery::Position, 1), message(0));
     line.value = Some("a b".into());
