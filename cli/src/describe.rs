@@ -8,12 +8,12 @@ use crate::{
     failure::Result,
     internal_topics::{is_changelog, is_history, is_internal},
     lag::{json_of_partitions, sums},
-    operator::{Application, LIMIT, Operator, Position},
+    operator::{Application, Operator, Position, REQUEST_TIMEOUT},
     terminal::{Terminal, row, table},
 };
 
 /// The data to display.
-struct Found {
+struct Description {
     name: String,
     application: Application,
     positions: Vec<Position>,
@@ -23,11 +23,11 @@ struct Found {
 
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Terminal<'_>) -> Result {
     let mut operator = Operator::open(cluster)?;
-    let found = look(&mut operator, application)?;
-    terminal.say(|| found.text(), || found.json())
+    let found = fetch(&mut operator, application)?;
+    terminal.print(|| found.text(), || found.json())
 }
 
-fn look(operator: &mut Operator, name: &str) -> Result<Found> {
+fn fetch(operator: &mut Operator, name: &str) -> Result<Description> {
     let application = operator.existing(name)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {
@@ -43,12 +43,16 @@ fn look(operator: &mut Operator, name: &str) -> Result<Found> {
         roles.extend(changelogs.map(|topic| (topic.name.clone(), "changelog")));
     }
     let names: Vec<String> = roles.keys().cloned().collect();
-    let counts: BTreeMap<String, i32> = operator.admin.partition_counts(&names, LIMIT)?.into_iter().collect();
+    let counts: BTreeMap<String, i32> = operator
+        .admin
+        .partition_counts(&names, REQUEST_TIMEOUT)?
+        .into_iter()
+        .collect();
     let topics = roles.into_iter().map(|(topic, role)| {
         let count = counts.get(&topic).copied();
         (topic, (role, count))
     });
-    Ok(Found {
+    Ok(Description {
         name: name.to_owned(),
         positions: operator.positions(&application)?,
         topics: topics.collect(),
@@ -73,7 +77,7 @@ fn tasks(tasks: &[TaskId]) -> String {
     }
 }
 
-impl Found {
+impl Description {
     fn kind(&self) -> &'static str {
         match self.application.members.as_ref().map(|group| group.kind) {
             Some(GroupKind::Streams) => "streams group",

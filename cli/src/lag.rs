@@ -16,10 +16,10 @@ const CLEAR: &str = "\u{1b}[2J\u{1b}[H";
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, terminal: &mut Terminal<'_>) -> Result {
     let mut operator = Operator::open(cluster)?;
     loop {
-        match look(&mut operator, application) {
+        match fetch(&mut operator, application) {
             Ok(positions) => {
                 let clear = if watch && terminal.is_watched { CLEAR } else { "" };
-                terminal.say(
+                terminal.print(
                     || clear.to_owned() + &text(&positions),
                     || json_of(application, &positions),
                 )?;
@@ -35,7 +35,7 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
     }
 }
 
-fn look(operator: &mut Operator, application: &str) -> Result<Vec<Position>> {
+fn fetch(operator: &mut Operator, application: &str) -> Result<Vec<Position>> {
     let application = operator.existing(application)?;
     operator.positions(&application)
 }

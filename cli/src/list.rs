@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use crate::{
     connectors::{self, Positions, SinkGroup},
     failure::Result,
-    moment::shown,
-    operator::{LIMIT, Operator},
+    moment::format_time,
+    operator::{Operator, REQUEST_TIMEOUT},
     terminal::{Terminal, row, table},
 };
 
@@ -37,11 +37,11 @@ struct Entry {
 impl List {
     pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result {
         let mut operator = Operator::open(cluster)?;
-        let topics = operator.admin.topics(LIMIT)?;
+        let topics = operator.admin.topics(REQUEST_TIMEOUT)?;
         let mut entries = Vec::new();
-        let groups = operator.groups.groups(LIMIT)?;
+        let groups = operator.groups.groups(REQUEST_TIMEOUT)?;
         for name in groups.clone() {
-            let protocol = operator.groups.protocol(&name, LIMIT)?;
+            let protocol = operator.groups.protocol(&name, REQUEST_TIMEOUT)?;
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
             if self.all || is_known || has_task_offsets(&mut operator, &name)? {
                 let mut entry = Entry::of(&mut operator, name, protocol)?;
@@ -53,7 +53,7 @@ impl List {
         if terminal.json {
             return entries
                 .iter()
-                .try_for_each(|entry| terminal.say(String::new, || entry.json()));
+                .try_for_each(|entry| terminal.print(String::new, || entry.json()));
         }
         if entries.is_empty() {
             return terminal.line("there are no applications");
@@ -74,7 +74,7 @@ impl List {
 fn has_task_offsets(operator: &mut Operator, group: &str) -> Result<bool> {
     // Task metadata is the Base64 of a version byte and eight bytes of time.
     let is_of_task = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
-    match operator.groups.committed(group, LIMIT) {
+    match operator.groups.committed(group, REQUEST_TIMEOUT) {
         // Only a group that processes in transactions has pending offsets.
         Err(error) if error.code == UNSTABLE_OFFSET_COMMIT => Ok(true),
         offsets => Ok(offsets?.iter().any(is_of_task)),
@@ -83,7 +83,7 @@ fn has_task_offsets(operator: &mut Operator, group: &str) -> Result<bool> {
 
 impl Entry {
     fn of(operator: &mut Operator, name: String, protocol: Option<GroupKind>) -> Result<Self> {
-        let members = operator.groups.members(&name, LIMIT)?;
+        let members = operator.groups.members(&name, REQUEST_TIMEOUT)?;
         let positions = operator.application(&name).and_then(|found| operator.positions(&found));
         Ok(Self {
             protocol: protocol.map(|kind| {
@@ -119,7 +119,7 @@ impl Entry {
                 &self.name,
                 "source",
                 name,
-                &format!("last commit {}", shown(*at_ms)),
+                &format!("last commit {}", format_time(*at_ms)),
             ]));
         }
         for sink in &self.sinks {

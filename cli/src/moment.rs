@@ -15,7 +15,7 @@ pub(crate) fn moment(text: &str) -> Result<i64, String> {
 }
 
 /// Formats a timestamp for display.
-pub(crate) fn shown(timestamp_ms: i64) -> String {
+pub(crate) fn format_time(timestamp_ms: i64) -> String {
     let since = u64::try_from(timestamp_ms).ok().map(Duration::from_millis);
     // Times after the year 9999 cannot be formatted as dates.
     let since = since.filter(|since| since.as_secs() < 253_402_300_800);
@@ -65,8 +65,8 @@ mod tests {
 
     #[test]
     fn any_record_timestamp_can_be_displayed() {
-        assert_eq!(shown(1000), "1970-01-01T00:00:01.000Z");
-        assert_eq!(shown(-1), "-1");
-        assert_eq!(shown(i64::MAX), i64::MAX.to_string());
+        assert_eq!(format_time(1000), "1970-01-01T00:00:01.000Z");
+        assert_eq!(format_time(-1), "-1");
+        assert_eq!(format_time(i64::MAX), i64::MAX.to_string());
     }
 }

@@ -13,8 +13,8 @@ use millstream::cluster::{
 use crate::failure::{Exit, Failure, Result};
 
 /// The request timeout.
-pub(crate) const LIMIT: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An admin client that is not a member of any group.
 pub(crate) struct Operator {
@@ -53,23 +53,25 @@ impl Operator {
     pub(crate) fn committed(&mut self, group: &str) -> Result<Vec<OffsetToCommit>> {
         let start = Instant::now();
         loop {
-            match self.groups.committed(group, LIMIT) {
+            match self.groups.committed(group, REQUEST_TIMEOUT) {
                 // An offset is pending in a transaction. Those of a running application complete within milliseconds.
-                Err(error) if error.class == ErrorClass::Retry && start.elapsed() < LIMIT => thread::sleep(PAUSE),
+                Err(error) if error.class == ErrorClass::Retry && start.elapsed() < REQUEST_TIMEOUT => {
+                    thread::sleep(RETRY_BACKOFF)
+                }
                 committed => return Ok(committed?),
             }
         }
     }
 
     pub(crate) fn application(&mut self, name: &str) -> Result<Application> {
-        let topology = match self.groups.describe(name, LIMIT) {
+        let topology = match self.groups.describe(name, REQUEST_TIMEOUT) {
             // The cluster does not support streams groups.
             Err(error) if error.code == UNSUPPORTED_VERSION => None,
             group => group?.and_then(|group| group.topology),
         };
         let committed = self.committed(name)?.into_iter();
         Ok(Application {
-            members: self.groups.members(name, LIMIT)?,
+            members: self.groups.members(name, REQUEST_TIMEOUT)?,
             topology,
             committed: committed.map(|o| (o.partition, o.offset)).collect(),
         })
@@ -91,8 +93,10 @@ impl Operator {
     /// Returns the application's position in each input partition.
     pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<Position>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
-        let partitions = self.admin.partitions(&topics, LIMIT)?;
-        let bounds = self.admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)?;
+        let partitions = self.admin.partitions(&topics, REQUEST_TIMEOUT)?;
+        let bounds = self
+            .admin
+            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
             let committed = application.committed.get(&partition).copied();
             Position {

@@ -36,13 +36,13 @@ impl<'a> Terminal<'a> {
     }
 
     /// Prints either the text or the JSON form.
-    pub(crate) fn say(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result {
-        let said = if self.json {
+    pub(crate) fn print(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result {
+        let output = if self.json {
             harmless::json(&json()) + "\n"
         } else {
             text()
         };
-        self.out.write_all(said.as_bytes())?;
+        self.out.write_all(output.as_bytes())?;
         Ok(self.out.flush()?)
     }
 

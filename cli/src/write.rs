@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use crate::{
     failure::{Exit, Failure, Result as Outcome},
     harmless::harmless,
-    moment::shown,
-    operator::{LIMIT, Operator},
+    moment::format_time,
+    operator::{Operator, REQUEST_TIMEOUT},
     terminal::Terminal,
 };
 
@@ -56,7 +56,7 @@ pub(crate) struct Write {
 impl Write {
     pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Outcome {
         let (topics, mut admin) = ([self.topic.clone()], Operator::open(cluster)?.admin);
-        if admin.partition_counts(&topics, LIMIT)?.is_empty() {
+        if admin.partition_counts(&topics, REQUEST_TIMEOUT)?.is_empty() {
             let message = format!(
                 "there is no topic {}: create it, or check the name and --bootstrap",
                 self.topic
@@ -67,7 +67,7 @@ impl Write {
             .duration_since(UNIX_EPOCH)
             .map_or(0, |since| since.as_millis() as i64);
         // A principal that may write need not be allowed to read the settings.
-        let mut setting = |name| admin.topic_setting(&topics, name, LIMIT).ok()?.pop()?;
+        let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
         let deletes = setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
             && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");
         let retention = setting("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
@@ -87,11 +87,11 @@ impl Write {
             terminal.line(&format!(
                 "warning: {expired} of {rows} records are older than {}, so the topic's retention may delete them at \
                  once; raise retention.ms, or use a replay or a warm start for history",
-                shown(kept_since)
+                format_time(kept_since)
             ))?;
         }
         self.send(cluster, now, terminal, rows)?;
-        terminal.say(
+        terminal.print(
             || format!("wrote {rows} records to {}\n", self.topic),
             || json!({"topic": self.topic, "written": rows, "beyond_retention": expired}),
         )

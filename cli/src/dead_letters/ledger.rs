@@ -25,8 +25,8 @@ impl Ledger {
             return Some(ledger);
         }
         let mut at = next;
-        for stretch in metadata.strip_prefix(FORMAT)?.split(',') {
-            let (gap, length) = stretch.split_once('+')?;
+        for range in metadata.strip_prefix(FORMAT)?.split(',') {
+            let (gap, length) = range.split_once('+')?;
             let (gap, length): (i64, i64) = (gap.parse().ok()?, length.parse().ok()?);
             let first = at.checked_add(gap).filter(|_| gap > 0)?;
             at = first.checked_add(length).filter(|_| length > 0)?;

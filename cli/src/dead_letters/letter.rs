@@ -7,7 +7,7 @@ use super::hazard::{Hazard, REPLAY_HEADER};
 use crate::arguments::Filter;
 
 /// The prefix of the headers that the library adds (KIP-1034).
-const ADDED: &str = "__streams.errors.";
+const HEADER_PREFIX: &str = "__streams.errors.";
 
 /// A record that could not be processed, with the reason.
 pub(super) struct Letter {
@@ -48,7 +48,7 @@ impl Letter {
         let all = Headers::new();
         record.headers.read_into(&all);
         let text = |name: &str| {
-            let header = all.last(&format!("{ADDED}{name}"))?;
+            let header = all.last(&format!("{HEADER_PREFIX}{name}"))?;
             Some(String::from_utf8_lossy(header.value.as_deref()?).into_owned())
         };
         let source = || {
@@ -60,7 +60,7 @@ impl Letter {
         };
         let headers = Headers::new();
         all.for_each(|name, value| {
-            if !name.starts_with(ADDED) && name != REPLAY_HEADER {
+            if !name.starts_with(HEADER_PREFIX) && name != REPLAY_HEADER {
                 headers.add(name, value);
             }
         });
@@ -92,11 +92,11 @@ impl Letter {
 
     /// Returns whether the letter matches the filter.
     pub(super) fn passes(&self, filter: &Filter) -> bool {
-        let says = |text: &String| {
+        let mentions = |text: &String| {
             let text = text.to_lowercase();
             self.error.to_lowercase().contains(&text) || self.message.to_lowercase().contains(&text)
         };
-        filter.error.as_ref().is_none_or(says)
+        filter.error.as_ref().is_none_or(mentions)
             && filter
                 .key
                 .as_ref()

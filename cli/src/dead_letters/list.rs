@@ -7,7 +7,7 @@ use crate::{
     arguments::Filter,
     failure::Result,
     harmless::{self, harmless},
-    moment::shown,
+    moment::format_time,
     operator::Operator,
     terminal::Terminal,
 };
@@ -21,7 +21,7 @@ pub(super) fn run(cluster: &dyn Cluster, filter: &Filter, values: bool, terminal
             return Ok(());
         }
         count += 1;
-        terminal.say(|| text(&letter, values), || json_of(&letter, values))
+        terminal.print(|| text(&letter, values), || json_of(&letter, values))
     })?;
     terminal.line(&format!("dead letters: {count}"))
 }
@@ -40,7 +40,7 @@ fn text(letter: &Letter, values: bool) -> String {
         "{}-{}  {}  key {}\n  from {source}\n  {}: {}\n",
         letter.partition,
         letter.offset,
-        shown(letter.timestamp),
+        format_time(letter.timestamp),
         harmless::bytes(letter.key.as_deref()),
         harmless(&letter.error),
         harmless(&letter.message),

@@ -14,7 +14,7 @@ use crate::{
     failure::Result,
     harmless::harmless,
     invocation::ReplayOptions,
-    operator::{LIMIT, Operator},
+    operator::{Operator, REQUEST_TIMEOUT},
     terminal::{row, table},
 };
 
@@ -128,7 +128,11 @@ impl Plan {
         }
         let names: Vec<String> = plan.letters.keys().cloned().collect();
         if !names.is_empty() {
-            plan.topics = operator.admin.partition_counts(&names, LIMIT)?.into_iter().collect();
+            plan.topics = operator
+                .admin
+                .partition_counts(&names, REQUEST_TIMEOUT)?
+                .into_iter()
+                .collect();
         }
         Ok(plan)
     }

@@ -42,7 +42,7 @@ pub(super) fn run(
         Ok(())
     })?;
     let plan = Plan::make(&mut operator, &entries, &ledgers, options)?;
-    terminal.say(|| plan.text(filter), || plan.json(filter))?;
+    terminal.print(|| plan.text(filter), || plan.json(filter))?;
     if dry_run {
         return terminal.line("nothing was written (--dry-run)");
     }
@@ -74,12 +74,12 @@ pub(super) fn run(
         .and_then(|()| replay.commit());
     let (written, left) = (replay.written, replay.left);
     if let Err(failure) = outcome {
-        replay.writer.give_up();
+        replay.writer.abort();
         let what =
             format!("the replay stopped after {written} letters; run it again for the others, none is written twice");
         return Err(failure.during(&what));
     }
-    terminal.say(
+    terminal.print(
         || format!("written: {written}; left, because brokers reject them or there are too many gaps: {left}\n"),
         || json!({"written": written, "left": left}),
     )

@@ -13,24 +13,24 @@ use super::letter::Letter;
 use crate::{
     failure::{Exit, Failure, Result},
     harmless::harmless,
-    operator::{LIMIT, Operator},
+    operator::{Operator, REQUEST_TIMEOUT},
 };
 
 const BATCH: usize = 500;
-const SILENCE: Duration = Duration::from_secs(30);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest sleep between polls.
-pub(super) const LOOK: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Wakes the thread that created it.
-pub(super) struct Alarm(Thread);
+pub(super) struct ThreadWaker(Thread);
 
-impl Alarm {
+impl ThreadWaker {
     pub(super) fn of_this_thread() -> Arc<Self> {
         Arc::new(Self(thread::current()))
     }
 }
 
-impl Waker for Alarm {
+impl Waker for ThreadWaker {
     fn wake(&self) {
         self.0.unpark();
     }
@@ -43,12 +43,14 @@ pub(crate) struct Extent(pub(crate) Vec<(TopicPartition, (i64, i64))>);
 
 impl Extent {
     pub(crate) fn of(operator: &mut Operator, topic: &str) -> Result<Self> {
-        let partitions = operator.admin.partitions(&[topic.to_owned()], LIMIT)?;
+        let partitions = operator.admin.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
             let message = format!("there is no topic {}: check its name and --bootstrap", harmless(topic));
             return Err(Failure::new(Exit::Missing, message));
         }
-        let bounds = operator.admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)?;
+        let bounds = operator
+            .admin
+            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         Ok(Self(partitions.into_iter().zip(bounds).collect()))
     }
 
@@ -78,7 +80,7 @@ impl Extent {
             client_id: "millstream-cli".into(),
             isolation: Isolation::ReadCommitted,
         };
-        let mut consumer = cluster.consumer(&config, Alarm::of_this_thread())?;
+        let mut consumer = cluster.consumer(&config, ThreadWaker::of_this_thread())?;
         for (partition, (first, end)) in self.0.iter().filter(|(_, (first, end))| first < end) {
             consumer.assign(partition, StartOffset::At(*first))?;
             read_partition(consumer.as_mut(), partition, (*first, *end), bar, each)?;
@@ -118,11 +120,11 @@ fn read_partition(
         if next > before {
             bar.inc(u64::try_from(next - before).unwrap_or(0));
             last_progress = Instant::now();
-        } else if last_progress.elapsed() > SILENCE {
+        } else if last_progress.elapsed() > READ_TIMEOUT {
             let message = format!("timed out reading {}-{}", partition.topic, partition.partition);
             return Err(Failure::new(Exit::Unreachable, message));
         } else {
-            thread::park_timeout(LOOK);
+            thread::park_timeout(POLL_INTERVAL);
         }
     }
     Ok(())

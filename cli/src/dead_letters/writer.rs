@@ -18,7 +18,7 @@ use millstream::{
 
 use super::{
     letter::{Letter, Source},
-    scan::{Alarm, LOOK},
+    scan::{POLL_INTERVAL, ThreadWaker},
 };
 use crate::failure::{Exit, Failure, Result};
 
@@ -75,10 +75,10 @@ impl<'a> Writer<'a> {
         loop {
             match self.producer.send(&record) {
                 Ok(Sent::Queued) => return Ok(true),
-                Ok(Sent::Full) if start.elapsed() > TIMEOUT => return Err(silent()),
+                Ok(Sent::Full) if start.elapsed() > TIMEOUT => return Err(timed_out()),
                 Ok(Sent::Full) => {
                     self.producer.serve()?;
-                    thread::park_timeout(LOOK);
+                    thread::park_timeout(POLL_INTERVAL);
                 }
                 Err(error) if error.class == ErrorClass::Refused => return Ok(false),
                 Err(error) => return Err(error.into()),
@@ -102,7 +102,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Aborts after an error, so that consumers need not wait for the transaction timeout.
-    pub(super) fn give_up(mut self) {
+    pub(super) fn abort(mut self) {
         if self.in_transaction {
             // If this fails too, the broker aborts the transaction after a minute.
             let _ = self.renew();
@@ -123,7 +123,7 @@ fn producer(cluster: &dyn Cluster, id: &str) -> Result<Box<dyn Producer>> {
         transactional_id: Some(id.to_owned()),
         transaction_timeout: Duration::from_secs(60),
     };
-    let mut producer = cluster.producer(&config, Alarm::of_this_thread())?;
+    let mut producer = cluster.producer(&config, ThreadWaker::of_this_thread())?;
     wait(|| producer.poll_init_transactions())?;
     Ok(producer)
 }
@@ -132,14 +132,14 @@ fn wait(mut step: impl FnMut() -> millstream::cluster::Result<Step<()>>) -> Resu
     let start = Instant::now();
     while let Step::Pending = step()? {
         if start.elapsed() > TIMEOUT {
-            return Err(silent());
+            return Err(timed_out());
         }
-        thread::park_timeout(LOOK);
+        thread::park_timeout(POLL_INTERVAL);
     }
     Ok(())
 }
 
-fn silent() -> Failure {
+fn timed_out() -> Failure {
     let message = format!("the cluster has not responded for {TIMEOUT:?}; try again");
     Failure::new(Exit::Unreachable, message)
 }

@@ -19,8 +19,8 @@ use crate::{
     dead_letters::scan::Extent,
     failure::{Exit, Failure, Result},
     harmless::{self, harmless},
-    moment::{Begin, begin, shown},
-    operator::{LIMIT, Operator},
+    moment::{Begin, begin, format_time},
+    operator::{Operator, REQUEST_TIMEOUT},
     terminal::Terminal,
 };
 
@@ -68,7 +68,7 @@ impl Read {
                 let Some(line) = self.line(&decoder, partition.partition, record)? else {
                     return Ok(());
                 };
-                terminal.say(|| text(&line), || line.clone())?;
+                terminal.print(|| text(&line), || line.clone())?;
                 printed += 1;
                 match self.limit == Some(printed) {
                     true => Err(Failure::new(Exit::Done, "the limit is reached")),
@@ -103,7 +103,7 @@ impl Read {
         let starts = match self.from {
             Begin::Earliest => return Ok(extent),
             Begin::Latest => vec![None; partitions.len()],
-            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, LIMIT)?,
+            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
         };
         for ((_, (first, end)), start) in extent.0.iter_mut().zip(starts) {
             *first = start.unwrap_or(*end);
@@ -170,7 +170,7 @@ fn plain(value: &Value) -> String {
 }
 
 fn text(line: &Value) -> String {
-    let time = |value: &Value| value.as_i64().map(shown);
+    let time = |value: &Value| value.as_i64().map(format_time);
     let window = match (time(&line["window"]["start"]), time(&line["window"]["end"])) {
         (Some(start), Some(end)) => format!("@{start}/{end}"),
         (Some(start), None) => format!("@{start}"),

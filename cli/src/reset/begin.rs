@@ -7,7 +7,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     harmless::harmless,
     moment::Begin,
-    operator::{LIMIT, Operator},
+    operator::{Operator, REQUEST_TIMEOUT},
 };
 
 /// Returns the start position of each input topic. A position that would have no effect is an error.
@@ -50,11 +50,15 @@ pub(super) fn offsets(
 ) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {
     let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
     for (topic, &begin) in positions {
-        let partitions = operator.admin.partitions(std::slice::from_ref(topic), LIMIT)?;
-        let bounds = operator.admin.offsets(&partitions, Isolation::ReadCommitted, LIMIT)?;
+        let partitions = operator
+            .admin
+            .partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
+        let bounds = operator
+            .admin
+            .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         let starts = match begin {
             Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
-            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, LIMIT)?,
+            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
             Begin::Latest => vec![None; partitions.len()],
         };
         let (mut skips, mut truncated) = (false, false);
@@ -81,7 +85,7 @@ fn warning(operator: &mut Operator, topic: &str, skips: bool) -> Option<String> 
     // Without the DescribeConfigs ACL the warning is only less specific.
     let policies = operator
         .admin
-        .topic_setting(&[topic.to_owned()], "cleanup.policy", LIMIT);
+        .topic_setting(&[topic.to_owned()], "cleanup.policy", REQUEST_TIMEOUT);
     let policy = policies.unwrap_or_default().pop().flatten().unwrap_or_default();
     let loss = format!("loses the rows before the start position; --topic-from {topic}=earliest keeps them");
     match skips {

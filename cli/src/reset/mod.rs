@@ -25,13 +25,13 @@ pub(crate) fn run(
 ) -> Result {
     let mut operator = Operator::open(cluster)?;
     let plan = Plan::make(cluster, &mut operator, wanted, options)?;
-    terminal.say(|| plan.text(), || plan.json())?;
+    terminal.print(|| plan.text(), || plan.json())?;
     if wanted.dry_run {
         return terminal.line("nothing was changed (--dry-run)");
     }
     terminal.confirm(wanted.yes)?;
     let mut done = Vec::new();
-    let outcome = steps::carry_out(&mut operator, &plan, &mut |step| {
+    let outcome = steps::apply(&mut operator, &plan, &mut |step| {
         done.push(step);
         // Finish the reset even if the output has been closed.
         let _ = terminal.line(&format!("done: {step}"));
@@ -54,7 +54,7 @@ pub(crate) fn run(
         };
         return Err(Failure::new(exit, message));
     }
-    terminal.say(
+    terminal.print(
         || format!("{} has been reset\n", wanted.application),
         || json!({"application": wanted.application, "reset": true}),
     )

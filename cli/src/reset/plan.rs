@@ -17,7 +17,7 @@ use crate::{
     harmless::harmless,
     internal_topics::{is_changelog, is_internal},
     invocation::ResetOptions,
-    operator::{Application, LIMIT, Operator},
+    operator::{Application, Operator, REQUEST_TIMEOUT},
     terminal::{row, table},
 };
 
@@ -43,12 +43,12 @@ pub(super) struct Plan<'a> {
 }
 
 /// Returns the ID of the group that records the topics of an unfinished reset.
-pub(super) fn note(application: &str) -> String {
+pub(super) fn progress_group(application: &str) -> String {
     format!("{application}-millstream-reset")
 }
 
 /// Returns the ID of the group in which the library keeps the offsets during an upgrade.
-pub(super) fn copy(application: &str) -> String {
+pub(super) fn backup_group(application: &str) -> String {
     format!("{application}-topology-change")
 }
 
@@ -68,9 +68,9 @@ impl<'a> Plan<'a> {
             return Err(Failure::new(Exit::Usage, message));
         }
         let found = operator.application(name)?;
-        refuse_members(name, &found)?;
+        require_no_members(name, &found)?;
         let known = known_topics(operator, &found, wanted, options)?;
-        let existing = operator.admin.topics(LIMIT)?;
+        let existing = operator.admin.topics(REQUEST_TIMEOUT)?;
         let mut kept_positions = Positions::read(cluster, name, &existing)?;
         let (mut own, mut inputs, mut others) = (Vec::new(), Vec::new(), BTreeMap::new());
         let mut owners = Owners::default();
@@ -97,7 +97,7 @@ impl<'a> Plan<'a> {
             false => own.retain(|topic| *topic != HistoryPlan::positions_topic(name)),
         }
         // The groups are only displayed, so the ACL to list them is not required.
-        let groups = operator.groups.groups(LIMIT).unwrap_or_default();
+        let groups = operator.groups.groups(REQUEST_TIMEOUT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
         let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
@@ -184,7 +184,7 @@ fn known_topics(
     let mut known = found.inputs();
     let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
     known.extend(described.flat_map(|s| s.internal_topics().map(|topic| topic.name.clone())));
-    for other in [note(name), copy(name)] {
+    for other in [progress_group(name), backup_group(name)] {
         let offsets = operator.committed(&other)?.into_iter();
         known.extend(offsets.map(|o| o.partition.topic.to_string()));
     }
@@ -198,7 +198,7 @@ fn known_topics(
     Ok(known)
 }
 
-pub(super) fn refuse_members(name: &str, application: &Application) -> Result {
+pub(super) fn require_no_members(name: &str, application: &Application) -> Result {
     let members = application.members.iter().flat_map(|group| &group.members);
     let places: Vec<String> = members.map(|m| harmless(&format!("{} {}", m.id, m.host))).collect();
     if places.is_empty() {
@@ -225,7 +225,7 @@ impl Owners {
             let candidate = topic.get(..at).unwrap_or_default();
             let is_there = match self.0.get(candidate) {
                 Some(known) => *known,
-                None => match operator.groups.members(candidate, LIMIT) {
+                None => match operator.groups.members(candidate, REQUEST_TIMEOUT) {
                     Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => true,
                     group => group?.is_some(),
                 },

@@ -14,24 +14,24 @@ use millstream::{
     state::{self, StateError},
 };
 
-use super::plan::{Plan, copy, note, refuse_members};
+use super::plan::{Plan, backup_group, progress_group, require_no_members};
 use crate::{
     failure::{Exit, Failure, Result},
-    operator::{LIMIT, Operator},
+    operator::{Operator, REQUEST_TIMEOUT},
 };
 
 /// How long to wait for deleted topics, which can stay in the metadata for a while.
-const VANISHING: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(50);
+const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 type Step = fn(&mut Operator, &Plan<'_>) -> Result;
 
 const STEPS: [(&str, Step); 8] = [
     ("delete the local state", delete_state),
-    ("record the affected topics", make_note),
+    ("record the affected topics", record_topics),
     (
         "delete the offset backup of an interrupted deployment",
-        |operator, plan| delete_group(operator, &copy(&plan.application)),
+        |operator, plan| delete_group(operator, &backup_group(&plan.application)),
     ),
     ("delete the group with its committed offsets", |operator, plan| {
         delete_group(operator, &plan.application)
@@ -45,12 +45,12 @@ const STEPS: [(&str, Step); 8] = [
     }),
     ("commit the start offsets", commit),
     ("delete the record of the affected topics", |operator, plan| {
-        delete_group(operator, &note(&plan.application))
+        delete_group(operator, &progress_group(&plan.application))
     }),
 ];
 
 /// Runs all steps and reports each completed one. An error names the step that failed.
-pub(super) fn carry_out(
+pub(super) fn apply(
     operator: &mut Operator,
     plan: &Plan<'_>,
     done: &mut dyn FnMut(&'static str),
@@ -64,7 +64,7 @@ pub(super) fn carry_out(
 
 fn delete_state(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     // Check again, because members may have joined while the prompt was waiting.
-    refuse_members(&plan.application, &operator.application(&plan.application)?)?;
+    require_no_members(&plan.application, &operator.application(&plan.application)?)?;
     let Some((dir, _)) = &plan.state else { return Ok(()) };
     state::clean_up(dir, &plan.application).map_err(|error| match error {
         StateError::Locked { .. } => Failure::new(Exit::Refused, format!("{error}; stop the instance that uses it")),
@@ -72,7 +72,7 @@ fn delete_state(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     })
 }
 
-fn make_note(operator: &mut Operator, plan: &Plan<'_>) -> Result {
+fn record_topics(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     let inputs = plan.begin.iter().map(|o| &*o.partition.topic);
     let own = plan.repartition.iter().chain(&plan.changelogs).map(String::as_str);
     let mut topics: Vec<&str> = inputs.chain(own).collect();
@@ -83,7 +83,7 @@ fn make_note(operator: &mut Operator, plan: &Plan<'_>) -> Result {
         metadata: String::new(),
     };
     let offsets: Vec<OffsetToCommit> = topics.into_iter().map(offset).collect();
-    commit_to(operator, &note(&plan.application), &offsets)
+    commit_to(operator, &progress_group(&plan.application), &offsets)
 }
 
 fn commit(operator: &mut Operator, plan: &Plan<'_>) -> Result {
@@ -94,14 +94,17 @@ fn commit_to(operator: &mut Operator, group: &str, offsets: &[OffsetToCommit]) -
     if offsets.is_empty() {
         return Ok(());
     }
-    operator.groups.commit(group, offsets, LIMIT).map_err(members_came)
+    operator
+        .groups
+        .commit(group, offsets, REQUEST_TIMEOUT)
+        .map_err(group_failure)
 }
 
 fn delete_group(operator: &mut Operator, group: &str) -> Result {
-    operator.groups.delete(group, LIMIT).map_err(members_came)
+    operator.groups.delete(group, REQUEST_TIMEOUT).map_err(group_failure)
 }
 
-fn members_came(error: ClusterError) -> Failure {
+fn group_failure(error: ClusterError) -> Failure {
     match error.class {
         ErrorClass::Migrated => {
             let message = format!("an instance was started meanwhile: stop it ({})", error.message);
@@ -117,7 +120,7 @@ fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
     }
     let start = Instant::now();
     loop {
-        let left = operator.admin.partition_counts(topics, LIMIT)?;
+        let left = operator.admin.partition_counts(topics, REQUEST_TIMEOUT)?;
         // Delete only the requested topics, whatever the response contains.
         let left = left
             .into_iter()
@@ -127,18 +130,18 @@ fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
         if left.is_empty() {
             return Ok(());
         }
-        if start.elapsed() > VANISHING {
+        if start.elapsed() > DELETION_TIMEOUT {
             let message = format!(
-                "deleted topics are still listed after {VANISHING:?}: {}",
+                "deleted topics are still listed after {DELETION_TIMEOUT:?}: {}",
                 left.join(", ")
             );
             return Err(Failure::new(Exit::Unreachable, message));
         }
-        match operator.admin.delete_topics(&left, VANISHING) {
+        match operator.admin.delete_topics(&left, DELETION_TIMEOUT) {
             // Already deleted, but not every broker has the new metadata.
             Err(error) if error.is_unknown_topic() => {}
             deleted => deleted?,
         }
-        thread::sleep(PAUSE);
+        thread::sleep(RETRY_BACKOFF);
     }
 }

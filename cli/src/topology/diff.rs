@@ -8,7 +8,7 @@ use super::{
 
 type Shapes = BTreeMap<String, Shape>;
 /// The name and shape of an operator, store or topic.
-type Thing<'a> = (&'a String, &'a Shape);
+type Resource<'a> = (&'a String, &'a Shape);
 
 /// The changed names of one kind of resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(super) struct Diff {
     pub(super) ttls: Changes,
     pub(super) timers: Changes,
     /// Stores whose generated name has moved to another operator, which would read the previous one's rows.
-    pub(super) mistaken: Vec<String>,
+    pub(super) misread: Vec<String>,
 }
 
 impl Diff {
@@ -37,7 +37,7 @@ impl Diff {
         let taken = |name: &&String| self::stores(old).contains_key(*name);
         let names = stores.renamed.iter().map(|(_, name)| name).chain(&stores.added);
         Self {
-            mistaken: names.filter(taken).cloned().collect(),
+            misread: names.filter(taken).cloned().collect(),
             stores,
             ttls: indexed(old, new, TTL_INDEX),
             timers: indexed(old, new, TIMER_INDEX),
@@ -115,7 +115,7 @@ fn repartition_topics(operators: &Operators) -> Shapes {
 /// Matches each old resource with a new one, using the most reliable criteria first.
 fn changes(old: &Shapes, new: &Shapes) -> Changes {
     let (mut old, mut new, mut renamed) = (old.clone(), new.clone(), Vec::new());
-    let mut pair = |is_same: &dyn Fn(Thing<'_>, Thing<'_>) -> bool| {
+    let mut pair = |is_same: &dyn Fn(Resource<'_>, Resource<'_>) -> bool| {
         old.retain(|name, shape| {
             let found = new.iter().find(|(other, its)| is_same((name, shape), (other, its)));
             let Some(found) = found.map(|(found, _)| found.clone()) else {

@@ -22,7 +22,7 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
     let lacks_manifest = old_manifest.is_some() != new_manifest.is_some();
     let changes = old_manifest.zip(new_manifest).map(|(old, new)| compare(&old, &new));
     let changes = changes.as_deref();
-    terminal.say(
+    terminal.print(
         || match changes {
             Some(changes) => report::verdicts(&diff, changes),
             None if lacks_manifest => {
@@ -36,7 +36,7 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
         let is_rejected = changes
             .iter()
             .any(|change| matches!(change.verdict, Verdict::Rejected { .. }));
-        is_rejected || !diff.mistaken.is_empty()
+        is_rejected || !diff.misread.is_empty()
     });
     Ok(if is_unsafe { Exit::StateLost } else { Exit::Done })
 }

@@ -41,7 +41,7 @@ pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
     {
         text += "\nStart-up accepts a rejected change only if it finds no data that would be affected.\n";
     }
-    let names = renamed(diff) + &mistaken(diff);
+    let names = renamed(diff) + &misread(diff);
     if !names.is_empty() {
         text += &format!("\nstores whose names have changed\n{names}");
     }
@@ -59,9 +59,9 @@ fn renamed(diff: &Diff) -> String {
     text
 }
 
-fn mistaken(diff: &Diff) -> String {
+fn misread(diff: &Diff) -> String {
     let mut text = String::new();
-    for store in &diff.mistaken {
+    for store in &diff.misread {
         let store = harmless(store);
         text += &format!(
             "  {store}\n    would be read by another operator than the one that wrote it: choose names for both\n"
@@ -86,7 +86,7 @@ fn advice(diff: &Diff) -> String {
             );
         }
     }
-    text += &mistaken(diff);
+    text += &misread(diff);
     if diff.loses_state() {
         text += "Then compare again: adding a name may change the numbers in later generated names.\n";
     }
@@ -135,7 +135,7 @@ pub(super) fn json(diff: &Diff, verdicts: Option<&[Change]>) -> Value {
         "timers": changes(&diff.timers),
         "repartition_topics": changes(&diff.repartition_topics),
         "state_lost": diff.stores.lost.iter().chain(renamed).collect::<Vec<_>>(),
-        "state_mistaken": diff.mistaken,
+        "state_mistaken": diff.misread,
     });
     if let Some(verdicts) = verdicts {
         report["verdicts"] = verdicts.iter().map(verdict).collect();

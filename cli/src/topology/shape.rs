@@ -52,7 +52,7 @@ pub(super) fn hash(value: impl Hash) -> u64 {
 
 /// Shapes of all operators, by name.
 pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
-    let above: BTreeMap<&str, Vec<&str>> = operators
+    let upstream: BTreeMap<&str, Vec<&str>> = operators
         .iter()
         .map(|(name, o)| (&**name, parents(operators, o)))
         .collect();
@@ -61,19 +61,22 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
         hash((topics, operator.stores.len(), operator.is_sink))
     };
     let kind = |name: &str| generated(name).unwrap_or_else(|| name.to_owned());
-    let exact = with_above(
-        &above,
+    let exact = with_upstream(
+        &upstream,
         operators
             .iter()
             .map(|(name, o)| (&**name, hash((alone(o), kind(name)))))
             .collect(),
     );
-    let nameless = with_above(&above, operators.iter().map(|(name, o)| (&**name, alone(o))).collect());
+    let nameless = with_upstream(
+        &upstream,
+        operators.iter().map(|(name, o)| (&**name, alone(o))).collect(),
+    );
     let shapes = exact.into_iter().map(|(name, exact)| {
         let shape = Shape {
             exact,
             nameless: nameless.get(name).copied().unwrap_or_default(),
-            origin: hash((kind(name), origin(operators, &above, name))),
+            origin: hash((kind(name), origin(operators, &upstream, name))),
         };
         (name, shape)
     });
@@ -81,22 +84,29 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
 }
 
 /// Mixes the hashes of all upstream operators into that of each operator.
-fn with_above<'a>(above: &BTreeMap<&'a str, Vec<&'a str>>, own: BTreeMap<&'a str, u64>) -> BTreeMap<&'a str, u64> {
-    let mut marks = own.clone();
+fn with_upstream<'a>(
+    upstream: &BTreeMap<&'a str, Vec<&'a str>>,
+    own: BTreeMap<&'a str, u64>,
+) -> BTreeMap<&'a str, u64> {
+    let mut hashes = own.clone();
     for _ in 0..STEPS.min(own.len()) {
         let next = own.iter().map(|(name, own)| {
-            let parents = above.get(name).into_iter().flatten();
-            let mut parents: Vec<u64> = parents.filter_map(|parent| marks.get(parent)).copied().collect();
+            let parents = upstream.get(name).into_iter().flatten();
+            let mut parents: Vec<u64> = parents.filter_map(|parent| hashes.get(parent)).copied().collect();
             parents.sort_unstable();
             (*name, hash((own, parents)))
         });
-        marks = next.collect();
+        hashes = next.collect();
     }
-    marks
+    hashes
 }
 
 /// Returns the source topics upstream of an operator, except repartition topics.
-fn origin<'a>(operators: &'a Operators, above: &BTreeMap<&'a str, Vec<&'a str>>, name: &'a str) -> BTreeSet<&'a str> {
+fn origin<'a>(
+    operators: &'a Operators,
+    upstream: &BTreeMap<&'a str, Vec<&'a str>>,
+    name: &'a str,
+) -> BTreeSet<&'a str> {
     let (mut topics, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
     while let Some(name) = open.pop().filter(|_| seen.len() <= operators.len()) {
         if !seen.insert(name) {
@@ -111,7 +121,7 @@ fn origin<'a>(operators: &'a Operators, above: &BTreeMap<&'a str, Vec<&'a str>>,
                     .map(String::as_str),
             );
         }
-        open.extend(above.get(name).into_iter().flatten());
+        open.extend(upstream.get(name).into_iter().flatten());
     }
     topics
 }

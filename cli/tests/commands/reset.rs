@@ -81,7 +81,7 @@ async fn a_reset_rebuilds_the_state_for_a_rejected_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
-    for is_carried_out in [false, true] {
+    for takes_effect in [false, true] {
         let mut interruptions = 0;
         for changes in 0.. {
             let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
@@ -91,7 +91,7 @@ async fn a_reset_that_was_interrupted_anywhere_is_finished_by_the_next() {
             let faulty = Faulty {
                 cluster: cluster.clone(),
                 left: Arc::new(AtomicI64::new(changes)),
-                is_carried_out,
+                takes_effect,
             };
             // With `latest`, a reset that lost track of the input topics would start at other offsets.
             let reset = ["reset", APP, "--yes", "--from", "latest", "--state-dir", state];

@@ -19,13 +19,13 @@ pub struct Faulty {
     pub cluster: MemoryCluster,
     pub left: Arc<AtomicI64>,
     /// Whether the failing request takes effect and only its response is lost.
-    pub is_carried_out: bool,
+    pub takes_effect: bool,
 }
 
 impl Faulty {
     fn change(&self, change: impl FnOnce() -> Result<()>) -> Result<()> {
         let breaks = self.left.fetch_sub(1, SeqCst) <= 0;
-        if !breaks || self.is_carried_out {
+        if !breaks || self.takes_effect {
             change()?;
         }
         if !breaks {
@@ -35,7 +35,7 @@ impl Faulty {
     }
 }
 
-struct With<T: ?Sized>(Faulty, Box<T>);
+struct FaultyClient<T: ?Sized>(Faulty, Box<T>);
 
 impl Cluster for Faulty {
     fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> Result<Box<dyn Consumer>> {
@@ -48,15 +48,15 @@ impl Cluster for Faulty {
         self.cluster.group(client_id, group_id, waker)
     }
     fn admin(&self, client_id: &str) -> Result<Box<dyn Admin>> {
-        Ok(Box::new(With(self.clone(), self.cluster.admin(client_id)?)))
+        Ok(Box::new(FaultyClient(self.clone(), self.cluster.admin(client_id)?)))
     }
     fn group_admin(&self, client_id: &str) -> Result<Option<Box<dyn GroupAdmin>>> {
         let admin = self.cluster.group_admin(client_id)?;
-        Ok(admin.map(|admin| Box::new(With(self.clone(), admin)) as Box<dyn GroupAdmin>))
+        Ok(admin.map(|admin| Box::new(FaultyClient(self.clone(), admin)) as Box<dyn GroupAdmin>))
     }
 }
 
-impl GroupAdmin for With<dyn GroupAdmin> {
+impl GroupAdmin for FaultyClient<dyn GroupAdmin> {
     fn describe(&mut self, group: &str, timeout: Duration) -> Result<Option<GroupDescription>> {
         self.1.describe(group, timeout)
     }
@@ -76,7 +76,7 @@ impl GroupAdmin for With<dyn GroupAdmin> {
     }
 }
 
-impl Admin for With<dyn Admin> {
+impl Admin for FaultyClient<dyn Admin> {
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
         self.1.partition_counts(topics, timeout)
     }
