@@ -1,6 +1,6 @@
 //! A deterministic random number generator.
 
-/// splitmix64.
+/// A SplitMix64 pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 

@@ -13,7 +13,7 @@ use millstream::{ErrorKind, UncaughtAction};
 use crate::BoxError;
 
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// Outlasts the sessions of a previous version, and a restart of the brokers.
+/// The start-up timeout of a service. It is longer than the sessions of a previous version and a broker restart.
 const SERVICE_STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The partition count of the topics that an example creates.
 pub const PARTITIONS: i32 = 6;
@@ -269,7 +269,7 @@ fn configure(
     Ok(extension.settings(builder))
 }
 
-/// The server responds from the start, even while state is being restored.
+/// Adds the HTTP server, which responds from the start, even while state is being restored.
 #[cfg(feature = "http")]
 fn with_http_server(
     port: u16,

@@ -58,7 +58,7 @@ impl Generator {
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
         let length_ms = i64::try_from(self.payments).unwrap_or(0).saturating_mul(STEP_MS);
-        // Whole minutes, so that the same payments share a window.
+        // Round down to a whole minute, so that the same payments share a window in every run.
         self.start_ms = now_ms.saturating_sub(length_ms) / MINUTE_MS * MINUTE_MS;
         self
     }

@@ -58,7 +58,7 @@ pub enum Kind {
 pub struct Alert {
     /// The rule that raised the alert.
     pub kind: Kind,
-    /// 0 to 100.
+    /// The risk score, from 0 to 100.
     pub score: u32,
     /// Human-readable reasons for the score.
     pub reasons: Vec<String>,

@@ -108,7 +108,7 @@ async fn watch(
     }
 }
 
-/// Replaces the progress line on a terminal. Elsewhere, the first one is the only one.
+/// Replaces the progress line on a terminal. If the output is not a terminal, only the first line is printed.
 #[expect(clippy::print_stdout, reason = "the progress is the program's output")]
 fn show(line: &str, is_first: bool) {
     if std::io::stdout().is_terminal() {

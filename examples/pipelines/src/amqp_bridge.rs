@@ -34,7 +34,7 @@ pub(crate) fn source(Options { queue, host, port }: &Options) -> SourceOptions {
         .arrival_time()
 }
 
-/// An adapter copies bodies unchanged. This wraps one to change them.
+/// Wraps an adapter to add an ID to each message body. The adapter itself copies bodies unchanged.
 struct WithIds<T>(T);
 
 #[async_trait]

@@ -53,7 +53,8 @@ fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
     ))
 }
 
-/// Sources and sinks run where a task does, so a program that only copies still needs a topology.
+/// Returns a topology that does nothing. Sources and sinks run where a task runs, so even a program that only copies
+/// records needs a topology.
 fn idle(topic: &str) -> Result<Topology, BuildError> {
     let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
     builder

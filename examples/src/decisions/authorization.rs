@@ -44,7 +44,7 @@ pub(super) struct Authorization {
 
 millstream::json_serde!(Rules, Authorization);
 
-/// Without rules, the customer must confirm the payment.
+/// Applies the rules to the card's history. If there are no rules, the customer must confirm the payment.
 fn authorize(card: &History, rules: Option<&Rules>) -> Authorization {
     let verdict = match rules {
         Some(rules) if card.payments_in_a_minute > rules.payments_in_a_minute => Verdict::Decline,
@@ -78,7 +78,7 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
     let verdicts = histories.left_join_global(&rules, |_, _| THRESHOLDS.to_owned(), authorize);
     verdicts.reply();
 
-    // The in-process cluster has no other way in for a new version.
+    // On the in-process cluster, a request is the only way to publish a new version of the rules.
     let changes = builder.requests::<String, Rules>(RULE_CHANGES, REPLIES);
     changes.to(RULES);
     changes.reply();

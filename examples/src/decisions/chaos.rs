@@ -11,7 +11,7 @@ use crate::BoxError;
 const COPIES: usize = 2;
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs until it is dropped.
+/// Kills and restarts instances in the background until it is dropped.
 pub(super) struct Chaos {
     stop: Arc<AtomicBool>,
     kills: Arc<AtomicU32>,
@@ -84,7 +84,7 @@ fn copy(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child
     Ok(command.spawn()?)
 }
 
-/// Returns `false` if a stop was requested.
+/// Sleeps until the next kill is due. Returns `false` if a stop was requested.
 fn wait(stop: &AtomicBool) -> bool {
     let start = Instant::now();
     while start.elapsed() < PAUSE {

@@ -10,7 +10,7 @@ const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
 /// The share of cards used on a public computer, per thousand.
 const IN_PUBLIC: u64 = 3;
-/// Customers look at their statements after three days.
+/// The delay between a payment and its chargeback: customers look at their statements after three days.
 const LATER_MS: i64 = 3 * DAY_MS;
 
 /// A generated event.
@@ -89,7 +89,7 @@ impl Generator {
         id
     }
 
-    /// Seven in ten customers notice and request a chargeback.
+    /// Marks a payment as fraud. Seven in ten customers notice it and request a chargeback.
     fn is_fraud(&mut self, at_ms: i64, payment: u64) {
         self.fraud.insert(payment);
         if self.random.below(10) < 7 {

@@ -102,7 +102,7 @@ pub(super) struct Case {
 /// Times and countries of the latest payments of a card.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Card {
-    /// Oldest first.
+    /// The card's payments, oldest first.
     pub payments: Vec<(i64, String)>,
 }
 
@@ -123,7 +123,7 @@ pub enum Verdict {
 pub struct Decision {
     /// The outcome for a payment.
     pub verdict: Verdict,
-    /// 0 to 100 and above.
+    /// The risk score. It starts at 0 and can exceed 100.
     pub score: u32,
     /// Human-readable reasons for the score.
     pub reasons: Vec<String>,

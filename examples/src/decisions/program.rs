@@ -155,7 +155,8 @@ fn common(arguments: &Arguments) -> CommonArguments {
     arguments.common.clone()
 }
 
-/// Members of a classic group are identified by their state directory, so a restarted one rejoins without delay.
+/// Returns the common arguments. `--chaos` uses a classic group, because its members are identified by their state
+/// directory, so a restarted member rejoins without delay.
 #[cfg(feature = "rocksdb")]
 fn common(arguments: &Arguments) -> CommonArguments {
     let mut common = arguments.common.clone();

@@ -57,7 +57,7 @@ impl Generator {
         clicks
     }
 
-    /// The first items of a taste are clicked most.
+    /// Picks an item for a user with the given taste. The first items of a taste are picked most often.
     fn item(&mut self, taste: u64) -> String {
         let taste = if self.random.below(100) < RANDOM_CLICK_PERCENT {
             self.random.below(TASTES)

@@ -49,7 +49,7 @@ pub struct Entry {
 /// A user's recommendations, best first.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct List {
-    /// Excludes items that the user has seen.
+    /// The recommended items, excluding those that the user has seen.
     pub entries: Vec<Entry>,
     /// The items that the user has seen, oldest first.
     pub seen: Vec<String>,
@@ -69,7 +69,7 @@ pub struct Trending {
 pub struct Quality {
     /// All clicks.
     pub clicks: u64,
-    /// Those on an item that the person had not seen.
+    /// Clicks on an item that the user had not seen before.
     pub new: u64,
     /// New clicks on an item in the user's list.
     pub foreseen: u64,

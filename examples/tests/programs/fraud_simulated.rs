@@ -28,7 +28,7 @@ fn simulator() -> Simulator {
         .timed_records(fraud::PAYMENTS, StringSerde, json::<Payment>(), payments)
 }
 
-/// Sorted by card and alert, because the rules may report on one payment in any order.
+/// Returns the alerts of one run, sorted by card and alert, because the rules may report on a payment in any order.
 fn alerts(simulator: &Simulator, seed: u64) -> Vec<String> {
     let run = simulator.run(seed).unwrap();
     let alerts = run.read(fraud::ALERTS, StringSerde, json::<Alert>()).unwrap();

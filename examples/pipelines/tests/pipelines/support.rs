@@ -8,7 +8,7 @@ use millstream_test_broker::{JvmCluster, ServerConfig};
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Creates the input topics. The broker creates output topics on request.
+/// Starts a broker and creates the input topics. The broker creates output topics on request.
 pub(crate) fn kafka(topics: &[&str]) -> (JvmCluster, KafkaCluster) {
     let config = ServerConfig::new(1)
         .streams_session_timeout(seconds(6))
@@ -23,7 +23,7 @@ pub(crate) fn kafka(topics: &[&str]) -> (JvmCluster, KafkaCluster) {
     (broker, cluster)
 }
 
-/// Dropping it sends SIGKILL.
+/// An example program that runs as a child process. Dropping it sends SIGKILL.
 pub(crate) struct Program(Child);
 
 impl Program {

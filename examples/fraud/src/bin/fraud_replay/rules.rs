@@ -13,7 +13,7 @@ const HISTORY: i64 = 5;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {
     amount: f64,
-    /// The rules only pass it on.
+    /// The fraud label. The rules copy it to their output and do not use it.
     label: Option<bool>,
 }
 
