@@ -57,7 +57,7 @@ impl Measurement for ThreadTime {
 /// An operator between topics.
 struct Operator {
     name: &'static str,
-    /// Records go to these in turn.
+    /// The input topics. Records are written to them round-robin.
     topics: &'static [&'static str],
     /// Builds the topology for a key count. Windows are as long as it takes for a key to recur.
     make: fn(&StreamsBuilder, u64),

@@ -1,4 +1,4 @@
-//! What the benchmark programs share.
+//! Code shared by the benchmark programs.
 pub mod usage;
 
 pub use millstream::prelude::BoxError;

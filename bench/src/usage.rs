@@ -13,12 +13,12 @@ pub struct Usage {
     pub cpu_s: f64,
     /// The part of `cpu_s` in the JVM's compiler threads.
     pub jit_s: f64,
-    /// Not a number if the kernel has no I/O accounting.
+    /// Bytes written to disk, or NaN if the kernel has no I/O accounting.
     pub disk_bytes: f64,
 }
 
 impl Usage {
-    /// Takes a sample.
+    /// Reads the current totals of a process.
     pub fn of(pid: u32) -> Result<Self, BoxError> {
         let (cpu_s, mut jit_s) = (process_cpu_s(&pid.to_string())?, 0.0);
         for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
@@ -35,7 +35,7 @@ impl Usage {
     }
 }
 
-/// Takes a process ID, or `PID/task/TID` for one thread.
+/// Returns the CPU seconds used so far. `pid` is a process ID, or `PID/task/TID` for one thread.
 fn process_cpu_s(pid: &str) -> Result<f64, BoxError> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The name of the process may contain spaces.

@@ -100,7 +100,7 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
     Ok(runtime.block_on(app.close(CloseOptions::default()))?)
 }
 
-/// The parent's side. Dropping it sends SIGKILL.
+/// The parent's handle to an instance in a child process. Dropping it sends SIGKILL.
 pub(crate) struct Instance(Child, BufReader<ChildStdout>);
 
 impl Instance {
@@ -117,7 +117,8 @@ impl Instance {
         Ok(Self(child, replies))
     }
 
-    /// A numeric command waits until that many records are processed and committed.
+    /// Sends a command and returns the reply. A numeric command waits until that many records are processed and
+    /// committed.
     pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
         writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
         let mut reply = String::new();

@@ -115,7 +115,7 @@ fn call_all(instances: &mut [Instance], command: &str) -> Result<Vec<f64>, BoxEr
     instances.iter_mut().map(|instance| instance.call(command)).collect()
 }
 
-/// Returns the last four columns.
+/// Runs the backfill on Millstream and returns the last four columns of the result table.
 fn on_millstream(
     cluster: &KafkaCluster,
     settings: &Settings,

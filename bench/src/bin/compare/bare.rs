@@ -77,7 +77,8 @@ fn read(
     Ok(())
 }
 
-/// Reads too little of each record to add to the cost. The result does not depend on the order of partitions.
+/// Returns a checksum of the input. It reads only a small part of each record, so that it adds no measurable cost. The
+/// result does not depend on the order of partitions.
 fn checksum(job: &Job, cluster: &KafkaCluster) -> Result<u64, BoxError> {
     let mut sum = 0_u64;
     read(job, cluster, |_, batch| {
@@ -149,7 +150,7 @@ fn commit(job: &Job, producer: &mut dyn Producer, offsets: &[OffsetToCommit]) ->
     until_done(|| producer.poll_commit(offsets, &group))
 }
 
-/// The parent process enforces the timeout.
+/// Calls `step` until it is no longer pending. There is no timeout here, because the parent process enforces one.
 fn until_done<E: Into<BoxError>>(mut step: impl FnMut() -> Result<Step<()>, E>) -> Result<(), BoxError> {
     while let Step::Pending = step().map_err(Into::into)? {
         thread::park_timeout(millis(1));

@@ -159,7 +159,7 @@ impl Broker {
 
     /// Counts the uncommitted offsets in input and repartition topics.
     pub(crate) fn lag(&mut self, group: &mut Group) -> Result<i64, BoxError> {
-        // In this order, the ends include everything that the committed records have caused.
+        // Read the committed offsets first, so that the end offsets include all output of the committed records.
         let committed = group.committed()?;
         let bounds = self.admin.offsets(&group.1, Isolation::ReadUncommitted, TIMEOUT)?;
         let lags = group

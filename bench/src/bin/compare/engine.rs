@@ -95,7 +95,7 @@ pub(crate) struct Job {
     pub(crate) lead_in: u64,
 }
 
-/// Dropping it kills the process.
+/// An engine that runs as a child process. Dropping it kills the process.
 pub(crate) struct Process {
     child: Child,
     replies: Receiver<String>,

@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) struct Harness<'a> {
     options: &'a Options,
-    /// JVMs are kept, to stay warm. Millstream gets a new process for each run.
+    /// The JVM processes, which are reused so that they stay warm. Millstream gets a new process for each run.
     pub(crate) jvms: HashMap<Engine, Process>,
     /// Engines whose warm JVM had to be killed.
     restarted: HashSet<Engine>,

@@ -8,11 +8,11 @@ use millstream::prelude::*;
 
 use crate::{bare, engine::Job, topologies};
 
-/// Starts this program as an engine.
+/// The command-line argument that starts this program as an engine.
 pub(crate) const ARGUMENT: &str = "instance";
-/// Replaces the budgets of the job.
+/// The environment variable that sets a memory bound, which replaces the memory budgets of the job.
 pub(crate) const MEMORY: &str = "COMPARE_MEMORY_BYTES";
-/// The parent process enforces its own, shorter limit.
+/// Effectively no timeout: the parent process enforces its own, shorter one.
 const TIMEOUT: Duration = Duration::from_secs(86_400);
 const POLL: Duration = Duration::from_millis(20);
 

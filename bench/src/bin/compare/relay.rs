@@ -14,7 +14,7 @@ use std::{
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_IN_FLIGHT: usize = 1024;
 
-/// Listens until the process exits.
+/// A TCP relay that adds a round-trip delay. It listens until the process exits.
 pub(crate) struct Relay {
     pub(crate) port: u16,
     round_trip_ms: Arc<AtomicU16>,

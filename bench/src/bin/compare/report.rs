@@ -46,7 +46,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
 }
 
 pub(crate) struct Run {
-    /// One for each stage.
+    /// One sample for each stage.
     pub(crate) samples: Vec<Sample>,
     pub(crate) digest: Digest,
     pub(crate) expected: Option<u64>,
@@ -79,7 +79,7 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Prints the tables, and fails unless they are sound.
+    /// Prints the tables. Returns an error if a run failed or an output is wrong.
     pub(crate) fn print(&self, options: &Options) -> Result<(), BoxError> {
         println!("\n{options}\n\n{}", self.tables());
         if self.is_sound() {
@@ -89,7 +89,7 @@ impl Report {
         }
     }
 
-    /// Returns the lines that announce the run.
+    /// Records the result of a run and returns the progress lines to print for it.
     pub(crate) fn add(
         &mut self,
         workload: &'static Workload,
@@ -134,7 +134,7 @@ impl Report {
         lines
     }
 
-    /// A failure may be transient, so a workload is abandoned only after the second.
+    /// Returns whether the workload has failed twice on this engine. A single failure may be transient.
     pub(crate) fn gave_up(&self, workload: &Workload, engine: Engine) -> bool {
         self.failures
             .iter()

@@ -32,7 +32,7 @@ pub(crate) struct Workload {
     pub(crate) alone: Option<fn(u64) -> u64>,
     /// The workload whose CPU time and rate this one's are compared with.
     pub(crate) baseline: Option<&'static str>,
-    /// Is not repeated, because it takes long or mostly waits.
+    /// Whether the workload runs only once, because it takes long or mostly waits.
     pub(crate) once: bool,
     /// Overrides options. Only Millstream runs such a workload.
     pub(crate) vary: Option<fn(&mut Options)>,
@@ -208,7 +208,7 @@ impl Workload {
         }
     }
 
-    /// Whether both must have the same output.
+    /// Returns whether both workloads do the same work, so that their outputs must be equal.
     pub(crate) fn does_the_work_of(&self, other: &Self) -> bool {
         (self.topology, self.inputs, self.records) == (other.topology, other.inputs, other.records)
     }

@@ -47,7 +47,7 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), BoxError> {
     Ok(app.run(builder.build()?, CloseOptions::default()).await?)
 }
 
-/// The process is killed when this is dropped.
+/// An instance that runs as a child process. Dropping it kills the process.
 pub(crate) struct Instance {
     child: Child,
     pub(crate) port: u16,

@@ -46,7 +46,7 @@ pub(super) struct Load {
     rate: u32,
     /// The number of running sums between a request and its reply. Without any, the load consists of plain records.
     pub(super) sums: usize,
-    /// Since the start.
+    /// The measured period, relative to the start of the load.
     pub(super) measured: Range<Duration>,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
     let mut model = Model(vec![vec![0; CARDS as usize]; load.sums]);
     let mut calls = Vec::new();
     for (n, at) in schedule(load.rate, load.measured.end + LEAD_OUT) {
-        // Tokio's timers would round up to a millisecond.
+        // Sleep on the thread, because Tokio's timers round up to a millisecond.
         thread::sleep((start + at).saturating_duration_since(Instant::now()));
         let (card, cents) = (random(n) % CARDS, (n % 10_000).cast_signed());
         let mut reply = client

@@ -27,7 +27,7 @@ use crate::{
     workloads::{Measure, workload},
 };
 
-/// Selects this benchmark.
+/// The command-line argument that selects this benchmark.
 pub(crate) const ARGUMENT: &str = "latency";
 const PARTITIONS: u16 = 6;
 /// Unmeasured load before the measured period.
@@ -197,7 +197,7 @@ pub(crate) fn echo(
     Ok(sample)
 }
 
-/// Also returns the CPU and JIT seconds of the brokers.
+/// Runs one latency job. Returns its results together with the CPU and JIT seconds of the brokers.
 fn measure(
     harness: &mut Harness<'_>,
     common: &Common,

@@ -21,7 +21,7 @@ use crate::{
     workloads::{Measure, Workload},
 };
 
-/// The record cache is the default of Kafka Streams.
+/// Returns the options of this suite. The size of the record cache is the Kafka Streams default.
 fn common_options(partitions: u16) -> Common {
     let mut common = Common::parse_from(["compare", "real", "--cache-mib=10", "--timeout-seconds=1800"]);
     (common.partitions, common.small_records) = (partitions, true);
@@ -68,7 +68,7 @@ pub(crate) fn run() -> Result<(), BoxError> {
                         format!("{} {checksum:x}", run.digest.results),
                     );
                 }
-                // So that no build always runs directly after the JVM.
+                // Reverse the order, so that no build always runs directly after the JVM.
                 columns[1..].reverse();
             }
             println!("{}", round.table());

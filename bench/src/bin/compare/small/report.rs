@@ -119,7 +119,7 @@ impl Round {
         text
     }
 
-    /// A line for each engine but the first.
+    /// Returns one line for each engine except the first, which is the baseline.
     pub(crate) fn lines(&self) -> String {
         let Some((theirs, others)) = self.columns.split_first() else {
             return String::new();
