@@ -15,7 +15,7 @@ pub const LINES: &str = "lines";
 /// Words with their counts.
 pub const COUNTS: &str = "counts";
 
-const LIMIT: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 const TEXT: &str = "\
 the mill turns when the stream runs
 the stream runs when the rain falls
@@ -59,7 +59,7 @@ pub async fn run(arguments: &Arguments) -> Result<BTreeMap<String, i64>, BoxErro
     let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
     let lines = (0..arguments.repeat).flat_map(|_| TEXT.lines().map(|line| (None, line)));
     cluster.write(LINES, OptionSerde::new(StringSerde), StringSerde, lines)?;
-    app.until_caught_up(LIMIT).await?;
+    app.until_caught_up(CATCH_UP_TIMEOUT).await?;
     // The last record of each word has its final count.
     let counts = cluster.read(COUNTS, StringSerde, I64Serde)?.into_iter().collect();
     report(&counts);

@@ -12,7 +12,7 @@ use millstream::{ErrorKind, UncaughtAction};
 
 use crate::BoxError;
 
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// The start-up timeout of a service. It is longer than the sessions of a previous version and a broker restart.
 const SERVICE_STARTUP_TIMEOUT: Duration = Duration::from_secs(300);
 /// The partition count of the topics that an example creates.
@@ -141,7 +141,7 @@ pub fn can_order(cluster: &dyn Cluster, application_id: &str, unordered_topic: &
     let topics = [format!("{application_id}-{unordered_topic}")];
     let is_new = cluster
         .admin(application_id)?
-        .partition_counts(&topics, START_LIMIT)?
+        .partition_counts(&topics, START_TIMEOUT)?
         .is_empty();
     if !is_new {
         tracing::warn!(
@@ -190,7 +190,7 @@ pub async fn start_with(
 ) -> Result<KafkaStreams, BoxError> {
     let builder = configure(application_id, arguments, state, extension)?;
     let app = builder.start_on(cluster.clone(), topology).await?;
-    app.until_running(START_LIMIT).await?;
+    app.until_running(START_TIMEOUT).await?;
     Ok(app)
 }
 

@@ -14,7 +14,7 @@ use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
 use millstream_examples_common::BoxError;
 use millstream_examples_common::setup::{CommonArguments, PARTITIONS, StateDir, connect, finish, serve, start};
 
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Finds fraud in card payments.
 #[derive(Parser, Debug)]
@@ -104,7 +104,7 @@ async fn watch(
         if let Some(error) = app.error() {
             return Err(error.into());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

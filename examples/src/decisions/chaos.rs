@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::BoxError;
 
 const COPIES: usize = 2;
-const PAUSE: Duration = Duration::from_secs(10);
+const KILL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Kills and restarts instances in the background until it is dropped.
 pub(super) struct Chaos {
@@ -87,7 +87,7 @@ fn copy(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child
 /// Sleeps until the next kill is due. Returns `false` if a stop was requested.
 fn wait(stop: &AtomicBool) -> bool {
     let start = Instant::now();
-    while start.elapsed() < PAUSE {
+    while start.elapsed() < KILL_INTERVAL {
         if stop.load(Ordering::Relaxed) {
             return false;
         }

@@ -9,9 +9,9 @@ const DAYS: i64 = 10;
 const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
 /// The share of cards used on a public computer, per thousand.
-const IN_PUBLIC: u64 = 3;
+const PUBLIC_DEVICE_PER_MILLE: u64 = 3;
 /// The delay between a payment and its chargeback: customers look at their statements after three days.
-const LATER_MS: i64 = 3 * DAY_MS;
+const CHARGEBACK_DELAY_MS: i64 = 3 * DAY_MS;
 
 /// A generated event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct Generator {
 impl Generator {
     /// Generates this number of cards and legitimate payments, and adds fraud. The last payment is at `end_ms`.
     pub fn new(seed: u64, cards: u64, payments: u64, end_ms: i64) -> Self {
-        let mut made = Self {
+        let mut generator = Self {
             random: Random::new(seed),
             cards: cards.max(1),
             next: 0,
@@ -43,18 +43,18 @@ impl Generator {
         };
         let start_ms = end_ms - DAYS * DAY_MS;
         for _ in 0..payments {
-            let at_ms = start_ms + made.time(DAYS * DAY_MS);
-            made.honest(at_ms);
+            let at_ms = start_ms + generator.time(DAYS * DAY_MS);
+            generator.honest(at_ms);
         }
         for _ in 0..payments / 500 {
-            let at_ms = start_ms + made.time((DAYS - 4) * DAY_MS);
-            made.ring(at_ms);
-            made.abroad(at_ms);
-            made.burst(at_ms);
+            let at_ms = start_ms + generator.time((DAYS - 4) * DAY_MS);
+            generator.ring(at_ms);
+            generator.abroad(at_ms);
+            generator.burst(at_ms);
         }
-        made.events.sort_by_key(|(at_ms, _)| *at_ms);
-        made.events.retain(|(at_ms, _)| *at_ms <= end_ms);
-        made
+        generator.events.sort_by_key(|(at_ms, _)| *at_ms);
+        generator.events.retain(|(at_ms, _)| *at_ms <= end_ms);
+        generator
     }
 
     /// Each card with its owner.
@@ -90,12 +90,14 @@ impl Generator {
     }
 
     /// Marks a payment as fraud. Seven in ten customers notice it and request a chargeback.
-    fn is_fraud(&mut self, at_ms: i64, payment: u64) {
+    fn mark_fraud(&mut self, at_ms: i64, payment: u64) {
         self.fraud.insert(payment);
         if self.random.below(10) < 7 {
             let reason = "I did not buy this".to_owned();
-            self.events
-                .push((at_ms + LATER_MS, Event::Chargeback(payment, Chargeback { reason })));
+            self.events.push((
+                at_ms + CHARGEBACK_DELAY_MS,
+                Event::Chargeback(payment, Chargeback { reason }),
+            ));
         }
     }
 
@@ -103,7 +105,7 @@ impl Generator {
         let card = self.random.below(self.cards);
         let owner = customer(card);
         let device = match self.random.below(1_000) {
-            0..IN_PUBLIC => format!("library-{}", self.random.below(10)),
+            0..PUBLIC_DEVICE_PER_MILLE => format!("library-{}", self.random.below(10)),
             // Families share a computer.
             100..200 => format!("home-{}", card / 2),
             _ => format!("phone-{card}"),
@@ -118,9 +120,9 @@ impl Generator {
         for n in 0..12 {
             let card = self.random.below(self.cards);
             let country = customer(card).home_country;
-            let at_ms = at_ms + n * 5 * MINUTE_MS + if n < 8 { 0 } else { LATER_MS + DAY_MS / 2 };
+            let at_ms = at_ms + n * 5 * MINUTE_MS + if n < 8 { 0 } else { CHARGEBACK_DELAY_MS + DAY_MS / 2 };
             let payment = self.pay(at_ms, card, 900, &country, &device);
-            self.is_fraud(at_ms, payment);
+            self.mark_fraud(at_ms, payment);
         }
     }
 
@@ -136,7 +138,7 @@ impl Generator {
         self.pay(at_ms, card, 500, &owner.home_country, &format!("phone-{card}"));
         let device = format!("terminal-{}", self.random.bits());
         let payment = self.pay(at_ms + 10 * MINUTE_MS, card, owner.limit_cents * 2, country, &device);
-        self.is_fraud(at_ms, payment);
+        self.mark_fraud(at_ms, payment);
     }
 
     /// Many payments in a minute, of which the first look normal.
@@ -147,7 +149,7 @@ impl Generator {
         for n in 0..15 {
             let at_ms = at_ms + n * 2_000;
             let payment = self.pay(at_ms, card, 300, &country, &device);
-            self.is_fraud(at_ms, payment);
+            self.mark_fraud(at_ms, payment);
         }
     }
 }

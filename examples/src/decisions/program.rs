@@ -24,9 +24,9 @@ use crate::setup::{
 };
 
 /// How far the payments may run ahead of the decisions.
-const HOURS_MS: i64 = 6 * 3_600_000;
+const STEP_MS: i64 = 6 * 3_600_000;
 /// The timeout for six hours of payments, allowing for an instance that was just killed.
-const LIMIT: Duration = Duration::from_secs(180);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Decides card payments while the customer waits.
 #[derive(Parser, Debug)]
@@ -91,7 +91,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     #[cfg(feature = "rocksdb")]
     let chaos = arguments
         .chaos
-        .then(|| Chaos::start(of_a_copy(&common, authorizes)))
+        .then(|| Chaos::start(child_arguments(&common, authorizes)))
         .transpose()?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments, now_ms);
@@ -99,12 +99,12 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     // A payment is joined with the customers as of its own time.
     let before_ms = generator.events().first().map_or(now_ms, |(at_ms, _)| at_ms - 1);
     feed.customers(&generator, before_ms)?;
-    app.until_caught_up(LIMIT).await?;
+    app.until_caught_up(CATCH_UP_TIMEOUT).await?;
 
     // With ordering, payments may run ahead of decisions. Small steps leave time to kill instances.
-    let step_ms = if ordered { 8 * HOURS_MS } else { HOURS_MS };
+    let step_ms = if ordered { 8 * STEP_MS } else { STEP_MS };
     #[cfg(feature = "rocksdb")]
-    let step_ms = if arguments.chaos { HOURS_MS } else { step_ms };
+    let step_ms = if arguments.chaos { STEP_MS } else { step_ms };
     let mut decided: BTreeMap<u64, Vec<Verdict>> = BTreeMap::new();
     let mut quality = Quality::default();
     for hours in generator
@@ -112,20 +112,20 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
     {
         feed.events(hours)?;
-        app.until_caught_up(LIMIT).await?;
+        app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         decisions.read_to_end(|decision| {
             let payment = decision.key.parse().unwrap_or(u64::MAX);
             decided.entry(payment).or_default().push(decision.value.verdict);
         })?;
         quality = Quality::of(&decided, generator.fraud());
-        say(&quality.to_string());
+        print_line(&quality.to_string());
     }
     #[cfg(feature = "rocksdb")]
     if let Some(chaos) = chaos {
-        say(&format!("\n{} instances were killed", chaos.kills()));
+        print_line(&format!("\n{} instances were killed", chaos.kills()));
     }
     let seconds = begin.elapsed().as_secs_f64();
-    say(&format!(
+    print_line(&format!(
         "\n{} payments decided in {seconds:.1} s, with {} scoring requests from this instance\n{quality}",
         quality.decided,
         service.requests()
@@ -168,7 +168,7 @@ fn common(arguments: &Arguments) -> CommonArguments {
 
 /// Returns the arguments for another instance of this application.
 #[cfg(feature = "rocksdb")]
-fn of_a_copy(common: &CommonArguments, authorizes: bool) -> Vec<String> {
+fn child_arguments(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     let mut arguments = vec!["--bootstrap".to_owned(), common.bootstrap.clone().unwrap_or_default()];
     if let Some(path) = &common.properties {
         arguments.extend(["--properties".to_owned(), path.display().to_string()]);
@@ -302,7 +302,7 @@ impl fmt::Display for Quality {
 }
 
 #[expect(clippy::print_stdout, reason = "it is the program's output")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }
 
@@ -332,14 +332,14 @@ mod tests {
         let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
         let app = start(APPLICATION, legacy::topology()?, &cluster, &common, &state).await?;
         feed.events(&[(now_ms, payment(1))])?;
-        app.until_caught_up(LIMIT).await?;
+        app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         app.close(CloseOptions::default()).await?;
 
         let (topology, _) = topology_for(&*cluster, Scorer::in_process(), false)?;
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
         for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
             feed.events(&[(now_ms + 1, event)])?;
-            app.until_caught_up(LIMIT).await?;
+            app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         }
         let decisions = cluster.read(DECISIONS, StringSerde, json::<Decision>())?;
         let verdicts: Vec<_> = decisions.iter().map(|(_, decision)| decision.verdict).collect();

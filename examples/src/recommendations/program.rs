@@ -13,7 +13,7 @@ use crate::BoxError;
 use crate::setup::{CommonArguments, PARTITIONS, StateDir, can_order, connect, finish, serve, start};
 
 /// The timeout for two minutes of clicks.
-const LIMIT: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Recommends items to people, and learns from what they click.
 #[derive(Parser, Debug)]
@@ -64,11 +64,11 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
             writer.send_at(person.clone(), click.clone(), *at_ms)?;
         }
         writer.flush()?;
-        app.until_caught_up(LIMIT).await?;
+        app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         judged.read_to_end(|latest| quality = latest.value)?;
-        say(&quality.to_string());
+        print_line(&quality.to_string());
     }
-    say(&format!(
+    print_line(&format!(
         "\n{count} clicks in {:.1} s\n{quality}",
         begin.elapsed().as_secs_f64()
     ));
@@ -77,7 +77,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
 }
 
 #[expect(clippy::print_stdout, reason = "it is the program's output")]
-fn say(line: &str) {
+fn print_line(line: &str) {
     println!("{line}");
 }
 

@@ -4,14 +4,14 @@ use millstream::prelude::*;
 use millstream::testing::{TestInput, TestOutput, TopologyTestDriver};
 use millstream_examples::fraud::{self, Alert, CardPresent, Kind, Payment, Profile};
 
-struct Desk {
+struct Fixture {
     payments: TestInput<String, Payment>,
     profiles: TestInput<String, Profile>,
     presents: TestInput<String, CardPresent>,
     alerts: TestOutput<String, Alert>,
 }
 
-impl Desk {
+impl Fixture {
     fn open() -> Self {
         let topology = fraud::topology().unwrap();
         let driver = TopologyTestDriver::builder(&topology).cache_bytes(0).build().unwrap();
@@ -57,42 +57,42 @@ impl Desk {
 
 #[test]
 fn ordinary_payment_raises_no_alert() {
-    let desk = Desk::open();
-    desk.customer();
-    desk.pay(1, 50_000, "AT", 1_000);
-    desk.pay(2, 100, "JP", 2_000);
-    assert_eq!(desk.alerts(), []);
+    let fixture = Fixture::open();
+    fixture.customer();
+    fixture.pay(1, 50_000, "AT", 1_000);
+    fixture.pay(2, 100, "JP", 2_000);
+    assert_eq!(fixture.alerts(), []);
 }
 
 #[test]
 fn a_large_payment_abroad_does_not_fit_the_customer() {
-    let desk = Desk::open();
-    desk.customer();
-    desk.pay(1, 50_001, "JP", 1_000);
-    assert_eq!(desk.alerts(), [(Kind::Profile, Some(1))]);
+    let fixture = Fixture::open();
+    fixture.customer();
+    fixture.pay(1, 50_001, "JP", 1_000);
+    assert_eq!(fixture.alerts(), [(Kind::Profile, Some(1))]);
 }
 
 #[test]
 fn ninth_payment_in_a_minute_alerts_and_next_minute_resets() {
-    let desk = Desk::open();
-    desk.customer();
+    let fixture = Fixture::open();
+    fixture.customer();
     for i in 0..8 {
-        desk.pay(i, 100, "AT", 60_000 + i64::try_from(i).unwrap());
+        fixture.pay(i, 100, "AT", 60_000 + i64::try_from(i).unwrap());
     }
-    assert_eq!(desk.alerts(), []);
-    desk.pay(8, 100, "AT", 119_999);
-    assert_eq!(desk.alerts(), [(Kind::Burst, None)]);
-    desk.pay(9, 100, "AT", 120_000);
-    assert_eq!(desk.alerts(), []);
+    assert_eq!(fixture.alerts(), []);
+    fixture.pay(8, 100, "AT", 119_999);
+    assert_eq!(fixture.alerts(), [(Kind::Burst, None)]);
+    fixture.pay(9, 100, "AT", 120_000);
+    assert_eq!(fixture.alerts(), []);
 }
 
 #[test]
 fn a_card_in_a_terminal_at_home_five_minutes_before_a_payment_abroad_is_an_alert() {
-    let desk = Desk::open();
-    desk.customer();
-    desk.present("AT", 1_000);
-    desk.pay(1, 100, "AT", 2_000);
-    desk.pay(2, 100, "JP", 301_000);
-    desk.pay(3, 100, "JP", 301_001);
-    assert_eq!(desk.alerts(), [(Kind::Elsewhere, Some(2))]);
+    let fixture = Fixture::open();
+    fixture.customer();
+    fixture.present("AT", 1_000);
+    fixture.pay(1, 100, "AT", 2_000);
+    fixture.pay(2, 100, "JP", 301_000);
+    fixture.pay(3, 100, "JP", 301_001);
+    assert_eq!(fixture.alerts(), [(Kind::Elsewhere, Some(2))]);
 }

@@ -60,14 +60,16 @@ fn main() -> Result<(), BoxError> {
     );
     let ours = read::<Columns>(features, |id| theirs.contains_key(&id))?;
     // The handbook orders the payments of one customer and second differently.
-    let mut at_once = HashMap::<_, u32>::new();
+    let mut per_second = HashMap::<_, u32>::new();
     for payment in payments.values() {
-        *at_once.entry((payment.customer_id, payment.tx_datetime)).or_default() += 1;
+        *per_second
+            .entry((payment.customer_id, payment.tx_datetime))
+            .or_default() += 1;
     }
     let is_tied = |id: &i64| {
         payments
             .get(id)
-            .is_some_and(|p| at_once[&(p.customer_id, p.tx_datetime)] > 1)
+            .is_some_and(|p| per_second[&(p.customer_id, p.tx_datetime)] > 1)
     };
     let differs = |id: &i64| !ours.get(id).is_some_and(|row| is_equal(row, &theirs[id]));
     let different = theirs.keys().copied().filter(differs);
