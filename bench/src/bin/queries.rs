@@ -27,7 +27,7 @@ struct Arguments {
     query_rate: u32,
 }
 
-const LIMIT: Duration = Duration::from_secs(600);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(600);
 const TOPIC: &str = "in";
 
 fn key(n: u64) -> String {
@@ -87,27 +87,27 @@ async fn round(app: &KafkaStreams, cluster: &MemoryCluster, arguments: &Argument
     })
     .await??;
     let start = Instant::now();
-    handle.caught_up(LIMIT).await?;
+    handle.caught_up(CATCH_UP_TIMEOUT).await?;
     Ok(arguments.records as f64 / start.elapsed().as_secs_f64())
 }
 
 /// Sends queries at a constant rate until aborted.
-async fn send_queries(remote: Remote<String, i64>, keys: u64, a_second: u32) -> Result<Times, Error> {
-    let mut pace = tokio::time::interval(Duration::from_secs(1) / a_second.max(1));
+async fn send_queries(remote: Remote<String, i64>, keys: u64, per_second: u32) -> Result<Times, Error> {
+    let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
     let mut times = Times::default();
     for n in 0.. {
         pace.tick().await;
         let start = Instant::now();
         remote.get(&key(n % keys)).await?;
         times.add(start);
-        if times.0.len() >= a_second as usize * 5 {
+        if times.0.len() >= per_second as usize * 5 {
             break;
         }
     }
     Ok(times)
 }
 
-fn read_here(local: &Local<String, i64>, keys: u64) -> Result<(Times, Vec<String>), Error> {
+fn read_local(local: &Local<String, i64>, keys: u64) -> Result<(Times, Vec<String>), Error> {
     let (mut times, mut elsewhere) = (Times::default(), Vec::new());
     for key in (0..keys).map(key) {
         let start = Instant::now();
@@ -135,7 +135,7 @@ async fn main() -> Result<(), BoxError> {
     let other = instance(&cluster, &topology, folders[1].path()).await?;
     let _warm = round(&app, &cluster, &arguments).await?;
 
-    let (mut here, elsewhere) = read_here(&app.local(&counts)?, arguments.keys)?;
+    let (mut here, elsewhere) = read_local(&app.local(&counts)?, arguments.keys)?;
     here.print("in this process");
     let (remote, mut there) = (app.remote(&counts)?, Times::default());
     for key in elsewhere.iter().take(5_000) {

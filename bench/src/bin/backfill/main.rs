@@ -47,13 +47,13 @@ fn main() -> Result<(), BoxError> {
     let broker = JvmCluster::start(&config)?;
     println!("| Scenario | Records | Engine | Lost | Excess | Seconds | CPU seconds | Peak MiB | Notes |");
     println!("|---|---|---|---|---|---|---|---|---|");
-    let mut is_right = true;
+    let mut is_correct = true;
     for row in ROWS {
         if arguments.rows.is_empty() || arguments.rows.iter().any(|name| name == row.name) {
-            is_right &= run(&broker.bootstrap(), &row.scaled(arguments.scale))?;
+            is_correct &= run(&broker.bootstrap(), &row.scaled(arguments.scale))?;
         }
     }
-    if is_right {
+    if is_correct {
         Ok(())
     } else {
         Err("results that must be complete differ from the input".into())
@@ -63,7 +63,7 @@ fn main() -> Result<(), BoxError> {
 /// Runs each engine of the row. Returns false if one that promises the exact result has missed it.
 fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
     let cluster = KafkaCluster::connect(bootstrap, &[])?;
-    let (mut expected, mut is_right) = (Counts::new(), true);
+    let (mut expected, mut is_correct) = (Counts::new(), true);
     for &engine in row.engines {
         let (id, state) = (format!("{}-{engine:?}", row.name), tempfile::tempdir()?);
         let input = format!("{}-in", if row.live_speed.is_some() { &id } else { row.name });
@@ -89,9 +89,9 @@ fn run(bootstrap: &str, row: &Row) -> Result<bool, BoxError> {
         let percent = 100.0 * lost as f64 / records as f64;
         println!("| {name} | {records} | {engine:?} | {lost} ({percent:.1} %) | {excess} | {costs} |");
         let may_lose = engine == Engine::KafkaStreams || (engine == Engine::Default && row.instances > 1);
-        is_right &= excess == 0 && (lost == 0 || may_lose);
+        is_correct &= excess == 0 && (lost == 0 || may_lose);
     }
-    Ok(is_right)
+    Ok(is_correct)
 }
 
 fn on_kafka_streams(settings: &Settings, row: &Row) -> Result<String, BoxError> {

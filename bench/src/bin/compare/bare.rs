@@ -14,7 +14,7 @@ use millstream::{
 };
 
 use crate::{
-    broker::{TIMEOUT, Unpark},
+    broker::{TIMEOUT, ThreadWaker},
     engine::Job,
     topologies::small::{passes, triple},
 };
@@ -30,7 +30,7 @@ pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxErr
         transactional_id: job.exactly_once.then(|| job.id.clone()),
         transaction_timeout: TIMEOUT,
     };
-    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(Unpark::current())));
+    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
     let mut producer = producer.transpose()?;
     if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
         until_done(|| producer.poll_init_transactions())?;
@@ -57,7 +57,10 @@ fn read(
     let partitions = admin.partitions(&job.inputs, TIMEOUT)?;
     let bounds = admin.offsets(&partitions, isolation, TIMEOUT)?;
     let mut unread = usize::try_from(bounds.iter().map(|(start, end)| end - start).sum::<i64>())?;
-    let mut consumer = cluster.consumer(&ConsumerConfig { client_id, isolation }, Arc::new(Unpark::current()))?;
+    let mut consumer = cluster.consumer(
+        &ConsumerConfig { client_id, isolation },
+        Arc::new(ThreadWaker::current()),
+    )?;
     for partition in &partitions {
         consumer.assign(partition, StartOffset::Earliest)?;
     }

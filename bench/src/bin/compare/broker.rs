@@ -43,15 +43,15 @@ pub(crate) struct Broker {
 /// An application's group, and the partitions that it reads.
 pub(crate) struct Group(Box<dyn GroupClient>, Vec<TopicPartition>);
 
-pub(crate) struct Unpark(thread::Thread);
+pub(crate) struct ThreadWaker(thread::Thread);
 
-impl Unpark {
+impl ThreadWaker {
     pub(crate) fn current() -> Self {
         Self(thread::current())
     }
 }
 
-impl Waker for Unpark {
+impl Waker for ThreadWaker {
     fn wake(&self) {
         self.0.unpark();
     }
@@ -153,7 +153,9 @@ impl Broker {
         topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
         topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
-        let client = self.cluster.group("compare", &job.id, Arc::new(Unpark::current()))?;
+        let client = self
+            .cluster
+            .group("compare", &job.id, Arc::new(ThreadWaker::current()))?;
         Ok(Group(client, self.admin.partitions(&topics, TIMEOUT)?))
     }
 

@@ -58,7 +58,7 @@ impl<'a> Harness<'a> {
                 }
                 let start = Instant::now();
                 for &engine in options.engines.iter().filter(|engine| workload.runs_on(**engine)) {
-                    if !report.gave_up(workload, engine) {
+                    if !report.is_abandoned(workload, engine) {
                         let outcome = self.run(options, workload, engine, options.records(workload));
                         for line in report.add(workload, engine, outcome) {
                             println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());

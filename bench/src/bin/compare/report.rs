@@ -62,12 +62,12 @@ struct Row {
 }
 
 impl Row {
-    fn median(&self, figure: impl Fn(&Sample) -> f64) -> f64 {
-        median(self.samples.iter().map(figure))
+    fn median(&self, metric: impl Fn(&Sample) -> f64) -> f64 {
+        median(self.samples.iter().map(metric))
     }
 
-    fn ratio(&self, other: &Self, figure: fn(&Sample) -> f64) -> f64 {
-        self.median(figure) / other.median(figure)
+    fn ratio(&self, other: &Self, metric: fn(&Sample) -> f64) -> f64 {
+        self.median(metric) / other.median(metric)
     }
 }
 
@@ -82,7 +82,7 @@ impl Report {
     /// Prints the tables. Returns an error if a run failed or an output is wrong.
     pub(crate) fn print(&self, options: &Options) -> Result<(), BoxError> {
         println!("\n{options}\n\n{}", self.tables());
-        if self.is_sound() {
+        if self.is_valid() {
             Ok(())
         } else {
             Err("a run failed or outputs differ; see the tables".into())
@@ -135,7 +135,7 @@ impl Report {
     }
 
     /// Returns whether the workload has failed twice on this engine. A single failure may be transient.
-    pub(crate) fn gave_up(&self, workload: &Workload, engine: Engine) -> bool {
+    pub(crate) fn is_abandoned(&self, workload: &Workload, engine: Engine) -> bool {
         self.failures
             .iter()
             .filter(|(name, of, _)| *name == workload.name && *of == engine)
@@ -143,13 +143,13 @@ impl Report {
             > 1
     }
 
-    pub(crate) fn is_sound(&self) -> bool {
+    pub(crate) fn is_valid(&self) -> bool {
         self.failures.is_empty() && self.rows.iter().all(|row| self.verdict(row.workload).is_ok())
     }
 
     /// Compares the outputs of all runs on all engines.
     fn verdict(&self, workload: &Workload) -> Result<&'static str, &'static str> {
-        let outputs = || self.outputs.iter().filter(|(of, ..)| of.does_the_work_of(workload));
+        let outputs = || self.outputs.iter().filter(|(of, ..)| of.has_same_work_as(workload));
         let &(first, engine, digest, expected) = outputs().next().ok_or("**MISSING**")?;
         match expected {
             _ if outputs().any(|(_, _, other, _)| *other != digest) => Err("**UNEQUAL**"),
@@ -284,9 +284,9 @@ mod tests {
             add(&mut report, Engine::KafkaStreams, theirs, 5, None);
             add(&mut report, Engine::Millstream, ours, 5, None);
         }
-        assert!(report.is_sound() && report.tables().contains("| q1 | Kafka Streams | 8.00 | 2.00 | 0.25 |"));
+        assert!(report.is_valid() && report.tables().contains("| q1 | Kafka Streams | 8.00 | 2.00 | 0.25 |"));
         add(&mut report, Engine::Millstream, 2.0, 4, None);
-        assert!(!report.is_sound() && report.tables().contains("UNEQUAL"));
+        assert!(!report.is_valid() && report.tables().contains("UNEQUAL"));
     }
 
     #[test]
@@ -294,10 +294,10 @@ mod tests {
         for (results, expected, text) in [(0, None, "EMPTY"), (4, Some(5), "WRONG COUNT")] {
             let mut report = Report::default();
             add(&mut report, Engine::Millstream, 1.0, results, expected);
-            assert!(!report.is_sound() && report.tables().contains(text));
+            assert!(!report.is_valid() && report.tables().contains(text));
         }
         let mut report = Report::default();
         report.add(&REAL[0], Engine::Millstream, Err("no disk".into()));
-        assert!(!report.is_sound() && report.tables().contains("FAILED: no disk"));
+        assert!(!report.is_valid() && report.tables().contains("FAILED: no disk"));
     }
 }

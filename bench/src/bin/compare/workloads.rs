@@ -209,7 +209,7 @@ impl Workload {
     }
 
     /// Returns whether both workloads do the same work, so that their outputs must be equal.
-    pub(crate) fn does_the_work_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_work_as(&self, other: &Self) -> bool {
         (self.topology, self.inputs, self.records) == (other.topology, other.inputs, other.records)
     }
 
