@@ -212,7 +212,7 @@ impl StreamsHandle {
         let mut target = None;
         loop {
             self.until_open(timeout.saturating_sub(start.elapsed())).await?;
-            // Check the history before the lag, which must include what the tasks emit on their way to the cut-over.
+            // Check the history before the lag, which must include what the tasks emit until the cut-over.
             let (progress, awaits_history) = (self.running()?.progress.clone(), self.awaits_history());
             let remaining = blocking(move || progress.remaining()).await?;
             let left = remaining.records.max(awaits_history.into());

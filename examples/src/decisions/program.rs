@@ -180,7 +180,7 @@ fn child_arguments(common: &CommonArguments, authorizes: bool) -> Vec<String> {
     arguments
 }
 
-/// The clients behind the HTTP routes for authorizations and rule changes, if the application answers requests.
+/// The clients behind the HTTP routes for authorizations and rule changes, if the application serves requests.
 struct Requests(Option<(Client<Payment, Authorization>, Client<Rules, Rules>)>);
 
 type Client<V, R> = Requester<String, V, R>;

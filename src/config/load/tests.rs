@@ -350,7 +350,7 @@ fn oversized_or_missing_file_is_rejected() {
 }
 
 /// The names in Kafka Streams' `StreamsConfig`, except those that only its clients use.
-const KAFKA_STREAMS_NAMES: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
+const JAVA_PROPERTIES: &str = "acceptable.recovery.lag allow.os.group.write.access application.id application.server \
     auto.include.jmx.reporter bootstrap.servers buffered.records.per.partition built.in.metrics.version \
     cache.max.bytes.buffering client.id client.tag.zone commit.interval.ms config.providers connections.max.idle.ms \
     default.client.supplier default.deserialization.exception.handler default.dsl.store default.key.serde \
@@ -373,7 +373,7 @@ const KAFKA_STREAMS_NAMES: &str = "acceptable.recovery.lag allow.os.group.write.
 
 #[test]
 fn every_kafka_streams_name_is_known() {
-    for name in KAFKA_STREAMS_NAMES.split_whitespace() {
+    for name in JAVA_PROPERTIES.split_whitespace() {
         assert!(!matches!(meaning(name), Meaning::Unknown(_)), "{name}");
     }
 }
