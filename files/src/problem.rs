@@ -14,7 +14,7 @@ pub(crate) struct Problem(Box<Details>);
 
 #[derive(Debug)]
 struct Details {
-    /// `Processing` if only one row is affected.
+    /// The error kind, which is `Processing` if only one row is affected.
     kind: ErrorKind,
     cause: String,
     advice: &'static str,
@@ -33,17 +33,18 @@ impl Problem {
         }))
     }
 
-    /// One row is unreadable.
+    /// Creates the error for one unreadable row.
     pub(crate) fn row(cause: impl Into<String>) -> Self {
         Self::new(ErrorKind::Processing, cause.into(), CORRECT_ROW)
     }
 
-    /// The program must set an option. Skipping rows would skip most of the file.
+    /// Creates an error that the program must fix with an option. It is fatal, because skipping rows would skip most of
+    /// the file.
     pub(crate) fn setting(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Configuration, cause.into(), advice)
     }
 
-    /// The rest of the file cannot be read or written.
+    /// Creates an error after which the rest of the file cannot be read or written.
     pub(crate) fn file(cause: impl Into<String>, advice: &'static str) -> Self {
         Self::new(ErrorKind::Fatal, cause.into(), advice)
     }
@@ -82,11 +83,11 @@ impl Problem {
 
     /// Replaces the name of a field with that of its column. Returns whether the error is about that field.
     pub(crate) fn rename_column(&mut self, field: &str, column: &str) -> bool {
-        let is_it = self.0.column.as_deref() == Some(field);
-        if is_it {
+        let is_match = self.0.column.as_deref() == Some(field);
+        if is_match {
             self.0.column = Some(column.to_owned());
         }
-        is_it
+        is_match
     }
 
     /// Returns the name of the absent column, if that is the cause.
@@ -94,7 +95,7 @@ impl Problem {
         self.0.missing.as_deref().filter(|_| self.0.column.is_none())
     }
 
-    pub(crate) fn is_of_one_row(&self) -> bool {
+    pub(crate) fn is_row_error(&self) -> bool {
         self.0.kind == ErrorKind::Processing
     }
 
@@ -105,7 +106,7 @@ impl Problem {
     }
 
     pub(crate) fn in_input(self, place: impl fmt::Display) -> InputError {
-        match self.is_of_one_row() {
+        match self.is_row_error() {
             true => InputError::BadRow(self.at(place)),
             false => InputError::Fatal(self.at(place)),
         }
@@ -120,7 +121,7 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// Serde's own messages, and those of most types, quote the value.
+/// Overrides the default messages, because those of serde and of most types quote the value.
 impl de::Error for Problem {
     fn custom<T: fmt::Display>(_: T) -> Self {
         Self::row("the field's type rejects the value")

@@ -1,5 +1,5 @@
-//! Distinguishes markers from records at the end of ordered topics. Markers can arrive indefinitely and do not count as
-//! lag.
+//! Distinguishes ordering markers from data records at the end of ordered repartition topics. Markers can arrive
+//! indefinitely and do not count as lag.
 
 use std::{
     ops::Range,
@@ -21,7 +21,7 @@ const READ_LIMIT: Duration = Duration::from_secs(2);
 /// A longer range counts as a backlog without being read.
 const MAX_MARKERS: i64 = 100_000;
 
-/// Connects when it is first needed.
+/// Reads the unprocessed ends of repartition topics. Its consumer is created on first use.
 #[derive(Default)]
 pub(super) struct MarkerReader {
     consumer: Option<Box<dyn Consumer>>,
@@ -54,14 +54,15 @@ impl MarkerReader {
         let found = assigned.map(|()| {
             unread
                 .iter()
-                .all(|part| read(consumer.as_mut(), part, &self.waker, deadline))
+                .all(|part| read_only_markers(consumer.as_mut(), part, &self.waker, deadline))
         });
         unread.iter().for_each(|(partition, _)| consumer.unassign(partition));
         Ok(found?)
     }
 }
 
-fn read(
+/// Returns whether the range was read to its end before the deadline and contains only markers.
+fn read_only_markers(
     consumer: &mut dyn Consumer,
     (partition, range): &(TopicPartition, Range<i64>),
     waker: &ThreadWaker,

@@ -30,7 +30,7 @@ pub(crate) struct Progress {
     application_id: String,
     /// The input topics that are known by name, and the sub-topology that reads each.
     topics: BTreeMap<String, u32>,
-    /// The subset that only this application writes.
+    /// The input topics that only this application writes.
     repartition_topics: BTreeSet<String>,
     /// The sub-topologies that have operators with a clock, and the topics that they read by name.
     timed: BTreeMap<u32, Vec<String>>,
@@ -43,7 +43,7 @@ pub(crate) struct Progress {
     /// The topics that this instance has written to, including those chosen per record.
     written: Arc<KnownCounts>,
     /// The start offsets of partitions that do not reset to earliest. They apply until an offset is committed.
-    begin: BTreeMap<TopicPartition, i64>,
+    start_offsets: BTreeMap<TopicPartition, i64>,
     /// Created on first use.
     clients: Mutex<Option<Clients>>,
     /// Separate clients for the web UI, so that its lookups cannot delay an interactive query.
@@ -82,9 +82,9 @@ impl Progress {
             }
             outputs.extend(subtopology.sinks.iter().map(|sink| sink.full_name(application_id)));
         }
-        let mut begin = BTreeMap::new();
+        let mut start_offsets = BTreeMap::new();
         for (topic, reset) in &resets {
-            begin.extend(begin_of(admin, topic, *reset, now_ms)?);
+            start_offsets.extend(start_offsets_of(admin, topic, *reset, now_ms)?);
         }
         let timed = topology.subtopologies().iter().filter(|s| topology.has_clocks(s));
         let timed = timed.map(|s| (s.id, s.sources.iter().map(|t| t.full_name(application_id)).collect()));
@@ -98,7 +98,7 @@ impl Progress {
             patterns,
             outputs,
             written,
-            begin,
+            start_offsets,
             clients: Mutex::new(None),
             #[cfg(feature = "http")]
             ui_clients: Mutex::new(None),
@@ -110,13 +110,14 @@ impl Progress {
         (self.cluster.clone(), self.application_id.clone())
     }
 
-    fn with_clients<T>(&self, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
-        self.with(&self.clients, ask)
+    /// Runs `call` with the shared clients, which are connected on first use.
+    fn with_clients<T>(&self, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
+        self.with(&self.clients, call)
     }
 
-    fn with<T>(&self, clients: &Mutex<Option<Clients>>, ask: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
+    fn with<T>(&self, clients: &Mutex<Option<Clients>>, call: impl FnOnce(&mut Clients) -> Result<T>) -> Result<T> {
         let mut clients = clients.lock().unwrap_or_else(PoisonError::into_inner);
-        ask(match &mut *clients {
+        call(match &mut *clients {
             Some(clients) => clients,
             none => none.insert(Clients::connect(self.cluster.as_ref(), &self.application_id)?),
         })
@@ -134,10 +135,11 @@ impl Progress {
     }
 
     pub(crate) fn remaining(&self) -> Result<Remaining> {
-        self.with_clients(|clients| self.lag_by(clients))
+        self.with_clients(|clients| self.measure_remaining(clients))
     }
 
-    /// Returns what the task of an input has yet to emit. Until it has reported that, its windows count as open.
+    /// Returns the window results that the task of this input has yet to emit, or `None` if it has no operator with a
+    /// clock. Until the task has reported them, its windows count as open.
     fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {
         let topic = &*offset.partition.topic;
         let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
@@ -165,7 +167,7 @@ impl Progress {
         Ok(lags.collect())
     }
 
-    /// Also returns the committed offsets.
+    /// Returns the uncommitted offset range of every input partition, and the committed offsets.
     fn uncommitted(&self, clients: &mut Clients) -> Result<(Vec<Uncommitted>, Vec<OffsetToCommit>)> {
         let mut topics: Vec<String> = self.topics.keys().cloned().collect();
         if !self.patterns.is_empty() {
@@ -187,7 +189,7 @@ impl Progress {
         for (partitions, isolation) in [(own, Isolation::ReadUncommitted), (others, Isolation::ReadCommitted)] {
             let bounds = clients.admin.offsets(&partitions, isolation, TIMEOUT)?;
             for (partition, (first, end)) in partitions.iter().zip(bounds) {
-                let done = committed.get(partition).or_else(|| self.begin.get(partition));
+                let done = committed.get(partition).or_else(|| self.start_offsets.get(partition));
                 let done = done.copied().unwrap_or(first).max(first);
                 uncommitted.push((partition.clone(), done..end));
             }
@@ -195,7 +197,7 @@ impl Progress {
         Ok((uncommitted, offsets))
     }
 
-    fn lag_by(&self, clients: &mut Clients) -> Result<Remaining> {
+    fn measure_remaining(&self, clients: &mut Clients) -> Result<Remaining> {
         let (mut unread, offsets) = self.uncommitted(clients)?;
         let pending: Vec<Pending> = offsets.iter().filter_map(|offset| self.pending(offset)).collect();
         let held = held_records(&offsets);
@@ -234,7 +236,7 @@ impl Progress {
         })
     }
 
-    /// Returns a partition in which an open transaction still hides some of `results`.
+    /// Returns a partition in which an open transaction still hides some of `results` from `read_committed` consumers.
     pub(crate) fn hidden(&self, results: &Results) -> Result<Option<TopicPartition>> {
         let stable = self.with_clients(|clients| clients.ends(&results.partitions, Isolation::ReadCommitted))?;
         let mut pairs = results.partitions.iter().zip(results.ends.iter().zip(stable));
@@ -253,24 +255,25 @@ fn length(offsets: &Range<i64>) -> u64 {
 
 /// The work that the application has left.
 pub(crate) struct Remaining {
-    /// Includes those that async operators hold. At least one while the results of closed windows are being emitted.
+    /// The number of unprocessed records, including those that async operators hold. At least one while the results of
+    /// closed windows are being emitted.
     pub(crate) records: u64,
     /// The first stage that has an open window, or `u32::MAX`.
     pub(crate) open_stage: u32,
-    /// With ordering, the highest timestamp of the input.
+    /// The highest input timestamp, if the topology is ordered.
     pub(crate) seen: Option<i64>,
-    /// With ordering, a lower bound for the time of the next timer, expiry or closing window.
+    /// A lower bound for the time of the next timer, expiry or window close, if the topology is ordered.
     pub(crate) next_due: Option<i64>,
 }
 
-/// See [`Progress::results`].
+/// The end offsets of the output partitions, from [`Progress::results`].
 pub(crate) struct Results {
     partitions: Vec<TopicPartition>,
     ends: Vec<i64>,
 }
 
 /// Returns the start offsets of partitions, omitting topics that reset to earliest.
-fn begin_of(
+fn start_offsets_of(
     admin: &mut dyn Admin,
     topic: &str,
     reset: Option<OffsetReset>,
@@ -287,11 +290,11 @@ fn begin_of(
         Some(age) => admin.offsets_since(&partitions, before(now_ms, age), TIMEOUT)?,
         None => vec![None; partitions.len()],
     };
-    let begin = bounds
+    let start_offsets = bounds
         .into_iter()
         .zip(since)
         .map(|((_, end), since)| since.unwrap_or(end));
-    Ok(partitions.into_iter().zip(begin).collect())
+    Ok(partitions.into_iter().zip(start_offsets).collect())
 }
 
 impl Clients {
@@ -311,7 +314,7 @@ impl Clients {
         Ok(bounds.into_iter().map(|(_, end)| end).collect())
     }
 
-    /// Returns the committed positions. Nothing has been processed of a topic that was recreated since the commit.
+    /// Returns the committed positions. The position is 0 in a topic that was recreated since the commit.
     fn positions(&mut self, offsets: Vec<OffsetToCommit>) -> Result<BTreeMap<TopicPartition, i64>> {
         let topics = offsets.iter().map(|o| o.partition.topic.to_string());
         let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), TIMEOUT)?;

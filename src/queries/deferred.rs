@@ -10,7 +10,7 @@ use crate::error::Result;
 /// An option of [`Local`].
 #[derive(Clone, Copy)]
 pub(super) enum Setting {
-    Copies,
+    Standbys,
     MaxStaleness(Duration),
     DefaultPartitioner,
     Partition(i32),
@@ -22,7 +22,7 @@ pub(super) struct Deferred<K, V> {
     pub(super) store: Arc<str>,
     open: Open<K, V>,
     settings: Vec<Setting>,
-    /// Shared, because a web server clones its state for each request.
+    /// The opened handle. It is shared, because a web server clones its state for each request.
     opened: Arc<OnceLock<Local<K, V>>>,
 }
 
@@ -60,7 +60,7 @@ impl<K, V> Deferred<K, V> {
             .settings
             .iter()
             .fold((self.open)()?, |local, setting| match *setting {
-                Setting::Copies => local.with_standbys(),
+                Setting::Standbys => local.with_standbys(),
                 Setting::MaxStaleness(bound) => local.max_staleness(bound),
                 Setting::DefaultPartitioner => local.assume_default_partitioner(),
                 Setting::Partition(partition) => local.in_partition(partition),

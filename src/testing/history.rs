@@ -17,7 +17,7 @@ use crate::{
     task::partition_of,
 };
 
-/// Small, so that faults hit the middle of a load.
+/// The rows per transaction. It is small, so that faults hit the middle of a load.
 const BATCH_ROWS: usize = 4;
 
 pub(super) fn warm_start(
@@ -34,7 +34,7 @@ pub(super) fn warm_start(
             world.clone(),
         );
         let open: History = Box::new(move |partitions| {
-            lock(&world).happens("history opened");
+            lock(&world).count_event("history opened");
             let records = rows.into_iter().map(move |row| SourceRecord {
                 partition: row.key.as_deref().map_or(0, |key| partition_of(key, partitions)),
                 key: row.key,
@@ -42,7 +42,7 @@ pub(super) fn warm_start(
                 timestamp: row.timestamp.unwrap_or(0),
                 headers: Vec::new(),
             });
-            // Each row takes a step, so that skipping needs heartbeats.
+            // Each row takes a step, so that skipping already loaded rows takes long enough to need heartbeats.
             Ok(Box::new(records.flat_map(|record| [Ok(None), Ok(Some(record))])) as Records)
         });
         (topic.to_string(), open)

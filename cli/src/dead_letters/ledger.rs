@@ -18,15 +18,15 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Returns `None` if another program committed the offset.
+    /// Parses a committed offset and its metadata. Returns `None` if another program committed it.
     pub(super) fn read(next: i64, metadata: &str) -> Option<Self> {
         let mut ledger = Self { next, done: Vec::new() };
         if metadata.is_empty() {
             return Some(ledger);
         }
         let mut at = next;
-        for stretch in metadata.strip_prefix(FORMAT)?.split(',') {
-            let (gap, length) = stretch.split_once('+')?;
+        for range in metadata.strip_prefix(FORMAT)?.split(',') {
+            let (gap, length) = range.split_once('+')?;
             let (gap, length): (i64, i64) = (gap.parse().ok()?, length.parse().ok()?);
             let first = at.checked_add(gap).filter(|_| gap > 0)?;
             at = first.checked_add(length).filter(|_| length > 0)?;

@@ -7,7 +7,7 @@ use crate::{
     arguments::Filter,
     failure::Result,
     harmless::{self, harmless},
-    moment::shown,
+    moment::format_time,
     operator::Operator,
     terminal::Terminal,
 };
@@ -15,13 +15,13 @@ use crate::{
 pub(super) fn run(cluster: &dyn Cluster, filter: &Filter, values: bool, terminal: &mut Terminal<'_>) -> Result {
     let extent = Extent::of(&mut Operator::open(cluster)?, &filter.topic)?;
     let mut count = 0_u64;
-    // A progress bar would be interleaved with the output.
+    // The progress bar is hidden, because it would be interleaved with the output.
     extent.read(cluster, &indicatif::ProgressBar::hidden(), &mut |_, letter| {
         if !letter.passes(filter) {
             return Ok(());
         }
         count += 1;
-        terminal.say(|| text(&letter, values), || json_of(&letter, values))
+        terminal.print(|| text(&letter, values), || json_of(&letter, values))
     })?;
     terminal.line(&format!("dead letters: {count}"))
 }
@@ -40,7 +40,7 @@ fn text(letter: &Letter, values: bool) -> String {
         "{}-{}  {}  key {}\n  from {source}\n  {}: {}\n",
         letter.partition,
         letter.offset,
-        shown(letter.timestamp),
+        format_time(letter.timestamp),
         harmless::bytes(letter.key.as_deref()),
         harmless(&letter.error),
         harmless(&letter.message),
@@ -54,7 +54,8 @@ fn text(letter: &Letter, values: bool) -> String {
     text
 }
 
-/// Binary data gets a different field name, so that its hex digits are not mistaken for text.
+/// Adds a key or value to a JSON object. Binary data gets a different field name, so that its hex digits are not
+/// mistaken for text.
 fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => object[name] = Value::Null,

@@ -8,7 +8,8 @@ const LISTED_COLUMNS: usize = 40;
 /// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
 /// not reach a log. Not a stable interface.
 ///
-/// A row has a time or a number. Names such as `V1` are no numbers, and a name that `is_known` shows that there is a header.
+/// A row of data has a time or a number, and names such as `V1` do not count as numbers. A name for which `is_known`
+/// returns true indicates a header.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
     let has_long_number = |name: &String| name.bytes().filter(u8::is_ascii_digit).count() >= 6;
@@ -35,7 +36,7 @@ pub(super) fn same_name(a: &str, b: &str) -> bool {
 #[derive(Debug)]
 pub(super) enum Binding {
     Column(usize),
-    /// A column whose type is not guessed.
+    /// A column that is always read as text.
     Text(usize),
     /// The columns `field.a` and `field.b`, as the CSV writer names them.
     Group(Vec<(String, Binding)>),
@@ -70,7 +71,7 @@ impl Binding {
                 None => members.push((name.to_owned(), Self::Column(index))),
                 Some((first, _)) if members.iter().any(|(name, _)| name == first) => {}
                 Some((first, _)) => {
-                    let inner = within(columns.iter().copied(), |prefix| prefix == first);
+                    let inner = columns_with_prefix(columns.iter().copied(), |prefix| prefix == first);
                     members.push((first.to_owned(), Self::group(&inner, depth + 1)));
                 }
             }
@@ -80,10 +81,13 @@ impl Binding {
 }
 
 /// Returns the columns whose names have this first part, without it.
-fn within<'a>(columns: impl Iterator<Item = (&'a str, usize)>, is_it: impl Fn(&str) -> bool) -> Vec<(&'a str, usize)> {
+fn columns_with_prefix<'a>(
+    columns: impl Iterator<Item = (&'a str, usize)>,
+    is_match: impl Fn(&str) -> bool,
+) -> Vec<(&'a str, usize)> {
     let inner = |(name, index): (&'a str, usize)| {
         let (first, rest) = name.split_once('.')?;
-        is_it(first).then_some((rest, index))
+        is_match(first).then_some((rest, index))
     };
     columns.filter_map(inner).collect()
 }
@@ -169,7 +173,8 @@ fn index_of(binding: &Binding) -> Option<usize> {
     }
 }
 
-/// Prefers the exact name. A column that has the exact name of one of `others` belongs to that field.
+/// Finds the column of a field, preferring an exact match. A column that has the exact name of one of `others` belongs
+/// to that field instead.
 fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Binding>, Problem> {
     let columns = || names.iter().map(String::as_str).zip(0_usize..);
     let mut found: Vec<_> = columns().filter(|(name, _)| *name == wanted).collect();
@@ -179,7 +184,7 @@ fn find(names: &[String], wanted: &str, others: &[&str]) -> Result<Option<Bindin
     match found[..] {
         [(_, index)] => Ok(Some(Binding::Column(index))),
         [] => {
-            let members = within(columns(), |first| same_name(first, wanted));
+            let members = columns_with_prefix(columns(), |first| same_name(first, wanted));
             Ok((!members.is_empty()).then(|| Binding::group(&members, 0)))
         }
         _ => Err(ambiguous(wanted)),

@@ -30,7 +30,8 @@ pub(super) struct JsonSource {
     line: String,
     number: u64,
     has_rows: bool,
-    /// Otherwise a first line with a list of objects is a whole document.
+    /// Whether a row may be a list. If not, a list of objects in the first line means that the file is one JSON
+    /// document.
     reads_lists: bool,
     names: Vec<String>,
     has_new_names: bool,
@@ -71,7 +72,7 @@ impl JsonSource {
         let line = &self.line;
         let items = line.trim_start().strip_prefix('[');
         if !self.has_rows && !self.reads_lists && items.is_some_and(|items| items.trim_start().starts_with('{')) {
-            return Err(document());
+            return Err(not_json_lines());
         }
         let fields = match line.trim_start().starts_with('{') {
             true => serde_json::from_str(line).map(|Object(fields)| fields),
@@ -79,7 +80,7 @@ impl JsonSource {
         };
         let fields = fields.map_err(|error| match error.is_eof() {
             true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
-            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => document(),
+            true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => not_json_lines(),
             _ => invalid(error),
         })?;
         if fields.len() > MAX_COLUMNS {
@@ -134,7 +135,7 @@ impl Source for JsonSource {
     }
 }
 
-fn document() -> Problem {
+fn not_json_lines() -> Problem {
     Problem::file("the file is a JSON document, not JSON Lines", ONE_PER_LINE)
 }
 

@@ -22,14 +22,14 @@ use parquet::{
 };
 use percent_encoding::percent_decode_str;
 
-use super::{binding::Bindings, cell::Cell, number::Mark, settings::Settings, source::Source, text::too_wide};
+use super::{binding::Bindings, cell::Cell, number::DecimalMark, settings::Settings, source::Source, text::too_wide};
 use crate::{
     MAX_COLUMNS,
     problem::{EXPORT_AGAIN, Problem},
 };
 
 const BATCH_ROWS: usize = 4096;
-/// The rows that decide the decimal mark of a text column.
+/// The number of rows from which the decimal mark of a text column is inferred.
 const SAMPLE_ROWS: usize = 200;
 const DAY_MS: i64 = 86_400_000;
 
@@ -39,10 +39,10 @@ pub(super) struct ParquetSource {
     projection: Vec<usize>,
     /// The current batch, by the column's index in the file.
     columns: Vec<Option<ArrayRef>>,
-    /// The values of the names after those of the file's own columns.
+    /// The values of the partition columns, which follow the file's own columns in `names`.
     partition_values: Vec<Option<String>>,
-    /// By column. A text column has one from its first batch on.
-    marks: Vec<Option<Mark>>,
+    /// The decimal mark of each column. Unless it is set, a text column's mark is inferred from its first batch.
+    marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
     index: usize,
     /// The current row, from 1.
@@ -55,7 +55,7 @@ impl ParquetSource {
     pub(super) fn open(path: &Path, settings: &Settings) -> Result<Self, Problem> {
         let file = File::open(path).map_err(Problem::reading)?;
         let total_bytes = file.metadata().map_err(Problem::reading)?.len();
-        let metadata = guarded(|| metadata(&file))?;
+        let metadata = catch_decoder_failure(|| metadata(&file))?;
         let mut names: Vec<_> = metadata.schema().fields().iter().map(|f| f.name().clone()).collect();
         if names.len() > MAX_COLUMNS {
             return Err(too_wide());
@@ -67,7 +67,7 @@ impl ParquetSource {
                 partition_values.push(value);
             }
         }
-        // The first row reports an error of the bindings. A file without rows needs no columns.
+        // A binding error is left for the first row to report, because a file without rows needs no columns.
         let mut projection = Bindings::new(&names, settings).map_or(Vec::new(), |bindings| bindings.columns());
         projection.retain(|index| *index < width);
         let mask = ProjectionMask::roots(metadata.parquet_schema(), projection.iter().copied());
@@ -75,10 +75,10 @@ impl ParquetSource {
         let total_rows = groups.fold(0_u64, |sum, group| sum.saturating_add(group.num_rows().unsigned_abs()));
         let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(file, metadata);
         Ok(Self {
-            batches: guarded(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
+            batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
             partition_values,
-            marks: vec![settings.decimal_mark.map(Mark::Set); width],
+            marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
             names,
             projection,
             batch_rows: 0,
@@ -103,8 +103,8 @@ fn partition_columns(path: &Path) -> impl Iterator<Item = (String, Option<String
     })
 }
 
-/// Ignores the writer's Arrow schema, so that each Parquet type has one Arrow type. Reads INT96 as microseconds, like
-/// Spark, because nanoseconds overflow after the year 2262.
+/// Loads the metadata. The writer's Arrow schema is ignored, so that each Parquet type has one Arrow type. INT96 is
+/// read as microseconds, as in Spark, because nanoseconds overflow after the year 2262.
 fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
     let metadata = ArrowReaderMetadata::load(file, options.clone())?;
@@ -127,8 +127,8 @@ fn metadata(file: &File) -> Result<ArrowReaderMetadata, ParquetError> {
     ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)
 }
 
-/// The decoder panics on some corrupt files.
-fn guarded<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
+/// Converts the decoder's errors and panics into a `Problem`. It panics on some corrupt files.
+fn catch_decoder_failure<T, E: fmt::Display>(decode: impl FnOnce() -> Result<T, E>) -> Result<T, Problem> {
     let cause = match catch_unwind(AssertUnwindSafe(decode)) {
         Ok(Ok(value)) => return Ok(value),
         Ok(Err(error)) => error.to_string(),
@@ -151,7 +151,7 @@ impl Source for ParquetSource {
         self.index += 1;
         self.row += 1;
         while self.index >= self.batch_rows {
-            let Some(batch) = guarded(|| self.batches.next().transpose())? else {
+            let Some(batch) = catch_decoder_failure(|| self.batches.next().transpose())? else {
                 return match self.row <= self.total_rows {
                     true => Err(Problem::file("the file has fewer rows than it declares", EXPORT_AGAIN)),
                     false => Ok(false),
@@ -160,7 +160,7 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.marks[index].get_or_insert_with(|| Mark::of(sample, Mark::LikelyPoint));
+                    self.marks[index].get_or_insert_with(|| DecimalMark::of(sample, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }
@@ -176,7 +176,7 @@ impl Source for ParquetSource {
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
         let Some(column) = self.columns.get(index) else {
             let value = self.partition_values[index - self.columns.len()].as_deref();
-            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, Mark::LikelyPoint)));
+            return Ok(value.map_or(Cell::Null, |text| Cell::Untyped(text, DecimalMark::LikelyPoint)));
         };
         let column = column.as_deref();
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;

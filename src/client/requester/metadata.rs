@@ -1,4 +1,4 @@
-//! Follows the partition counts of a requester's topics. It has its own thread, because the lookup blocks.
+//! Refreshes the partition counts of a requester's topics. This runs on its own thread, because the lookup blocks.
 use std::sync::{
     Arc,
     atomic::{AtomicI32, Ordering::Relaxed},
@@ -11,24 +11,24 @@ use crate::{client::TIMEOUT, cluster::Admin, dsl::operators::request_headers::ME
 const CONFIRMATIONS: u32 = 5;
 
 #[derive(Default)]
-pub(super) struct Count(AtomicI32);
+pub(super) struct PartitionCount(AtomicI32);
 
-impl Count {
+impl PartitionCount {
     pub(super) fn get(&self) -> i32 {
         self.0.load(Relaxed)
     }
 
-    /// A broker may respond with an earlier count.
+    /// Raises the count and never lowers it, because a broker may respond with stale metadata.
     pub(super) fn raise(&self, count: i32) {
         self.0.fetch_max(count, Relaxed);
     }
 }
 
-pub(super) fn follow(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
+pub(super) fn refresh_counts(mut admin: Box<dyn Admin>, [requests, replies]: [Arc<str>; 2], pending: &Pending) {
     let topics = [requests.to_string(), replies.to_string()];
     let mut counts = [(&pending.request_partitions, 0), (&pending.reply_partitions, 0)];
     while !pending.is_closed() {
-        // The producer and the consumer report an outage.
+        // Errors are ignored here, because the producer and the consumer report an outage.
         for (topic, found) in admin.partition_counts(&topics, TIMEOUT).unwrap_or_default() {
             let (count, lower) = &mut counts[usize::from(*topic != *requests)];
             *lower = if (1..count.get()).contains(&found) {

@@ -34,9 +34,9 @@ use crate::{
     queries::Queries,
 };
 
-/// Applies to each instance and to the brokers, which are queried concurrently.
+/// The timeout for each instance and for the brokers, which are queried concurrently.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Limits the requests to the brokers, however many browsers are open.
+/// How long offsets are cached. This limits the requests to the brokers, however many browsers are open.
 const OFFSETS_MAX_AGE: Duration = Duration::from_secs(3);
 const MAX_STATUS_BYTES: usize = 16 << 20;
 
@@ -59,7 +59,11 @@ pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Respons
         .into_iter()
         .map(|address| sources.instance(address, queries))
         .collect();
-    let (others, brokers) = join(join_all(requests), in_time(sources.input(running.progress.clone()))).await;
+    let (others, brokers) = join(
+        join_all(requests),
+        with_timeout(sources.input(running.progress.clone())),
+    )
+    .await;
     let overview = json!({
         "local": status::of(&shared.handle)?,
         "others": others,
@@ -69,7 +73,7 @@ pub(super) async fn get(shared: Shared, sources: Arc<Sources>) -> Result<Respons
 }
 
 /// Applies the timeout, and reduces an error to its root cause.
-async fn in_time(request: impl Future<Output = Outcome>) -> Result<Value, String> {
+async fn with_timeout(request: impl Future<Output = Outcome>) -> Result<Value, String> {
     let outcome = timeout(TIMEOUT, request).await;
     let outcome = outcome.map_err(|_| format!("no response within {} s", TIMEOUT.as_secs()))?;
     outcome.map_err(|error| {
@@ -90,7 +94,7 @@ impl Sources {
     }
 
     async fn instance(&self, address: String, queries: &Queries) -> Value {
-        let status = in_time(self.status(&address, queries)).await;
+        let status = with_timeout(self.status(&address, queries)).await;
         match status {
             Ok(status) => json!({ "address": address, "status": status }),
             Err(error) => json!({ "address": address, "error": error }),
@@ -111,7 +115,7 @@ impl Sources {
         }
         let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;
         let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-        // Behind a load balancer, one instance could otherwise be counted twice.
+        // Check who responded. Behind a load balancer, one instance could otherwise be counted twice.
         if status["application"] != *queries.application_id || status["address"] != *address {
             return Err("another server responds at this address; check application_server".into());
         }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::SystemTime};
 
-use super::{Checked, broken, call, check_description, in_time, require};
+use super::{Checked, call, check_description, require, violation, with_timeout};
 use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRecord, SinkWriter};
 
 /// Checks a sink against a running system whose target is empty.
@@ -24,7 +24,7 @@ use crate::connect::{ConnectError, ConnectErrorKind, Sink, SinkPartition, SinkRe
 /// | `rejection` | A record that the target cannot take is rejected, and the writer remains usable. |
 /// | `stored offset` | It follows the last record of its partition, and no record is applied twice. |
 /// | `zombie` | After another writer has written, a write fails as unavailable and has no effect. |
-/// | `topic ID` | An offset that was stored for another topic ID is void. |
+/// | `topic ID` | An offset that was stored for another topic ID is ignored. |
 pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u64>) -> Result<(), ConnectError> {
     check_description(&sink.describe())?;
     call("check", sink.check()).await?;
@@ -37,7 +37,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     let first = run.partition(0, "a");
     let mut writer = run.open(&first, None, "stored offset").await?;
     run.write(&mut *writer, [3, 4, 7]).await?;
-    // More than one request of most systems holds.
+    // This batch is too large for a single request in most systems.
     run.write(&mut *writer, 10..310).await?;
     drop(writer);
     run.stores_offsets = call("open", sink.open(&first)).await?.next_offset().is_some();
@@ -58,7 +58,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     }
     let recreated = run.partition(0, "b");
     let mut writer = run.open(&recreated, None, "topic ID").await?;
-    // The offset is that which the former writer has read, so only the topic ID tells them apart.
+    // These writes end at the offset that the former writer has read, so only the topic ID can fence that writer.
     run.write(&mut *writer, [3, 322]).await?;
     if let Some(former) = &mut former {
         run.write_as_zombie(&mut **former, 323).await?;
@@ -66,7 +66,7 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
     drop(writer);
     let mut writer = run.open(&recreated, Some(323), "topic ID").await?;
     run.write(&mut *writer, [323]).await?;
-    // The writer still exists, so a flush on drop cannot help it.
+    // Read back while the writer still exists, so that a sink that flushes only on drop fails.
     run.compare(&read_back().await)
 }
 
@@ -74,9 +74,9 @@ pub async fn check_sink(sink: &dyn Sink, read_back: impl AsyncFnOnce() -> Vec<u6
 #[derive(Clone, Copy, PartialEq)]
 enum Expected {
     Written,
-    /// A target with one value per key does not have it.
+    /// The next record has the same key, so a target with one value per key does not have this one.
     Replaced,
-    /// It was in a rejected batch, and was then written alone.
+    /// The record was in a rejected batch, and was then written alone.
     Retried,
     Fenced,
 }
@@ -85,7 +85,7 @@ struct Run<'a> {
     sink: &'a dyn Sink,
     id: String,
     stores_offsets: bool,
-    /// By the record's number.
+    /// The expectation for each record, by record number.
     expected: Vec<Expected>,
 }
 
@@ -138,11 +138,11 @@ impl Run<'_> {
             value: Some(vec![0xff, 0]),
             ..good.clone()
         };
-        if let Err(error) = in_time("write", writer.write(&[good.clone(), bad])).await? {
+        if let Err(error) = with_timeout("write", writer.write(&[good.clone(), bad])).await? {
             let observed = format!("a bad record fails as {:?}: {error}", error.kind());
             require(error.kind() == ConnectErrorKind::Rejected, "rejection", observed)?;
-            let retry = in_time("write", writer.write(&[good])).await?;
-            retry.map_err(|error| broken("rejection", format!("the next write fails: {error}")))?;
+            let retry = with_timeout("write", writer.write(&[good])).await?;
+            retry.map_err(|error| violation("rejection", format!("the next write fails: {error}")))?;
         }
         self.write(writer, [offset + 2]).await
     }
@@ -162,10 +162,10 @@ impl Run<'_> {
 
     async fn write_as_zombie(&mut self, zombie: &mut dyn SinkWriter, offset: i64) -> Checked {
         let record = self.record(offset, Expected::Fenced);
-        match in_time("write", zombie.write(&[record])).await? {
-            Ok(()) => Err(broken("zombie", "a write succeeds after that of another writer")),
+        match with_timeout("write", zombie.write(&[record])).await? {
+            Ok(()) => Err(violation("zombie", "a write succeeds after that of another writer")),
             Err(error) if error.kind() == ConnectErrorKind::Unavailable => Ok(()),
-            Err(error) => Err(broken("zombie", format!("its write fails as {:?}", error.kind()))),
+            Err(error) => Err(violation("zombie", format!("its write fails as {:?}", error.kind()))),
         }
     }
 
@@ -178,7 +178,7 @@ impl Run<'_> {
             let count = counts.entry(number).or_insert(0);
             *count += 1;
             if let Some(previous) = previous.filter(|previous| *count == 1 && *previous > number) {
-                return Err(broken("order", format!("record {number} follows {previous}")));
+                return Err(violation("order", format!("record {number} follows {previous}")));
             }
             previous = previous.max(Some(number));
         }
@@ -193,7 +193,7 @@ impl Run<'_> {
                 (_, 2..) if self.stores_offsets => "stored offset",
                 _ => continue,
             };
-            return Err(broken(rule, format!("the target has record {number} {count} times")));
+            return Err(violation(rule, format!("the target has record {number} {count} times")));
         }
         Ok(())
     }

@@ -39,7 +39,8 @@ pub(super) struct Adapters {
 #[derive(Clone)]
 pub(super) struct External(Arc<Mutex<Systems>>);
 
-/// Readers are dropped while the world is locked, so this has its own random numbers and events.
+/// The state of all external systems. It has its own random generator and event counts, because readers are dropped
+/// while the world is locked.
 struct Systems {
     random: Random,
     happened: Happened,
@@ -54,21 +55,21 @@ struct Systems {
 }
 
 impl Systems {
-    fn happens(&mut self, what: &'static str) {
+    fn count_event(&mut self, what: &'static str) {
         *self.happened.entry(what).or_default() += 1;
     }
 
     fn fault(&mut self, per_mille: u32, what: &'static str) -> bool {
-        let happens = self.now_us < self.faults_end_us && self.failure_per_mille > 0 && self.random.chance(per_mille);
-        if happens {
-            self.happens(what);
+        let occurs = self.now_us < self.faults_end_us && self.failure_per_mille > 0 && self.random.chance(per_mille);
+        if occurs {
+            self.count_event(what);
         }
-        happens
+        occurs
     }
 }
 
 impl External {
-    /// Also creates the topics that the sources need.
+    /// Creates the systems, and the topics that the sources need.
     pub(super) fn new(plan: &Plan, adapters: &Adapters, cluster: &MemoryCluster, seed: u64) -> cluster::Result<Self> {
         let mut random = Random::new(!seed);
         let mut sources = BTreeMap::new();

@@ -16,11 +16,11 @@ use crate::{
 const ROLLING_TIMEOUT_US: u64 = 5 * SECOND;
 /// How long the input flows between two restarts.
 const MIXED_US: u64 = 100 * MS;
-/// After this time, the faults must stop for the instances to start.
+/// If no instance has started after this time, the faults are ended.
 const START_TIMEOUT_US: u64 = 15 * SECOND;
 
 impl Simulation<'_> {
-    /// Returns whether the new version runs.
+    /// Deploys a version. Returns whether it was accepted.
     pub(super) fn roll_out(&mut self, rollout: &Rollout) -> Step<bool> {
         if !rollout.grown.is_empty() {
             return self
@@ -35,7 +35,7 @@ impl Simulation<'_> {
         let has_rolled = rollout.kind == RolloutKind::Rolling && self.roll(&rollout.version)?;
         let is_accepted = has_rolled || self.without_input(|sim| sim.replace(&rollout.version))?;
         self.rejections = None;
-        lock(&self.world).happens(match is_accepted {
+        lock(&self.world).count_event(match is_accepted {
             true => "deployment accepted",
             false => "deployment rejected",
         });
@@ -65,7 +65,7 @@ impl Simulation<'_> {
         self.rejections.as_ref().is_some_and(|errors| !errors.is_empty())
     }
 
-    /// Returns false if the versions cannot run together.
+    /// Restarts the instances one by one with the new version. Returns `false` if the versions cannot run together.
     fn roll(&mut self, version: &Version) -> Step<bool> {
         for index in 0..self.instances.len() {
             let is_running = self.without_input(|sim| {
@@ -79,11 +79,12 @@ impl Simulation<'_> {
                 return Ok(false);
             }
         }
-        lock(&self.world).happens("rolling restart");
+        lock(&self.world).count_event("rolling restart");
         self.adopt(version).map(|()| true)
     }
 
-    /// A rejection must leave the cluster as it was, and the previous version must start again.
+    /// Restarts all instances with the new version, and returns whether it was accepted. A rejection must leave the
+    /// cluster unchanged, and the previous version is then started again.
     fn replace(&mut self, version: &Version) -> Step<bool> {
         self.stop_all()?;
         let (previous, before) = (self.plan.version(), self.checker.written()?);
@@ -113,7 +114,7 @@ impl Simulation<'_> {
         Ok(())
     }
 
-    /// Also waits until the group is empty.
+    /// Stops all instances and waits until the group is empty.
     pub(super) fn stop_all(&mut self) -> Step {
         self.stop(0..self.instances.len())?;
         let mut groups = self.cluster.group_admin("deployment").map_err(|e| e.to_string())?;
@@ -122,7 +123,7 @@ impl Simulation<'_> {
             let group = groups
                 .as_mut()
                 .and_then(|groups| groups.members(id, Duration::ZERO).ok()?);
-            let is_quiet = lock(&sim.world).next_parcel_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
+            let is_quiet = lock(&sim.world).next_message_us() == u64::MAX && sim.cluster.open_transactions().is_empty();
             Ok(is_quiet && group.is_none_or(|group| group.members.is_empty()))
         })
         .map(drop)
@@ -136,7 +137,7 @@ impl Simulation<'_> {
     }
 
     pub(super) fn start_all(&mut self, version: &Version) -> Step {
-        lock(&self.world).happens("deployment");
+        lock(&self.world).count_event("deployment");
         (0..self.instances.len()).for_each(|index| self.start(index, version));
         self.adopt(version)
     }

@@ -14,7 +14,7 @@ use millstream::{
 };
 
 use crate::{
-    broker::{TIMEOUT, Unpark},
+    broker::{TIMEOUT, ThreadWaker},
     engine::Job,
     topologies::small::{passes, triple},
 };
@@ -30,7 +30,7 @@ pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxErr
         transactional_id: job.exactly_once.then(|| job.id.clone()),
         transaction_timeout: TIMEOUT,
     };
-    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(Unpark::current())));
+    let producer = (job.topology == "relay").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
     let mut producer = producer.transpose()?;
     if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
         until_done(|| producer.poll_init_transactions())?;
@@ -57,7 +57,10 @@ fn read(
     let partitions = admin.partitions(&job.inputs, TIMEOUT)?;
     let bounds = admin.offsets(&partitions, isolation, TIMEOUT)?;
     let mut unread = usize::try_from(bounds.iter().map(|(start, end)| end - start).sum::<i64>())?;
-    let mut consumer = cluster.consumer(&ConsumerConfig { client_id, isolation }, Arc::new(Unpark::current()))?;
+    let mut consumer = cluster.consumer(
+        &ConsumerConfig { client_id, isolation },
+        Arc::new(ThreadWaker::current()),
+    )?;
     for partition in &partitions {
         consumer.assign(partition, StartOffset::Earliest)?;
     }
@@ -77,7 +80,8 @@ fn read(
     Ok(())
 }
 
-/// Reads too little of each record to add to the cost. The result does not depend on the order of partitions.
+/// Returns a checksum of the input. It reads only a small part of each record, so that it adds no measurable cost. The
+/// result does not depend on the order of partitions.
 fn checksum(job: &Job, cluster: &KafkaCluster) -> Result<u64, BoxError> {
     let mut sum = 0_u64;
     read(job, cluster, |_, batch| {
@@ -149,7 +153,7 @@ fn commit(job: &Job, producer: &mut dyn Producer, offsets: &[OffsetToCommit]) ->
     until_done(|| producer.poll_commit(offsets, &group))
 }
 
-/// The parent process enforces the timeout.
+/// Calls `step` until it is no longer pending. There is no timeout here, because the parent process enforces one.
 fn until_done<E: Into<BoxError>>(mut step: impl FnMut() -> Result<Step<()>, E>) -> Result<(), BoxError> {
     while let Step::Pending = step().map_err(Into::into)? {
         thread::park_timeout(millis(1));

@@ -43,15 +43,15 @@ pub(crate) struct Broker {
 /// An application's group, and the partitions that it reads.
 pub(crate) struct Group(Box<dyn GroupClient>, Vec<TopicPartition>);
 
-pub(crate) struct Unpark(thread::Thread);
+pub(crate) struct ThreadWaker(thread::Thread);
 
-impl Unpark {
+impl ThreadWaker {
     pub(crate) fn current() -> Self {
         Self(thread::current())
     }
 }
 
-impl Waker for Unpark {
+impl Waker for ThreadWaker {
     fn wake(&self) {
         self.0.unpark();
     }
@@ -153,13 +153,15 @@ impl Broker {
         topics.retain(|topic| !topic.ends_with("-changelog") && !topic.ends_with("-millstream-manifest"));
         topics.retain(|topic| *topic != job.output && !job.inputs.contains(topic));
         topics.extend(job.inputs.iter().cloned());
-        let client = self.cluster.group("compare", &job.id, Arc::new(Unpark::current()))?;
+        let client = self
+            .cluster
+            .group("compare", &job.id, Arc::new(ThreadWaker::current()))?;
         Ok(Group(client, self.admin.partitions(&topics, TIMEOUT)?))
     }
 
     /// Counts the uncommitted offsets in input and repartition topics.
     pub(crate) fn lag(&mut self, group: &mut Group) -> Result<i64, BoxError> {
-        // In this order, the ends include everything that the committed records have caused.
+        // Read the committed offsets first, so that the end offsets include all output of the committed records.
         let committed = group.committed()?;
         let bounds = self.admin.offsets(&group.1, Isolation::ReadUncommitted, TIMEOUT)?;
         let lags = group

@@ -19,7 +19,7 @@ use crate::{
 
 pub(crate) struct Harness<'a> {
     options: &'a Options,
-    /// JVMs are kept, to stay warm. Millstream gets a new process for each run.
+    /// The JVM processes, which are reused so that they stay warm. Millstream gets a new process for each run.
     pub(crate) jvms: HashMap<Engine, Process>,
     /// Engines whose warm JVM had to be killed.
     restarted: HashSet<Engine>,
@@ -58,7 +58,7 @@ impl<'a> Harness<'a> {
                 }
                 let start = Instant::now();
                 for &engine in options.engines.iter().filter(|engine| workload.runs_on(**engine)) {
-                    if !report.gave_up(workload, engine) {
+                    if !report.is_abandoned(workload, engine) {
                         let outcome = self.run(options, workload, engine, options.records(workload));
                         for line in report.add(workload, engine, outcome) {
                             println!("[{:4} s] run {round}: {line}", began.elapsed().as_secs());
