@@ -1,6 +1,6 @@
 //! FNV-1a, for hashes that are stored or compared between instances. Unlike the standard library's, its values never change.
 
-/// The 64-bit hash of nothing.
+/// The 64-bit hash of empty input.
 pub const EMPTY: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Continues a 64-bit hash.

@@ -23,7 +23,7 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// `None` if the topology has no async operator.
+    /// Connects the async operators to a new executor. Returns `None` if the topology has none.
     pub(super) fn of(graph: &TaskGraph, is_manual: bool) -> Option<Self> {
         graph.has_async().then(|| {
             let thread = thread::current();
@@ -44,7 +44,7 @@ impl Calls {
         self.now.set(self.now.get().saturating_add(by));
     }
 
-    /// Forwards results and flushes caches, which can cause more calls, until neither has anything left.
+    /// Forwards results and flushes caches, which can cause more calls, until no work remains.
     pub(super) fn complete(&self, graph: &TaskGraph) -> Result<()> {
         loop {
             self.run(graph)?;
@@ -89,7 +89,7 @@ impl TopologyTestDriver {
     /// still held. For [`manual_calls`](super::DriverBuilder::manual_calls).
     ///
     /// # Errors
-    /// The error that stopped the topology.
+    /// Returns the error that stopped the topology.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -75,7 +75,7 @@ pub(super) struct Capture {
 }
 
 impl Capture {
-    /// `sinks` and `changelogs`: full topic names by `SinkIndex` and `StoreIndex`.
+    /// Creates a capture. `sinks` and `changelogs` are the full topic names, by `SinkIndex` and `StoreIndex`.
     pub(super) fn new(sinks: &[String], changelogs: &[Option<String>]) -> Self {
         let mut topics = Topics::default();
         let sinks = sinks.iter().map(|name| topics.index(name)).collect();
@@ -127,7 +127,7 @@ impl Capture {
                 });
                 looped.stamp = self.stamp.get().0;
                 self.looped.borrow_mut().push_back((feed.source, looped));
-                // Captured records look as in Kafka Streams.
+                // Remove the internal header, so that captured records match those of Kafka Streams.
                 if !headers.is_empty() {
                     headers.remove(crate::operators::FOREIGN_KEY_HEADER);
                 }
@@ -142,7 +142,7 @@ impl Capture {
                     return;
                 }
                 Keep::Nothing => return,
-                // The callback may look at the driver, so nothing stays borrowed while it runs.
+                // The callback may access the driver, so nothing stays borrowed while it runs.
                 Keep::Call(callback) => (callback.clone(), slot.name.clone()),
             }
         };
@@ -220,7 +220,7 @@ impl Capture {
         self.topics.borrow().all[topic].unread.len()
     }
 
-    /// Lends the oldest unread record of a topic to `f`, and forgets it once read.
+    /// Passes the oldest unread record of a topic to `f`, and marks it as read.
     pub(super) fn read<T>(&self, topic: usize, f: impl FnOnce(ProducedRef<'_>) -> T) -> Option<T> {
         let (at, name) = {
             let mut topics = self.topics.borrow_mut();
@@ -230,7 +230,7 @@ impl Capture {
         Some(self.log.borrow().read(at, &name, f))
     }
 
-    /// Every kept record in the order of production.
+    /// Calls `f` with every retained record, in the order produced.
     pub(super) fn for_each(&self, mut f: impl FnMut(ProducedRef<'_>)) {
         let topics = self.topics.borrow();
         let log = self.log.borrow();
@@ -239,7 +239,7 @@ impl Capture {
         }
     }
 
-    /// Forgets every kept record.
+    /// Discards every retained record.
     pub(super) fn clear(&self) {
         self.log.borrow_mut().truncate(0);
         self.completed.set(0);

@@ -1,4 +1,4 @@
-//! The clock of an ordered topology in the driver: the order of piping is the order of the input.
+//! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
 use std::cell::Cell;
 
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     topology::Topology,
 };
 
-/// Above the place of any due work.
+/// The lowest place (the low 64 bits of a stamp) of an input record. It is above the place of any due work.
 const FIRST_PLACE: u64 = 1 << 63;
 
 pub(super) struct DriverClock {
@@ -17,7 +17,7 @@ pub(super) struct DriverClock {
 }
 
 impl DriverClock {
-    /// `None` if no operator follows the clock.
+    /// Creates the clock, or returns `None` if no operator follows it.
     pub(super) fn of(topology: &Topology, graph: &TaskGraph) -> Option<Self> {
         let lanes = graph.sources().iter().map(|topic| topology.order_plan().lane_of(topic));
         graph.has_schedule(None).then(|| Self {
@@ -36,7 +36,7 @@ impl DriverClock {
         u128::try_from(self.time.get()).map_or(0, |time| (time << 64) | u128::from(FIRST_PLACE | self.events.get()))
     }
 
-    /// Counts an event at this time.
+    /// Counts an event, and advances the clock to its time.
     pub(super) fn advance(&self, time: i64) {
         self.time.update(|known| known.max(time));
         self.events.update(|events| events + 1);

@@ -72,7 +72,7 @@ pub(super) struct Core {
     busy: Cell<bool>,
     /// The delay of `close_when_idle`.
     idle_delay_ms: Option<i64>,
-    /// Time is about to advance, so no topic is waited for.
+    /// Whether time is about to advance, in which case the driver does not wait for empty topics.
     drains: Cell<bool>,
 }
 
@@ -126,7 +126,7 @@ impl Core {
         let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
         let capture = Rc::new(Capture::new(&sinks, &changelogs));
         let database = settings.state.open_task(TASK_ID, &specs)?;
-        // As an instance with one task and the default `state_memory_bytes`.
+        // These are the options of an instance with one task and the default `state_memory_bytes`.
         let options = TaskOptions {
             cache_bytes: settings.cache_bytes,
             row_cache_bytes: row_cache_bytes(STATE_MEMORY_BYTES),
@@ -261,7 +261,8 @@ impl Core {
         Ok(())
     }
 
-    /// `stamp` is that of a record which the topology has written. A piped record advances the clock instead.
+    /// Processes one record. A record that the topology has written has a `stamp`; a piped one advances the clock
+    /// instead.
     fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
         if let Some(clock) = &self.clock
             && let Some(lane) = clock.lane(source)
@@ -330,7 +331,8 @@ impl Core {
         Some(self.wall_clock_ms.get().saturating_sub(delay))
     }
 
-    /// Advances stream time, or closes all windows if there is no `time`. Each stage first gets the results of those before it.
+    /// Advances stream time, or closes all windows if `time` is `None`. Each stage first receives the results of
+    /// earlier ones.
     pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
@@ -340,7 +342,7 @@ impl Core {
             clock.advance(time);
         }
         let result = self.follow_clock().and_then(|()| {
-            // Time passes an async operator only after the results that it has made due upstream.
+            // One extra pass per async operator: time passes it only after the results that became due upstream.
             let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
                 self.graph.advance_stages(stages, &times, finished, &mut || true)?;
@@ -433,7 +435,7 @@ impl Core {
         Some((source, record, timestamp))
     }
 
-    /// Whether the head with the smallest time may be processed, or a topic without data has to be waited for.
+    /// Whether the earliest head record may be processed, rather than waiting for an empty topic.
     fn ready(&self) -> bool {
         let inputs = &mut *self.inputs.borrow_mut();
         if inputs.heap.is_empty() {

@@ -507,7 +507,7 @@ impl TopologyTestDriver {
     /// punctuations run. Time never goes back, so an earlier timestamp closes nothing.
     ///
     /// # Errors
-    /// When an operator fails.
+    /// Fails if an operator fails.
     pub fn advance_stream_time(&self, timestamp_ms: i64) -> Result<()> {
         self.core.advance_time(Some(timestamp_ms))
     }
@@ -515,7 +515,7 @@ impl TopologyTestDriver {
     /// Closes every open window and emits all results that wait for time to pass, like `KafkaStreams::finish`.
     ///
     /// # Errors
-    /// When an operator fails.
+    /// Fails if an operator fails.
     pub fn finish(&self) -> Result<()> {
         self.core.advance_time(None)
     }

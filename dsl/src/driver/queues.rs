@@ -41,7 +41,7 @@ pub(super) struct QueuedRecord {
     pub(super) timestamp: i64,
     pub(super) offset: i64,
     pub(super) headers: Headers,
-    /// In an ordered topology, the stamp of the event that wrote it to a topic that is read again.
+    /// In an ordered topology, the stamp of the event that wrote this record to a topic that the topology also reads.
     pub(super) stamp: u128,
 }
 
@@ -65,13 +65,13 @@ fn copy(from: Option<&[u8]>, to: &mut Option<Vec<u8>>) {
     }
 }
 
-/// One source topic.
+/// The queue of one source topic.
 #[derive(Debug)]
 pub(super) struct SourceQueue {
     pub(super) next_offset: i64,
     /// The highest timestamp dequeued, or -1.
     pub(super) partition_time: i64,
-    /// When waiting for records of this empty topic ends.
+    /// The time at which the driver stops waiting for records while this queue is empty.
     pub(super) idle_deadline_ms: Option<i64>,
     /// The head record and its extracted timestamp.
     pub(super) head: Option<(QueuedRecord, i64)>,

@@ -26,7 +26,7 @@ impl TopologyTestDriver {
         let (mut position, mut reply) = (0, None);
         self.for_each_produced(|record| {
             position += 1;
-            // Other output of the request has its headers too, but also the ticket.
+            // Other output of the request has the same headers as the reply, plus the `TICKET` header.
             let headers = record.headers.filter(|headers| headers.last(TICKET).is_none());
             let Some(headers) = headers.filter(|_| position > earlier && reply.is_none()) else {
                 return;

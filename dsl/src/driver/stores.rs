@@ -11,7 +11,7 @@ use crate::{
     window::{Window, Windowed},
 };
 
-/// Serdes of a view.
+/// The serdes of a view, and the store name for errors.
 pub(super) struct Codec<K, V> {
     pub(super) store: String,
     pub(super) key: SharedSerde<K>,

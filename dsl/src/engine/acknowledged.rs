@@ -7,27 +7,28 @@ use super::{NodeScope, ProcessError, TaskContext, TaskGraph};
 pub(crate) type AcknowledgedHook = Box<dyn Fn(&TaskContext) -> Result<bool, Box<ProcessError>>>;
 
 impl TaskContext {
-    /// Whether such deletions have to wait for [`NodeScope::on_acknowledged`].
+    /// Whether deletions that depend on output have to wait for [`NodeScope::on_acknowledged`].
     pub(crate) fn defers_deletions(&self) -> bool {
         self.defers_deletions.get()
     }
 }
 
 impl NodeScope<'_> {
-    /// Calls `f` after each successful commit, before the next record. It returns whether it has written to a store.
+    /// Calls `f` after each successful commit, before the next record. `f` returns whether it has written to a store.
     pub(crate) fn on_acknowledged(&mut self, f: impl Fn(&TaskContext) -> Result<bool, Box<ProcessError>> + 'static) {
         self.hooks.acknowledged.push(Box::new(f));
     }
 }
 
 impl TaskGraph {
-    /// States whether outputs and changelogs are written without a transaction.
+    /// Sets whether deletions are deferred, which is needed if outputs and changelogs are written without a
+    /// transaction.
     #[doc(hidden)]
     pub fn defer_deletions(&self, defers: bool) {
         self.context.defers_deletions.set(defers);
     }
 
-    /// States that all output so far is acknowledged. Returns whether that has caused writes that need another commit.
+    /// Reports that all output so far is acknowledged. Returns whether that caused writes that need another commit.
     #[doc(hidden)]
     pub fn output_acknowledged(&self) -> Result<bool, Box<ProcessError>> {
         self.hooks

@@ -1,7 +1,8 @@
 //! Sends the rows of existing tables to the operators that a deployment has added. `topology/backfill.rs` plans it.
 //!
-//! The task takes no input meanwhile, so its tables do not change and the number of rows sent is enough to resume. It is
-//! built with a [`Switch`] before each operator, which directs the rows to one new operator at a time.
+//! The task takes no input during a back-fill, so its tables do not change and the number of rows sent is enough to
+//! resume.
+//! The task is built with a [`Switch`] before each operator, which directs the rows to one new operator at a time.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
@@ -11,7 +12,7 @@ use std::{
 
 use super::{Around, NodeScope, ProcessError, ProcessResult, TaskContext, TaskGraph, WrappedRecord, marks::Mark};
 
-/// The mark of an operator that needs no back-fill.
+/// The progress mark of an operator that needs no further back-fill.
 pub(crate) const DONE: i64 = i64::MAX;
 
 /// Moves to the next row of a table, and forwards it as an insertion if the flag is set. Returns false at the end.
@@ -19,7 +20,7 @@ pub(crate) type Cursor = Box<dyn FnMut(&TaskContext, bool) -> Result<bool, Box<P
 
 pub(crate) struct StoredRows {
     pub(crate) store: Arc<str>,
-    /// Must give the same rows in the same order on any instance.
+    /// Opens a cursor, which must return the same rows in the same order on any instance.
     pub(crate) scan: Box<dyn Fn() -> Cursor>,
 }
 
@@ -29,17 +30,17 @@ pub(crate) enum TableRole {
     /// Computes the rows of its own store, or else passes rows on.
     #[default]
     Other,
-    /// Makes a table of records.
+    /// Converts records to a table.
     Source,
     /// Maps or filters rows, and may store the result.
     Derived,
     /// Emits final results, which it never retracts and does not keep.
     Final,
-    /// Holds updates back, so downstream operators see other rows than its parent has.
+    /// Holds updates back, so the rows that downstream operators see differ from those of its parent.
     Holding { buffer: Arc<str>, is_empty: bool },
     /// Sends rows to the repartition topics of aggregations.
     Grouping,
-    /// Needs all rows, and tolerates a repeated one. `is_new`: its own store shows that it has never run.
+    /// Needs all rows, and tolerates duplicates. `is_new` is set if its own store shows that it has never run.
     Consumer { id: Arc<str>, is_new: bool },
 }
 
@@ -87,7 +88,7 @@ impl NodeScope<'_> {
     }
 }
 
-/// One way from a stored table to a new operator.
+/// A path from a stored table to a new operator.
 pub(crate) struct Route {
     /// The node that has the rows.
     pub(crate) table: usize,
@@ -100,20 +101,20 @@ pub(crate) struct Job {
     /// Twice the number of rows sent, plus one if the operator's results are forwarded.
     pub(crate) mark: i64,
     pub(crate) routes: VecDeque<Route>,
-    /// The rows passed since the task was opened, including those that an earlier owner has sent.
+    /// The number of rows scanned since the task was opened, including those that an earlier owner has already sent.
     pub(crate) passed: i64,
     pub(crate) cursor: Option<Cursor>,
 }
 
 #[derive(Default)]
 pub(crate) struct Backfill {
-    /// By node of the topology.
+    /// The role and rows of each node, by its index in the topology.
     pub(crate) parts: Vec<TablePart>,
     pub(crate) jobs: RefCell<VecDeque<Job>>,
 }
 
 impl Job {
-    /// Returns false if it was interrupted.
+    /// Sends the remaining rows. Returns `false` if `has_time` interrupted it.
     fn run(&mut self, graph: &TaskGraph, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         while let Some(route) = self.routes.front() {
             if self.cursor.is_none() {
@@ -156,7 +157,8 @@ impl TaskGraph {
         !self.backfill.jobs.borrow().is_empty()
     }
 
-    /// Continues it while `has_time` returns true. The graph must be from `Topology::build_backfilling_task`.
+    /// Continues the back-fill while `has_time` returns true. The graph must be from
+    /// `Topology::build_backfilling_task`.
     pub fn backfill(&self, has_time: &mut dyn FnMut() -> bool) -> ProcessResult {
         let mut jobs = self.backfill.jobs.borrow_mut();
         while let Some(job) = jobs.front_mut() {

@@ -24,12 +24,12 @@ impl TableCache {
         self.context.state().cached_updates(self.store)
     }
 
-    /// Returns the store that it belongs to.
+    /// Returns the store that the cache belongs to.
     pub fn store(&self) -> StoreIndex {
         self.store
     }
 
-    /// Returns whether the updates go to sinks only, so that they are cheap.
+    /// Returns whether the updates go only to sinks, which makes them cheap to flush.
     pub fn only_writes(&self) -> bool {
         self.only_writes
     }
@@ -42,7 +42,7 @@ impl TableCache {
 }
 
 impl NodeScope<'_> {
-    /// [`on_flush`](Self::on_flush) for a function that forwards the record cache of `store`.
+    /// Like [`on_flush`](Self::on_flush), for a function that forwards the record cache of `store`.
     pub(crate) fn on_cache_flush(
         &mut self,
         store: StoreIndex,
@@ -69,7 +69,7 @@ impl NodeScope<'_> {
 }
 
 impl TaskGraph {
-    /// Flushes the caches upstream of table joins before a record of another source than the last.
+    /// Flushes the caches upstream of table joins if the previous record came from a different source.
     ///
     /// A join reads the other table through its cache. If both sides held updates, each would see a row that the join
     /// has not received: two deletions would hide each other, and a row that never leaves the cache would keep its

@@ -1,4 +1,4 @@
-//! Finds the longest call of a user function, so that work which outlasts a transaction can be named.
+//! Finds the longest call of a user function, so that a transaction timeout can be attributed to an operator.
 //!
 //! The time comes from a counter that another thread advances: reading a clock would cost more than most calls.
 use std::{
@@ -25,11 +25,12 @@ impl CallTimer {
         self.clock_ms.get().map_or(0, |clock| clock.load(Relaxed))
     }
 
-    /// Notes a call during which the clock has advanced.
+    /// Records a call during which the clock advanced, if it is the new longest call.
     #[cold]
     pub(super) fn note(&self, cx: &TaskContext, node: &str, start_ms: u64) {
         let took_ms = self.now_ms().saturating_sub(start_ms);
-        // The call of a processor includes the calls downstream. It replaces one only if most of the time was spent elsewhere.
+        // A processor's call includes the calls downstream. To report the innermost slow call, a call replaces the
+        // recorded one only if it took more than twice as long.
         if took_ms / 2 <= self.longest_ms.get() {
             return;
         }
@@ -50,7 +51,7 @@ impl TaskGraph {
         self.context.timer.clock_ms.get_or_init(|| clock_ms.clone());
     }
 
-    /// Returns the duration and place of the longest call of a user function, and resets it.
+    /// Returns the duration and location of the longest call of a user function, and resets both.
     #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {
         let timer = &self.context.timer;

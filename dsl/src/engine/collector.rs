@@ -3,7 +3,7 @@ use millstream_state::Headers;
 
 use super::BoxError;
 
-/// A topic a task writes to, resolved once: index into `Subtopology::sinks` order of the `TaskGraph`, or a dynamic name.
+/// A topic that a task writes to: an index into the sinks of its `TaskGraph`, or a dynamic name.
 #[derive(Clone, Copy, Debug)]
 pub enum SinkTopic<'a> {
     /// Known when the topology was built.
@@ -15,12 +15,12 @@ pub enum SinkTopic<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SinkIndex(pub u32);
 
-/// An outgoing record. `partition` `None`: the collector applies the default partitioner (murmur2 of the key bytes;
-/// sticky for null keys).
+/// An outgoing record. If `partition` is `None`, the collector applies the default partitioner (murmur2 of the key
+/// bytes; sticky for null keys).
 pub struct OutgoingRecord<'a> {
     /// The destination topic.
     pub topic: SinkTopic<'a>,
-    /// Chosen by a custom partitioner.
+    /// The partition, if a custom partitioner chose one.
     pub partition: Option<i32>,
     /// Bytes to hash instead of the key (windowed keys are partitioned by the plain key).
     pub partition_key: Option<&'a [u8]>,
@@ -34,19 +34,20 @@ pub struct OutgoingRecord<'a> {
     pub headers: &'a Headers,
 }
 
-/// Where a task's output goes: the runtime's producer, or the test driver. Changelog writes come through `millstream_state::ChangeLogger`.
+/// The destination of a task's output: the runtime's producer, or the test driver. Changelog writes go through
+/// `millstream_state::ChangeLogger` instead.
 pub trait Collector {
     /// Sends one record.
     fn send(&self, record: OutgoingRecord<'_>) -> Result<(), CollectorError>;
-    /// Partitions of a topic, for custom partitioners.
+    /// Returns the partition count of a topic, for custom partitioners.
     fn partition_count(&self, topic: SinkTopic<'_>) -> Result<i32, CollectorError>;
-    /// Returns the stamp and the lane that ordered repartition gives to output now. `is_new`: the output belongs to no
-    /// input record, so the stamp is at least the task's promise.
+    /// Returns the stamp and the lane that ordered repartition assigns to the current output. Set `is_new` if no input
+    /// record caused the output; the stamp is then at least the lowest that the task has promised to send.
     #[doc(hidden)]
     fn stamp(&self, _is_new: bool) -> (u128, usize) {
         (0, 0)
     }
-    /// Sets them for the output of a held record.
+    /// Sets the stamp and the lane for the output of a held record.
     #[doc(hidden)]
     fn set_stamp(&self, _stamp: (u128, usize)) {}
 }
@@ -69,7 +70,7 @@ impl Collector for NoOutput {
 #[error("{0}")]
 pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
 
-/// The error of a record that cannot be written while others can.
+/// A write error that affects only one record.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct RecordRejection(BoxError);

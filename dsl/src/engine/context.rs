@@ -34,15 +34,16 @@ pub struct TaskContext {
     pub(crate) warnings: super::warnings::Warnings,
     /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
     pub(crate) restores_until: Cell<Option<i64>>,
-    /// Set until the task has passed the cut-over of a warm start.
+    /// The cut-over time of a warm start, until the task has passed it.
     pub(super) output_from: Cell<Option<i64>>,
     pub(crate) effects: Effects,
-    /// Whether the current request has its reply, or has reached a node after which it may still get one.
+    /// Whether the current request has been replied to, or has reached a node downstream of which it still may be.
     pub(crate) request_continues: Cell<bool>,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,
     commit_requested: Cell<bool>,
-    /// Whether the record fills a global table: it belongs to no task's stream time and, by default, to no handler.
+    /// Whether the record updates a global table. It then does not advance stream time and, by default, its processing
+    /// errors bypass the handler.
     pub(super) in_global: Cell<bool>,
     /// Whether stores hold keys in the encoding of the input; see `topology::input_partitioning`.
     pub(crate) keeps_input_keys: bool,
@@ -166,7 +167,7 @@ impl TaskContext {
     pub(super) fn rewind_stream_time(&self, timestamp: i64) {
         self.stream_time.set(timestamp);
     }
-    /// In the test driver, the last record may have been one of a global table.
+    /// Clears `in_global`. In the test driver, the previous record may have belonged to a global table.
     pub(super) fn leave_global(&self) {
         self.in_global.set(false);
     }

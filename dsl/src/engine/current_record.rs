@@ -17,7 +17,7 @@ pub(super) struct CurrentRecord {
     time: Cell<i64>,
     /// The headers of that record, kept only where a record cache needs them.
     headers: RefCell<Headers>,
-    /// The size of the last input record.
+    /// The value size of the last input record.
     value_bytes: Cell<usize>,
     keeps_source: bool,
     /// The serialized record, if it is kept. Cached updates share it.
@@ -44,7 +44,7 @@ impl CurrentRecord {
         }
     }
 
-    /// The record context that stores keep beside an update. Allocates only when there are headers.
+    /// Returns the record context that stores keep with an update. Allocates only when there are headers.
     fn context(&self, timestamp: i64, headers: &Headers) -> RecordContext {
         RecordContext {
             topic: self.topic.borrow().clone(),
@@ -89,7 +89,7 @@ impl CurrentRecord {
         let key = self.keeps_source.then(|| key.to_vec());
         key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
     }
-    /// The bytes that handlers and dead letters show.
+    /// Returns the key and value bytes for error handlers and dead letters.
     pub(super) fn shown_bytes(&self) -> Option<Rc<SourceRecord>> {
         self.source
             .borrow()
@@ -177,7 +177,7 @@ impl TaskContext {
         }
     }
 
-    /// Runs a processor at the time of its record; updates of its stores are logged with that time.
+    /// Runs `f` with the timestamp of a processor's record, so that its store updates are logged with that timestamp.
     pub(crate) fn at<T>(&self, timestamp: i64, headers: Option<&Headers>, f: impl FnOnce() -> T) -> T {
         let outer_time = self.record.time.replace(timestamp);
         let outer_headers = headers.map(|headers| self.record.headers.replace(headers.clone()));
@@ -232,7 +232,8 @@ impl TaskContext {
         self.record.buffered_key.replace(outer);
         result
     }
-    /// Runs `f` for a result that time has made due. It has its own key and the task's partition, but no topic or offset.
+    /// Runs `f` for a result that is triggered by time. It has its own key and the task's partition, but no topic or
+    /// offset.
     pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
         let place = (self.record.no_topic.clone(), self.task_partition(), -1);
         self.scoped(place, self.record.key_only(key), f)

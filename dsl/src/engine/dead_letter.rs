@@ -1,16 +1,16 @@
-//! Writes a dead letter, and omits parts of it if the topic does not accept the whole.
+//! Writes a dead letter, and omits parts of it if the complete record is rejected.
 use millstream_state::Headers;
 
 use super::{Collector, CollectorError, OutgoingRecord};
 
-/// Lists the parts of the source record that a dead letter lacks.
+/// The header that lists the parts of the source record that a dead letter omits.
 const OMITTED: &str = "millstream.payload.omitted";
-/// Headers that describe the failure, and not the source record, begin with one of these.
+/// The prefixes of the headers that describe the failure, as opposed to those of the source record.
 const OWN_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
-/// The longest topic name fits.
+/// The length to which header values are truncated. The longest valid topic name still fits.
 const SHORT_HEADER_BYTES: usize = 249;
 
-/// Every form of the letter has the topic, partition and offset of its source record.
+/// Sends a dead letter. Even a truncated one has the topic, partition and offset of its source record.
 pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
     let send = |key, value, headers: &Headers| {
         collector.send(OutgoingRecord {
@@ -38,7 +38,7 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
     result
 }
 
-/// Keeps the beginning of the headers that describe the failure.
+/// Returns only the headers that describe the failure, with truncated values.
 fn shortened(all: &Headers) -> Headers {
     let kept = Headers::new();
     all.for_each(|name, value| {

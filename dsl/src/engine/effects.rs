@@ -1,7 +1,7 @@
 //! Records in each dead letter whether its source record can be replayed without repeating work.
 //!
-//! A record that fails in one branch may still reach a store or a sink in a later one. Its letters are therefore held
-//! until it has passed through the whole sub-topology.
+//! A record that fails in one branch may still reach a store or a sink in a later one. Its dead letters are therefore
+//! held until it has passed through the whole sub-topology.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -12,7 +12,7 @@ use millstream_state::{Headers, SourceRecord};
 
 use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic, dead_letter};
 
-/// Read by `millstream dead-letters replay`.
+/// The header that tells `millstream dead-letters replay` whether a replay is safe.
 const REPLAY_HEADER: &str = "millstream.replay";
 
 /// A dead letter that has not been written yet.
@@ -65,7 +65,7 @@ impl Effects {
         self.seen.set(true);
     }
 
-    /// Runs work whose effects are not those of the current source record.
+    /// Runs `work` without attributing its effects to the current source record.
     pub(super) fn apart<T>(&self, work: impl FnOnce() -> T) -> T {
         let seen = self.seen.get();
         let result = work();
@@ -104,7 +104,7 @@ impl Effects {
         result.and(sent)
     }
 
-    /// Writes the letter as soon as the effects of its record are known.
+    /// Writes the dead letter as soon as the effects of its record are known.
     pub(super) fn submit(&self, collector: &dyn Collector, letter: Letter) -> ProcessResult {
         if !self.enabled.get() {
             letter.send(collector)
@@ -112,7 +112,7 @@ impl Effects {
             self.held.borrow_mut().push(letter);
             Ok(())
         } else if letter.is_source_record {
-            // It comes out of a store, so it has been written to one.
+            // The record comes from a cache or a buffer, so it has already been written to a store.
             letter.send_as("had-effects", collector)
         } else {
             letter.send_as("no-source-record", collector)

@@ -1,7 +1,8 @@
 //! Lets a sink reuse the JSON that a store has just produced for the same value.
 //!
-//! Operators pass values by shared reference, so a value of the same type at the same address is the same value for as long as it
-//! is lent.
+//! The store *lends* the JSON while it forwards the value. Operators pass values by shared reference, so during the
+//! loan
+//! the same type and address identify the same value.
 use std::{
     any::TypeId,
     cell::{Cell, Ref, RefCell},
@@ -19,7 +20,7 @@ pub(crate) struct Encoded {
     bytes: RefCell<Vec<u8>>,
 }
 
-/// Ends a loan when it is dropped. It does not restore an outer one, whose bytes have been overwritten.
+/// A guard that ends a loan when dropped. It does not restore an enclosing loan, whose bytes have been overwritten.
 pub(crate) struct Lent<'a>(&'a Encoded);
 
 impl Drop for Lent<'_> {

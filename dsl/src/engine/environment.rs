@@ -11,14 +11,14 @@ pub struct TaskEnvironment {
     pub application_id: Arc<str>,
     /// `<subtopology>_<partition>`
     pub task_id: Arc<str>,
-    /// Partition of every source of the task.
+    /// The partition that the task reads from each source topic.
     pub partition: i32,
-    /// Takes the output.
+    /// The destination of the output.
     pub collector: Rc<dyn Collector>,
-    /// Opened with exactly the store specs of `Subtopology::stores`, in that order.
+    /// The stores, opened with exactly the specs of `Subtopology::stores`, in that order.
     pub state: TaskState,
     /// Error handlers.
     pub handlers: Arc<Handlers>,
-    /// Clock at build, milliseconds since the epoch.
+    /// The wall-clock time when the task is built, in milliseconds since the epoch.
     pub wall_clock_ms: i64,
 }

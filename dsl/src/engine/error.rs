@@ -43,7 +43,7 @@ pub(crate) enum Asked {
     InFrontOfSink,
     /// Already handled, or no handler applies. The task stops.
     Yes,
-    /// Not a failure: the record must be offered again.
+    /// Not a failure: the record must be retried later.
     Deferred,
 }
 
@@ -109,12 +109,12 @@ impl ProcessError {
         let input = self.input.as_ref()?;
         Some((&input.topic, input.partition, input.offset))
     }
-    /// Marks the error as a sink's, which the upstream operator has to handle.
+    /// Marks the error as raised in a sink, so that it counts as an error of the upstream operator.
     pub(crate) fn in_sink(mut self: Box<Self>) -> Box<Self> {
         self.asked = Asked::InSink;
         self
     }
-    /// A caught panic.
+    /// Creates an error from a caught panic.
     pub(crate) fn panicked(node: &Arc<str>, payload: &(dyn Any + Send)) -> Box<Self> {
         let text = payload
             .downcast_ref::<&str>()

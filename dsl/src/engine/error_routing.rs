@@ -14,7 +14,7 @@ use crate::serde::SerdeError;
 pub(super) struct ErrorRouting {
     handlers: Arc<Handlers>,
     by_source: ErrorsByTopic,
-    /// No handler can skip the error of an operator or a sink.
+    /// Whether every error of an operator or a sink is known to stop the task.
     always_fail: bool,
 }
 
@@ -42,12 +42,12 @@ impl TaskContext {
     pub fn handlers(&self) -> &Handlers {
         &self.errors.handlers
     }
-    /// Whether every error of an operator stops the task. A handler may skip the record, and a processor or a wrapper may
-    /// ignore the error.
+    /// Whether every operator error stops the task. This is not certain if a handler may skip the record, or if a
+    /// processor or a wrapper may ignore the error.
     pub(crate) fn failures_stop(&self) -> bool {
         self.errors.always_fail && !self.headers_may_change() && !self.has_wrappers()
     }
-    /// Reports the error of a cached update as one of its last record. The task stops.
+    /// Reports the error of a cached update against the last record that updated it. The task stops.
     #[cold]
     pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
         let node = error.node.clone();
@@ -133,7 +133,7 @@ impl TaskContext {
             .as_deref()
     }
 
-    /// `ask` calls the application's handler.
+    /// Calls the source's own handler or else `default_handler`, sends the dead letter and applies the response.
     fn decide(
         &self,
         reason: DropReason,

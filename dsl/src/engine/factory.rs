@@ -17,11 +17,11 @@ pub struct AnyPort {
     edge: Box<dyn Any>,
     /// Monomorphized for the port's key and value types.
     wrap: Wrap,
-    /// The operator is a sink, or passes records to sinks without calling a user function.
+    /// Whether the operator is a sink, or passes records to sinks without calling a user function.
     pub(crate) only_writes: bool,
-    /// The operator takes the late records of its parent instead of the results.
+    /// Whether the operator receives the late records of its parent instead of the results.
     pub(crate) takes_late: bool,
-    /// The operator, or one downstream in the same task, is a side of a table-table or foreign-key join.
+    /// Whether the operator, or one downstream in the same task, is a side of a table-table or foreign-key join.
     pub(crate) feeds_join: bool,
 }
 impl AnyPort {
@@ -43,11 +43,11 @@ impl AnyPort {
     }
 }
 
-/// Creates the operator of one node for one task. Part of the topology, hence shared by all threads.
+/// Creates the operator of one node for one task. A factory is part of the topology, so all threads share it.
 pub trait NodeFactory: Send + Sync {
     /// Creates the operator; its children exist already.
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>>;
-    /// Whether its final results can depend on the order of records from different partitions.
+    /// Whether the operator's final results can depend on the order of records from different partitions.
     #[doc(hidden)]
     fn observes_order(&self) -> bool {
         false
@@ -94,7 +94,7 @@ where
     }
 }
 
-/// A closure as a shared factory.
+/// Wraps a closure as a shared factory.
 pub(crate) fn factory(
     f: impl Fn(&mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> + Send + Sync + 'static,
 ) -> Arc<dyn NodeFactory> {
@@ -149,7 +149,7 @@ pub(crate) struct Hooks {
     pub(crate) table: super::backfill::TablePart,
     pub(crate) timed: Option<Rc<dyn super::time::TimedOperator>>,
 }
-/// A value that survives in the committed metadata.
+/// A value that is saved in the offset metadata.
 pub(crate) struct MetadataHook {
     pub(crate) name: String,
     pub(crate) get: Box<dyn Fn() -> i64>,
@@ -169,7 +169,7 @@ pub struct NodeScope<'a> {
     pub(crate) context: &'a Rc<TaskContext>,
     pub(crate) children: Vec<(Arc<str>, &'a AnyPort)>,
     pub(crate) stores: &'a [Arc<str>],
-    /// No other node is connected to these stores.
+    /// Whether this is the only node that is connected to `stores`.
     pub(crate) owns_stores: bool,
     pub(crate) is_backfilling: bool,
     pub(crate) sink: Option<SinkIndex>,
@@ -187,7 +187,7 @@ impl NodeScope<'_> {
     pub fn name(&self) -> &Arc<str> {
         self.name
     }
-    /// Returns the task the operator is made for.
+    /// Returns the context of the task that the operator is created for.
     pub fn context(&self) -> &Rc<TaskContext> {
         self.context
     }
@@ -215,7 +215,7 @@ impl NodeScope<'_> {
             self.typed::<TablePort<K, V>>()?.into_iter().map(|(_, p)| p).collect(),
         ))
     }
-    /// Takes the stream of late records out of the children, if there is one.
+    /// Removes and returns the child that receives late records, if there is one.
     pub(crate) fn take_late<K: 'static, V: 'static>(&mut self) -> Option<Children<K, V>> {
         let index = self.children.iter().position(|(_, port)| port.takes_late)?;
         let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;

@@ -1,15 +1,16 @@
 //! Keeps results final when a deployment changes the grace period.
 //!
-//! A longer one must not reopen what has closed. A shorter one also shortens the retention, which then hides closed windows
-//! that have not been emitted.
+//! A longer grace period must not reopen closed windows. A shorter one also shortens the retention, which then hides
+//! closed windows that have not been emitted.
 use std::{cell::Cell, sync::Arc};
 
 use super::{TaskGraph, time::TimedNode};
 
-/// The grace period of an operator. The time up to which it has closed is saved with its clock and never goes back.
+/// The grace period of an operator. The time up to which windows have closed is saved with the operator's clock and
+/// never decreases.
 pub(crate) struct Grace {
     pub(crate) ms: Cell<i64>,
-    /// What had closed when the task was opened.
+    /// The time up to which windows had closed when the task was opened.
     floor: Cell<i64>,
 }
 
@@ -21,13 +22,13 @@ impl Grace {
         }
     }
 
-    /// The time up to which windows have closed at the clock time `now`.
+    /// Returns the time up to which windows have closed at the clock time `now`.
     #[inline]
     pub(crate) fn closed(&self, now: i64) -> i64 {
         now.saturating_sub(self.ms.get()).max(self.floor.get())
     }
 
-    /// Whether it is further than this grace period alone would have it.
+    /// Whether more windows are closed than the current grace period alone would close.
     #[inline]
     pub(crate) fn is_ahead(&self, now: i64) -> bool {
         self.floor.get() > now.saturating_sub(self.ms.get())
@@ -64,8 +65,9 @@ impl TimedNode {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Finds them in a task that was just opened. With unchanged settings there are none, because a window is emitted before
-    /// the write that expires it.
+    /// Finds the expired results of a task that was just opened. With unchanged settings there are none, because a
+    /// window
+    /// is emitted before the write that expires it.
     pub fn expired_results(&self) -> Vec<ExpiredResults> {
         let of_node = |node: &TimedNode| {
             let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
@@ -77,7 +79,8 @@ impl TaskGraph {
                     .as_ref()
                     .map(|store| (store.kept_from(time), store.kept_from(time))),
             };
-            // Under at-least-once the store can be ahead of the commit. What it has expired since then was emitted.
+            // Under at-least-once the store can be ahead of the commit. Rows that expired after the commit were
+            // emitted.
             let (committed, _) = kept_from(observed.min(node.operator.clock().newest()))?;
             let (until, kept) = kept_from(observed)?;
             (next < committed).then(|| ExpiredResults {
@@ -90,7 +93,7 @@ impl TaskGraph {
         self.timed.iter().filter_map(of_node).collect()
     }
 
-    /// Whether the configured retention is long enough again.
+    /// Whether `results` have all been emitted, so that the configured retention is sufficient again.
     pub fn has_emitted(&self, results: &ExpiredResults) -> bool {
         let nodes = self.timed.iter().filter(|node| node.store() == &*results.store);
         nodes

@@ -15,7 +15,7 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SourceIndex(pub u32);
 
-/// A source topic: its entry and its full name.
+/// A source topic's entry point into the graph, and its full name.
 pub(crate) struct Entry {
     pub(crate) port: Rc<dyn SourcePort>,
     pub(crate) topic: Rc<str>,
@@ -63,8 +63,9 @@ impl TaskGraph {
     fn entry(&self, source: SourceIndex) -> Result<&Entry, Box<ProcessError>> {
         self.entries.get(source.0 as usize).ok_or_else(|| no_source(source))
     }
-    /// Finds the timestamp of a raw record by the source's extractor. Negative: the record is to be skipped (`process`
-    /// counts it as dropped). `partition_time`: highest timestamp seen on the partition, -1 if none.
+    /// Returns the timestamp from the source's extractor. If it is negative, `process` skips the record and counts it
+    /// as
+    /// dropped. `partition_time` is the highest timestamp seen on the partition, or -1.
     pub fn extract_timestamp(
         &self,
         source: SourceIndex,
@@ -156,7 +157,7 @@ impl TaskGraph {
     pub fn set_stream_time(&self, timestamp: i64) {
         self.context.advance_stream_time(timestamp);
     }
-    /// Runs due stream-time punctuations; true if any ran.
+    /// Runs due stream-time punctuations, and returns whether any ran.
     pub fn punctuate_stream_time(&self) -> Result<bool, Box<ProcessError>> {
         self.context.punctuate_stream_time()
     }

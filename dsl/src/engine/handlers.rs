@@ -195,7 +195,7 @@ log_handlers!(
     ProductionHandler::on_production_error + always_fails
 );
 
-/// Error handlers of an application. `Default` = fail, as in Kafka Streams.
+/// The error handlers of an application. By default they all fail, as in Kafka Streams.
 #[derive(Clone)]
 pub struct Handlers {
     /// Handles deserialization errors.

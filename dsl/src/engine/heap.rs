@@ -18,7 +18,7 @@ impl<T> TimeHeap<T> {
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
-    /// The earliest time.
+    /// Returns the earliest time.
     pub(crate) fn first(&self) -> Option<i64> {
         self.entries.first().map(|(time, _)| *time)
     }

@@ -1,6 +1,7 @@
-//! The two filters of a warm start: history causes no output, and a source topic does not repeat it.
+//! The two filters of a warm start: one drops output caused by history, the other input that the history already
+//! covers.
 //!
-//! The runtime switches both on. Any other owner of a graph therefore ignores `history_before`.
+//! Only the runtime enables them, so any other user of a graph ignores `history_before`.
 use std::{cell::RefCell, rc::Rc};
 
 use millstream_state::Headers;
@@ -12,7 +13,8 @@ use super::{
 
 /// Wraps an operator that skips history.
 ///
-/// The stamp decides, not the timestamp: a window that closes after the cut-over is live output, however old its records.
+/// It compares the stamp, not the timestamp: a window that closes after the cut-over is live output, however old its
+/// records are.
 pub(crate) struct SkipHistory;
 
 impl Around for SkipHistory {
@@ -33,7 +35,7 @@ impl Around for SkipHistory {
     }
 }
 
-/// The entry of a source topic whose history has been processed.
+/// Wraps a source whose history has been processed, and skips its records from before the cut-over.
 struct AfterHistory {
     inner: Rc<dyn SourcePort>,
     cut_over: i64,
@@ -71,7 +73,7 @@ impl SourceWrapper for AfterHistory {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Makes the operators that skip history do so for stamps before this time. `None` lets everything pass.
+    /// Sets the time before which the operators that skip history drop records, by stamp. `None` disables the filter.
     pub fn skip_output_before(&self, cut_over: Option<i64>) {
         self.context.output_from.set(cut_over);
     }

@@ -1,6 +1,7 @@
 //! The emit positions of the tasks from which a task has inherited windows, after a move to more partitions.
 //!
-//! The task continues from the lowest. Until it has passed the highest, it skips the rows that a predecessor has emitted.
+//! The task continues from the lowest position. Until it has passed the highest, it skips the rows that an old task has
+//! already emitted.
 use super::{
     TaskGraph,
     marks::{Mark, Marks},
@@ -12,7 +13,7 @@ fn id(store: &str, partition: i32) -> String {
 }
 
 impl TaskGraph {
-    /// Returns the marks for the committed emit positions of some of the `partitions` old tasks.
+    /// Encodes as marks the committed emit positions of some old tasks, of which there were `partitions` in total.
     #[doc(hidden)]
     pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
         let marks = positions
@@ -25,7 +26,7 @@ impl TaskGraph {
 }
 
 impl Marks {
-    /// Returns the position of each old partition, or nothing.
+    /// Returns the emit position of each old partition. The result is empty if the store has inherited none.
     fn inherited(&self, store: &str) -> Vec<Option<i64>> {
         let partitions = self.get(Mark::Inherited, store).unwrap_or(0) as i32;
         (0..partitions)
@@ -33,7 +34,7 @@ impl Marks {
             .collect()
     }
 
-    /// Returns a function that tells whether a predecessor has emitted the row with a key and a position.
+    /// Returns a predicate for whether an old task has emitted the row with a given key and position.
     pub(crate) fn emitted_before_move(&self, store: &str) -> Option<impl Fn(&[u8], i64) -> bool + use<>> {
         let positions = Some(self.inherited(store)).filter(|positions| !positions.is_empty())?;
         Some(move |key: &[u8], position: i64| {

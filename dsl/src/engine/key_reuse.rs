@@ -2,17 +2,17 @@
 use super::TaskContext;
 use crate::serde::SharedSerde;
 
-/// When the key bytes of a record are those that an operator would store or send.
+/// When an operator may reuse a record's key bytes, because they equal the bytes that it would store or send.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyReuse {
     Never,
-    /// Equal keys can have several encodings, so only in a task that keeps the encoding of its input.
+    /// Only in a task that keeps the key encoding of its input, because equal keys can have several encodings.
     WithInputKeys,
     Always,
 }
 
 impl KeyReuse {
-    /// `is_same_serde`: whether the bytes come from the serde `key`.
+    /// Returns the rule for the serde `key`. `is_same_serde` says whether the record's bytes come from that serde.
     pub(crate) fn of<K>(key: &SharedSerde<K>, is_same_serde: bool) -> Self {
         match (is_same_serde, key.has_unique_encoding()) {
             (false, _) => Self::Never,

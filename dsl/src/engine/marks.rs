@@ -1,6 +1,6 @@
-//! Numbers that a task commits with its clocks, to recognize and resume what a deployment has changed.
+//! Marks: named numbers that a task commits with its clocks, to detect topology changes and resume their migrations.
 //!
-//! If the inputs of a task disagree, the highest value wins.
+//! If the offset metadata of a task's inputs disagree, the highest value wins.
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -11,17 +11,18 @@ use super::TaskGraph;
 /// The kind of a mark. Its prefix is part of the stored format.
 #[derive(Clone, Copy)]
 pub(crate) enum Mark {
-    /// By `rolling` operator: the time up to which the task had processed input without it, or -1.
+    /// Per `rolling` operator: the time up to which the task had processed input before the operator was added, or -1.
     AddedAt,
-    /// By clock: the time up to which its operator has [closed](super::grace).
+    /// Per clock: the time up to which its operator has [closed](super::grace) windows.
     Closed,
-    /// By source topic: `restarts(32) identity(32)`, once its offsets have started to repeat.
+    /// Per source topic: `restarts(32) identity(32)`, once its log has restarted and repeats earlier offsets.
     Log,
-    /// By operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
+    /// Per operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
     Filled,
-    /// By `top_n` operator: the N that its results were merged for, or 0 while they are merged again.
+    /// Per `top_n` operator: the N that its results were merged for, or 0 while they are being merged again.
     MergedFor,
-    /// By store: its partition count before a move. By store and old partition: the [emit position](super::inherited).
+    /// Per store: its partition count before a move. Per store and old partition: the [emit
+    /// position](super::inherited).
     Inherited,
 }
 
@@ -46,7 +47,7 @@ impl Mark {
         }
     }
 
-    /// Part of the stored format.
+    /// Returns the name of the mark for `id`. It is part of the stored format.
     pub(crate) fn name(self, id: &str) -> String {
         format!("{}{:08x}", self.prefix(), crate::fnv::hash32(id.as_bytes()))
     }
@@ -56,12 +57,12 @@ type Condition = Box<dyn Fn(&Marks) -> bool>;
 
 #[derive(Default)]
 pub(crate) struct Marks {
-    /// For each part of a `top_n`, whether it has lists for another N.
+    /// For each part of a `top_n`, a check for whether it still has lists for a different N.
     pub(crate) rerankings: RefCell<Vec<Condition>>,
     values: RefCell<BTreeMap<String, i64>>,
     /// The highest timestamp that each source had delivered when the task was opened.
     pub(crate) source_times: RefCell<Vec<i64>>,
-    /// The nodes whose clock was committed by then.
+    /// The nodes that had a committed clock when the task was opened.
     pub(crate) known_clocks: RefCell<BTreeSet<usize>>,
 }
 
@@ -83,7 +84,7 @@ impl Marks {
         self.values.borrow_mut().remove(&mark.name(id));
     }
 
-    /// Removes the marks of a kind, so that those of removed operators are forgotten. Returns them by name.
+    /// Removes and returns all marks of a kind, so that those of removed operators are not committed again.
     pub(crate) fn take(&self, mark: Mark) -> BTreeMap<String, i64> {
         let all = self.values.take().into_iter();
         let (taken, rest) = all.partition(|(name, _)| name.starts_with(mark.prefix()));
@@ -122,8 +123,8 @@ impl TaskGraph {
         filled.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }
 
-    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input carries all of them. The others have
-    /// only those that downstream tasks look up by topic.
+    /// Returns the entries that [`restore_marks`](Self::restore_marks) needs. One input, the carrier, commits all of
+    /// them. The other inputs commit only those that downstream tasks look up by topic.
     pub fn saved_marks(&self, is_carrier: bool) -> Vec<(String, i64)> {
         let mut saved = Vec::from_iter(self.context.marks.values.borrow().clone());
         if !is_carrier {
@@ -140,7 +141,7 @@ impl TaskGraph {
         saved
     }
 
-    /// Takes the marks among the committed entries. `source_times` has the highest timestamp that each source has delivered.
+    /// Restores the marks from the committed entries. `source_times` has the highest timestamp of each source.
     pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
         let marks = &self.context.marks;
         marks.values.replace(
@@ -159,8 +160,9 @@ impl TaskGraph {
         }
     }
 
-    /// States that an input continues in a log that repeats earlier offsets, so that its records get other call IDs. Repeating
-    /// the statement with the same `identity` changes nothing.
+    /// Records that the log of an input has restarted and repeats earlier offsets, so that its records get new call
+    /// IDs.
+    /// A second call with the same `identity` has no effect.
     pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
         let marks = &self.context.marks;
         let known = marks.get(Mark::Log, topic);

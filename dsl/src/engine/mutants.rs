@@ -8,7 +8,7 @@ thread_local! {
     static INJECTED: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// Activates the bug of this name on the current thread, or none.
+/// Activates the named bug on the current thread. `None` deactivates it.
 pub fn inject(name: Option<&'static str>) {
     INJECTED.set(name);
 }

@@ -16,10 +16,10 @@ use super::{
     schedule::Feed,
 };
 
-/// The stamp and the lane of a record under ordered repartition.
+/// The stamp (position in time order) and the lane of a record; see `docs/ordered-repartition.md`.
 pub(crate) type Stamp = (u128, usize);
 
-/// An operator that holds records until work outside the task is complete.
+/// An async operator, which holds records until work outside the task is complete.
 pub(crate) trait Holder {
     fn connect(&self, cx: &TaskContext, runtime: &CallRuntime, notify: Notify, is_bounded: bool);
     /// Starts calls and receives their results. Changes no store.
@@ -32,7 +32,7 @@ pub(crate) trait Holder {
     fn is_full(&self) -> bool;
     /// The number of records that a restart would process again.
     fn held(&self) -> usize;
-    /// From the number of its oldest record to that of the next to arrive.
+    /// The sequence numbers from the oldest held record up to the next record to arrive.
     fn sequences(&self) -> std::ops::Range<u64>;
     fn lowest_timestamp(&self) -> Option<i64>;
     fn oldest_stamp(&self) -> Option<Stamp>;
@@ -42,7 +42,7 @@ pub(crate) trait Holder {
 
 pub(crate) struct HolderNode {
     pub(crate) operator: Rc<dyn Holder>,
-    /// The number of timed operators before it in topology order.
+    /// The number of timed operators that precede this one in topology order.
     pub(crate) timed_before: usize,
     /// The timers and TTLs that its results advance.
     pub(crate) gate: Option<Gate>,
@@ -61,9 +61,9 @@ pub struct Holding {
 pub(crate) enum Cause {
     #[default]
     Source,
-    /// A cache, a buffer, a timer or a punctuation.
+    /// It comes from a cache, a buffer, a timer or a punctuation.
     Deferred,
-    /// The result of the call in [`PollState::call`].
+    /// It is the result of the call in [`PollState::call`].
     Call,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct PollState {
     pub(crate) is_polling: Cell<bool>,
     /// The nodes downstream of an async operator.
     pub(crate) delayed_nodes: OnceCell<BTreeSet<Arc<str>>>,
-    /// Their stream-time punctuations.
+    /// The stream-time punctuations of `delayed_nodes`.
     pub(super) punctuations: PunctuationQueue,
 }
 
@@ -106,8 +106,9 @@ impl TaskGraph {
         !self.holders.is_empty()
     }
 
-    /// Gives the async operators their executor. `notify` is called when a result arrives. `is_bounded`: the caller
-    /// respects [`is_full`](Self::is_full).
+    /// Connects the async operators to their executor. `notify` is called when a result arrives. Set `is_bounded` if
+    /// the
+    /// caller respects [`is_full`](Self::is_full).
     pub fn connect_calls(&self, runtime: &CallRuntime, notify: &Notify, is_bounded: bool) {
         self.holders()
             .for_each(|holder| holder.connect(&self.context, runtime, notify.clone(), is_bounded));
@@ -122,12 +123,12 @@ impl TaskGraph {
         self.holders().map(|holder| holder.held()).sum()
     }
 
-    /// Returns the stamp that the task's promises must not pass.
+    /// Returns the lowest stamp of a held record. The task must not promise a higher one to downstream tasks.
     pub fn held_stamp(&self) -> Option<(u128, usize)> {
         self.holders().filter_map(|holder| holder.oldest_stamp()).min()
     }
 
-    /// Returns the lowest timestamp that is held before the timed operator of this index, or `i64::MAX`.
+    /// Returns the lowest timestamp held by the async operators that precede the timed operator `timed`, or `i64::MAX`.
     pub fn held_time(&self, timed: usize) -> i64 {
         let before = self.holders.iter().filter(|node| node.timed_before <= timed);
         before
@@ -136,7 +137,7 @@ impl TaskGraph {
             .unwrap_or(i64::MAX)
     }
 
-    /// Whether an operator that comes after the first `timed` timed operators is full.
+    /// Whether an async operator that comes after the first `timed` timed operators is full.
     pub(super) fn is_full_after(&self, timed: usize) -> bool {
         self.holders
             .iter()
@@ -166,7 +167,9 @@ impl TaskGraph {
         cx.poll.is_polling.set(true);
         let worked = self.release_results(has_time);
         cx.poll.is_polling.set(false);
-        // The rest of an emission keeps its stamp. Other output without a record must not overtake the held records.
+        // An interrupted emission resumes with its stamp. Other output without an input record must not overtake the
+        // held
+        // records.
         if let Some(stamp) = interrupted.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }
@@ -178,7 +181,7 @@ impl TaskGraph {
         for (index, holder) in self.holders().enumerate() {
             holder.exchange()?;
             while self.can_release(index) {
-                // For the caches before a table join, each async operator is another source.
+                // For the caches upstream of a table join, each async operator counts as a separate source.
                 self.switch_to(SourceIndex(u32::MAX - index as u32))?;
                 let (feed, stamp) = (Feed::Results(index), holder.oldest_stamp().unwrap_or_default().0);
                 let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());

@@ -11,7 +11,9 @@ use super::{Around, ProcessError, ProcessResult, TaskContext, heap::TimeHeap, wr
 /// The type of time that drives a punctuation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
-    /// The highest timestamp the task has seen: deterministic. First run with the first record, then at multiples of the interval.
+    /// The highest timestamp the task has seen, which is deterministic. The first run follows the first record, and
+    /// later
+    /// runs are at multiples of the interval.
     StreamTime,
     /// Wall-clock time. The first run is one interval after scheduling.
     WallClock,
@@ -35,7 +37,7 @@ pub(super) struct Punctuations {
     stream_time: PunctuationQueue,
     wall_clock: PunctuationQueue,
     steps: PunctuationQueue,
-    /// The time of `steps`, which counts the changes of the wall clock, and the wall-clock time of the last one.
+    /// The clock of `steps`: the number of changes of the wall clock, and the wall-clock time of the last change.
     ticks: Cell<(i64, i64)>,
     /// The wrappers of operators, which also apply to their punctuations.
     wrapped: RefCell<BTreeMap<Arc<str>, Rc<dyn Around>>>,

@@ -20,8 +20,8 @@ pub trait TableReceiver<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult;
     /// Receives a tombstone that an upstream operator has omitted, because it knows of no row to delete.
     ///
-    /// Under at-least-once, a run that crashed may have forwarded such a row. The repeated input need not forward it again,
-    /// so an operator whose store has kept the row would never delete it.
+    /// Under at-least-once, a run that crashed may have forwarded such a row. The reprocessed input may not forward it
+    /// again, so an operator whose store has kept the row would never delete it.
     #[doc(hidden)]
     fn receive_omitted(&self, _cx: &TaskContext, _tombstone: Change<'_, K, V>) -> ProcessResult {
         Ok(())
@@ -37,9 +37,9 @@ pub type TablePort<K, V> = Rc<dyn TableReceiver<K, V>>;
 pub enum Children<K, V> {
     /// No children.
     None,
-    /// The common case.
+    /// One child, which is the common case.
     One(StreamPort<K, V>),
-    /// Several: each gets the same references.
+    /// Several children, which all receive the same references.
     Many(Box<[StreamPort<K, V>]>),
 }
 
@@ -120,9 +120,9 @@ pub(crate) fn forward_to_all<'p, K: 'p, V: 'p>(
 pub enum TableChildren<K, V> {
     /// No children.
     None,
-    /// The common case.
+    /// One child, which is the common case.
     One(TablePort<K, V>),
-    /// Several: each gets the same references.
+    /// Several children, which all receive the same references.
     Many(Box<[TablePort<K, V>]>),
 }
 
@@ -156,7 +156,7 @@ impl<K, V> TableChildren<K, V> {
     }
 }
 
-/// [`deliver`] for an update of a table.
+/// Like [`deliver`], for a table update.
 #[inline]
 fn deliver_change<K, V>(cx: &TaskContext, port: &TablePort<K, V>, change: Change<'_, K, V>) -> ProcessResult {
     let result = port.receive_change(cx, change);

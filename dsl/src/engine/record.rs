@@ -228,7 +228,7 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
     pub fn sharing_headers(self) -> Self {
         Self { is_copy: false, ..self }
     }
-    /// The same record with headers of its own.
+    /// Returns the record with `headers`, which are already a private copy and need not be copied again.
     pub(crate) fn with_own_headers<'b>(self, headers: &'b Headers) -> Record<'b, K, V>
     where
         'a: 'b,

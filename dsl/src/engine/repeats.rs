@@ -1,4 +1,4 @@
-//! Logs a warning that many tasks or partitions have in common once, with a count.
+//! Combines identical warnings from many tasks or partitions into one log line with a count.
 //!
 //! The threads of an instance share one [`Repeats`]. Other threads, such as that of the test driver, log immediately.
 use std::{
@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// How long a new warning waits for the same one from other tasks.
+/// How long a new warning is delayed to collect the same warning from other tasks.
 const GATHERING: Duration = Duration::from_secs(2);
 /// The interval at which a warning is logged while its cause lasts.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ struct Pending {
     due: Option<Duration>,
 }
 
-/// Warns about one occurrence. `message` must be equal for all partitions; `place` describes this one.
+/// Warns about one occurrence. `message` must be the same for all partitions; `place` says where this one occurred.
 pub fn warn(message: &str, place: String) {
     warn_times(1, message, place);
 }

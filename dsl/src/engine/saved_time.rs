@@ -1,16 +1,17 @@
 //! Exports and restores a task's clocks, so that closed windows stay closed, and rewinds them.
 use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
-/// What an operator with a clock needs after a restart.
+/// The state that an operator with a clock needs after a restart.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedClock {
     /// The highest timestamp of a record, or -1.
     pub newest: i64,
     pub now: i64,
-    /// The stamp of unfinished work.
+    /// The stamp of due work that has not finished.
     pub stamp: Option<u128>,
-    /// The emit position: all rows before the time `next` have been emitted, and `rows` of that time.
+    /// The emit position: all rows before the time `next` have been emitted, as have the first `rows` rows at that
+    /// time.
     pub next: i64,
     pub rows: i64,
 }
@@ -61,8 +62,9 @@ impl TaskGraph {
 
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
     ///
-    /// `source_times` has the highest timestamp that each source has delivered. `saved` gets the ID of a clock and an
-    /// estimate for it.
+    /// `source_times` has the highest timestamp that each source has delivered. `saved` receives the ID of a clock and
+    /// an
+    /// estimate, and returns the saved state or else the estimate.
     #[doc(hidden)]
     pub fn restore_clocks(
         &self,
@@ -77,7 +79,9 @@ impl TaskGraph {
                 .filter_map(|n| source_times.get(*n))
                 .fold(-1, |a, b| a.max(*b));
             node.operator.resume(source_time);
-            // A new operator has no saved clock, and neither has one of Kafka Streams. Its sources may be far ahead of its stores.
+            // A new operator has no saved clock, nor has one migrated from Kafka Streams. Its sources may be far ahead
+            // of
+            // its stores.
             let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
@@ -91,13 +95,13 @@ impl TaskGraph {
                 rows: 0,
             };
             node.restore(saved(&node.id, estimate));
-            // Only a clock that was never saved keeps an impossible estimate.
+            // Detect a saved clock by passing an impossible estimate, which comes back only if nothing was saved.
             let newest = i64::MIN;
             if saved(&node.id, SavedClock { newest, ..estimate }).newest != newest {
                 self.context.marks.known_clocks.borrow_mut().insert(node.node);
             }
         }
-        // The last owner may have been interrupted, and the next record may expire what it has left.
+        // The previous owner may have been interrupted, and the next record could expire its unemitted results.
         self.context
             .time
             .interrupted
@@ -128,7 +132,9 @@ impl TaskGraph {
         Ok(true)
     }
 
-    /// Returns whether results are due, and the first stage with an open window (`u32::MAX`: none). None: no operator has a clock.
+    /// Returns whether results are due, and the first stage with an open window or else `u32::MAX`. Returns `None` if
+    /// no
+    /// operator has a clock.
     #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
         let stage = |node: &TimedNode| match node.operator.clock().now() < node.end()
@@ -151,7 +157,8 @@ impl TaskGraph {
         times.fold(self.stream_time(), i64::max)
     }
 
-    /// Sets every time beyond `limit` back to `to`, and deletes the windows beyond `limit`. Only before the first record.
+    /// Resets every time beyond `limit` to `to`, and deletes the windows beyond `limit`. Call it before the first
+    /// record.
     #[doc(hidden)]
     pub fn rewind_time(&self, limit: i64, to: i64) -> ProcessResult {
         let cx = &self.context;

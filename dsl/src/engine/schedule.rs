@@ -1,7 +1,9 @@
-//! The clock of an ordered topology: due work is one more input, merged with the records by stamp.
+//! Schedules due work (time-triggered results) in an ordered topology, as one more input that is merged by stamp.
 //!
-//! A stamp is `time(64) place(64)`. The place of due work is below that of any source record, so work that is due at a time
-//! precedes the records of that time. It is derived from the operator and its rows, so a restart finds the same stamps.
+//! A stamp is `time(64) place(64)`, where the place breaks ties. Due work has a lower place than any source record, so
+//! it
+//! precedes the records of the same time. Its stamp depends only on the operator and its rows, so it survives a
+//! restart.
 use std::cell::Cell;
 
 use super::{
@@ -17,16 +19,16 @@ fn time_of(stamp: u128) -> i64 {
     i64::try_from(stamp >> 64).unwrap_or(i64::MAX)
 }
 
-/// The place of an operator with due work in the order of its task.
+/// The scheduling state of an operator with due work.
 pub(crate) struct Scheduled {
     /// An index into the lanes of the order plan.
     lane: usize,
     place: u64,
-    /// Indices of the async operators upstream. Its work waits for the records that they hold.
+    /// The indices of the async operators upstream. Due work waits for the records that they hold.
     calls: Vec<usize>,
-    /// The async operator whose results are its input, unless a repartition topic separates them.
+    /// The async operator that feeds this operator, unless a repartition topic separates them.
     released_by: Option<usize>,
-    /// The stamp of its last input. Work that this input has created in the past gets the same stamp.
+    /// The stamp of the operator's last input. Work that this input made due in the past gets the same stamp.
     pub(super) current: Cell<u128>,
 }
 
@@ -50,7 +52,7 @@ impl Scheduled {
 }
 
 impl TimedNode {
-    /// Returns a lower bound for the clock time of its next work, or `i64::MAX`.
+    /// Returns a lower bound for the lane's time at which the operator's next work is due, or `i64::MAX`.
     fn due_time(&self) -> i64 {
         self.operator.next_due().saturating_add(self.lag_ms)
     }
@@ -78,9 +80,9 @@ impl TimedNode {
 /// Selects operators by the source of their input.
 #[derive(Clone, Copy)]
 pub(super) enum Feed {
-    /// One lane, or all in the test driver.
+    /// The operators of one lane, or of all lanes in the test driver.
     Lane(Option<usize>),
-    /// The results of the async operator with this index.
+    /// The operators fed by the async operator with this index.
     Results(usize),
 }
 
@@ -96,9 +98,10 @@ impl TaskGraph {
         })
     }
 
-    /// Finds the first work up to `limit`, and advances the operators as far as that work allows.
+    /// Finds the earliest due work up to the stamp `limit`, and advances the other operators as far as that work
+    /// allows.
     ///
-    /// Operators are visited in topology order, so none passes work whose output may still reach it.
+    /// Operators are visited in topology order, so none advances past work whose output may still reach it.
     fn first_due(&self, feed: Feed, limit: u128) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
         let mut first: Option<(u128, _, _)> = None;
         for (node, scheduled) in self.scheduled(feed) {
@@ -142,7 +145,7 @@ impl TaskGraph {
         cx.at_stream_time(time_of(stamp), emit).map(|()| true)
     }
 
-    /// States that a record with this stamp is next. The work that precedes it must have run.
+    /// Announces that the next record has this stamp. The due work that precedes it must have run.
     pub(super) fn enter_feed(&self, feed: Feed, stamp: u128) {
         let is_direct = |scheduled: &Scheduled| matches!(feed, Feed::Results(_)) || scheduled.released_by.is_none();
         for (node, scheduled) in self.scheduled(feed).filter(|(_, scheduled)| is_direct(scheduled)) {
@@ -153,13 +156,14 @@ impl TaskGraph {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Whether an operator of the lane has due work that follows the clock.
+    /// Whether any operator of the lane is scheduled by stamp.
     pub fn has_schedule(&self, lane: Option<usize>) -> bool {
         self.scheduled(Feed::Lane(lane)).next().is_some()
     }
 
-    /// Runs the first work of a lane, as long as `has_time`. No record that is still to come has a stamp below `limit`.
-    /// Returns false if nothing is due up to that stamp.
+    /// Runs the earliest due work of a lane while `has_time` returns true. No future record may have a stamp below
+    /// `limit`.
+    /// Returns `false` if nothing is due up to that stamp.
     pub fn run_due(
         &self,
         lane: Option<usize>,
@@ -177,12 +181,12 @@ impl TaskGraph {
         Ok((is_due, stamps.min().unwrap_or(u128::MAX)))
     }
 
-    /// States that the next record of a lane has this stamp. [`run_due`](Self::run_due) must have returned false for it.
+    /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.
     pub fn enter_stamp(&self, lane: usize, stamp: u128) {
         self.enter_feed(Feed::Lane(Some(lane)), stamp);
     }
 
-    /// Returns a lower bound for the clock time of the task's next work. None: it has none.
+    /// Returns a lower bound for the time of the task's next due work, or `None` if it has none.
     pub fn next_due_time(&self) -> Option<i64> {
         let times = self.scheduled(Feed::Lane(None)).map(|(node, _)| node.due_time());
         times.min().filter(|time| *time < i64::MAX)

@@ -5,9 +5,9 @@ use millstream_state::Headers;
 
 use super::{NodeScope, ProcessError, ProcessResult, RawRecord, TaskContext, Upcoming};
 
-/// The entry of a source topic in a task.
+/// The entry point of a source topic into a task.
 pub trait SourcePort {
-    /// Timestamp by the extractor of the source; negative: skip the record.
+    /// Returns the timestamp from the source's extractor. A negative one means that the record is skipped.
     fn extract_timestamp(
         &self,
         cx: &TaskContext,
@@ -29,7 +29,7 @@ pub trait SourcePort {
     fn process(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
 
-/// A source around another one, which gets every call that the wrapper does not intercept.
+/// A wrapper around a source. Calls that it does not intercept go to the inner source.
 pub(crate) trait SourceWrapper {
     fn inner(&self) -> &dyn SourcePort;
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
@@ -38,7 +38,7 @@ pub(crate) trait SourceWrapper {
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult;
 }
 
-/// Makes a [`SourceWrapper`] a source.
+/// Adapts a [`SourceWrapper`] to the `SourcePort` trait.
 pub(crate) struct WrappedSource<W>(pub(crate) W);
 
 impl<W: SourceWrapper> SourcePort for WrappedSource<W> {

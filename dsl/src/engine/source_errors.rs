@@ -5,7 +5,7 @@ use regex_lite::Regex;
 
 use super::{ErrorHandler, TopicRef};
 
-/// What one source uses instead of the application's [`Handlers`](super::Handlers).
+/// The error settings of one source, which override the application's [`Handlers`](super::Handlers).
 #[derive(Clone, Default)]
 pub struct SourceErrors {
     pub(crate) handler: Option<Arc<dyn ErrorHandler>>,
@@ -18,7 +18,7 @@ impl SourceErrors {
     }
 }
 
-/// Finds the settings of a failed record by its topic, which is all that caches and buffers keep of its source.
+/// The error settings by source topic. Caches and buffers keep only the topic of a record, not its source node.
 #[derive(Default)]
 pub(crate) struct ErrorsByTopic {
     names: Vec<(String, SourceErrors)>,

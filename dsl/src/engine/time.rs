@@ -12,17 +12,17 @@ const INLINE_MS: u64 = 200;
 /// Called after each emitted result. If it returns false, the remaining results wait for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
 
-/// The event time of one operator. The times are -1 at first.
+/// The event time of one operator. All times start at -1.
 pub(crate) struct Clock {
     pub(super) now: Cell<i64>,
     /// The highest timestamp of a record.
     pub(super) newest: Cell<i64>,
     /// The time of the current stamp, if the [schedule](super::schedule) advances it.
     pub(super) shared: Cell<i64>,
-    /// How far it stays behind its records in an ordered topology.
+    /// How far `now` stays behind the operator's records in an ordered topology.
     lag_ms: Cell<i64>,
     is_scheduled: Cell<bool>,
-    /// The results that its operator holds go to another clock, where a later result would make them late.
+    /// Whether the operator's held results reach another timed operator, where a later result would make them late.
     pub(crate) feeds_time: Cell<bool>,
 }
 
@@ -54,7 +54,7 @@ impl Clock {
         self.newest.get()
     }
 
-    /// Whether the schedule runs its operator's due work, which a record then must not emit.
+    /// Whether the schedule runs the operator's due work. If so, processing a record must not emit it.
     #[inline]
     pub(crate) fn is_scheduled(&self) -> bool {
         self.is_scheduled.get()
@@ -65,7 +65,9 @@ impl Clock {
         self.now.set(self.now().max(time));
     }
 
-    /// A record that is ahead of its stamp advances even a scheduled clock, because it expires rows of the operator's stores.
+    /// Applies a record's timestamp. A timestamp ahead of the record's stamp advances even a scheduled clock, because
+    /// it
+    /// expires rows of the operator's stores.
     #[inline]
     pub(crate) fn observe(&self, timestamp: i64) {
         if timestamp > self.newest.get() {
@@ -76,36 +78,39 @@ impl Clock {
         }
     }
 
-    /// Whether the time hook has moved it beyond all records.
+    /// Whether the time hook has advanced the clock beyond all records.
     pub(crate) fn is_ahead(&self) -> bool {
         self.now() > self.newest.get()
     }
 }
 
-/// How far the rows of a store have been emitted, in the order of their time.
+/// The emit position of a store: how far its rows have been emitted, in time order.
 #[derive(Default)]
 pub(crate) struct Emitted {
     /// All rows before this time have been emitted.
     pub(crate) next: Cell<i64>,
     /// The number of rows of that time that have also been emitted.
     pub(crate) rows: Cell<i64>,
-    /// The position comes from a commit.
+    /// Whether the position was restored from a commit.
     pub(crate) is_restored: Cell<bool>,
 }
 
 /// An operator whose results depend on a clock.
 pub(crate) trait TimedOperator {
     fn clock(&self) -> &Clock;
-    /// The bounds that its stores put on the highest timestamp it has received. Empty stores give -1.
+    /// Returns lower and upper bounds, derived from the stores, for the highest timestamp received. Empty stores give
+    /// -1.
     fn stored_time(&self) -> (i64, i64);
-    /// Whether results may be waiting although their time has come.
+    /// Whether there may be results that are due but not yet emitted.
     fn is_due(&self) -> bool;
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult;
-    /// A lower bound for the time at which its next result is due, or `i64::MAX`. Emitting at that time raises it.
+    /// Returns a lower bound for the time of the next due result, or `i64::MAX`. Emitting at that time raises the
+    /// bound.
     fn next_due(&self) -> i64 {
         i64::MAX
     }
-    /// States that no input will arrive before `time`, for an operator that needs a scan to find [`next_due`](Self::next_due).
+    /// Announces that no input will arrive before `time`, for an operator that scans to find
+    /// [`next_due`](Self::next_due).
     fn settle(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
         Ok(())
     }
@@ -113,43 +118,43 @@ pub(crate) trait TimedOperator {
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.emit_due(cx, has_time)
     }
-    /// Gives it the highest timestamp that its sources had delivered before a restart.
+    /// Receives the highest timestamp that the operator's sources had delivered before a restart.
     fn resume(&self, _source_time: i64) {}
     fn emitted(&self) -> Option<&Emitted> {
         None
     }
-    /// States that its clock was set back, after it may have dropped or expired records up to `lost_until`.
+    /// Called after the clock was rewound. The operator may have dropped or expired records up to `lost_until`.
     fn rewound(&self, _cx: &TaskContext, _lost_until: i64) -> ProcessResult {
         Ok(())
     }
     fn grace(&self) -> Option<&super::grace::Grace> {
         None
     }
-    /// Whether the records of its sources advance its clock even if they do not reach it.
+    /// Whether source records advance the clock even if they do not reach the operator.
     fn follows_sources(&self) -> bool {
         false
     }
 }
 
-/// What the topology knows about an operator with a clock.
+/// The build-time description of an operator with a clock.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Timing {
-    /// Identifies the clock across deployments. The parts of a join or cogroup give the same store.
+    /// The store that identifies the clock across deployments. All parts of a join or cogroup name the same store.
     pub(crate) store: Arc<str>,
     /// The time after a record by which all its windows have closed. If `None`, that of the upstream aggregation
     /// applies.
     pub(crate) span_ms: Option<i64>,
-    /// Results wait that long, and keep their old timestamps.
+    /// Whether results are held for up to `span_ms` and keep their old timestamps.
     pub(crate) holds: bool,
-    /// It is a windowed aggregation.
+    /// Whether the operator is a windowed aggregation.
     pub(crate) is_window: bool,
-    /// Its windows take a record at the time of their end.
+    /// Whether a window includes records at exactly its end time.
     pub(crate) has_inclusive_end: bool,
 }
 
 impl Timing {
-    /// Attaches it to the factory of its operator.
+    /// Attaches this description to the factory of its operator.
     pub(crate) fn of(self, factory: Arc<dyn NodeFactory>) -> Arc<dyn NodeFactory> {
         Arc::new(TimedFactory(self, factory))
     }
@@ -199,29 +204,31 @@ impl NodeScope<'_> {
 /// A timed operator with its place in the topology.
 pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
-    /// Present if it follows the clock of an ordered topology.
+    /// The scheduling state, if the operator follows the clock of an ordered topology.
     pub(crate) scheduled: Option<Scheduled>,
-    /// False without due work in an ordered topology, where idle time could overtake the due work upstream.
+    /// Whether idle input advances the clock. It is false for an operator without due work in an ordered topology,
+    /// where
+    /// idle time could overtake the due work upstream.
     pub(crate) follows_idle_time: bool,
-    /// Its index among the nodes of the topology.
+    /// The operator's index among the nodes of the topology.
     pub(crate) node: usize,
-    /// Names its clock in the offset metadata.
+    /// The name of the clock in the offset metadata.
     pub(crate) id: String,
     pub(crate) span_ms: i64,
-    /// How long operators upstream hold records back. Its clock stays behind by as much, or their results would be late.
+    /// How long upstream operators hold records back. The clock lags by as much, or their results would be late.
     pub(crate) lag_ms: i64,
     /// The number of topics between the application's input and the operator.
     pub(crate) stage: u32,
-    /// Indices of the sources that feed it.
+    /// The indices of the sources that feed the operator.
     pub(crate) sources: Vec<usize>,
-    /// Indices of the sinks that get results which it holds back.
+    /// The indices of the sinks that receive the operator's held results.
     pub(crate) sinks: Vec<usize>,
-    /// The number of record caches before it in topology order.
+    /// The number of record caches that precede the operator in topology order.
     pub(crate) caches: usize,
 }
 
 impl TimedNode {
-    /// The time at which all its windows have closed.
+    /// Returns the time at which all of the operator's windows have closed.
     pub(super) fn end(&self) -> i64 {
         match self.operator.clock().newest.get() {
             ..0 => -1,
@@ -236,32 +243,33 @@ impl TimedNode {
         }
     }
 
-    /// Whether it has due results that the schedule does not emit.
+    /// Whether the operator has due results that the time hook must emit, because it is not scheduled.
     pub(super) fn awaits_time_hook(&self) -> bool {
         self.scheduled.is_none() && self.operator.is_due()
     }
 
-    /// The time of the input that its clock corresponds to.
+    /// Returns the input time that corresponds to the clock, which lags by `lag_ms`.
     pub(super) fn input_time(&self) -> i64 {
         self.operator.clock().now().saturating_add(self.lag_ms)
     }
 }
 
-/// What the timed operators of a task share.
+/// The state that the timed operators of a task share.
 #[derive(Default)]
 pub(crate) struct TaskTime {
-    /// The topology has event-time settings: no rule of Kafka Streams that contradicts a final result applies.
+    /// Whether the topology has event-time settings. They disable the Kafka Streams rules that contradict a final
+    /// result.
     pub(crate) exact: Cell<bool>,
-    /// Each result is emitted with the record that makes it due, whatever the emit interval.
+    /// Whether each result is emitted with the record that makes it due, regardless of the emit interval.
     pub(crate) prompt: Cell<bool>,
-    /// An emission was interrupted. The task takes no input until it is complete.
+    /// Whether an emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
     pub(super) advanced: Cell<Option<i64>>,
 }
 
 impl TaskContext {
-    /// The time limit of an emission that a record causes.
+    /// Returns a `has_time` function that limits an emission caused by a record to `INLINE_MS`.
     pub(crate) fn inline_budget(&self) -> impl FnMut() -> bool + '_ {
         let mut start = None;
         move || {
@@ -313,7 +321,7 @@ impl TaskGraph {
             return Ok(worked);
         }
         if later.is_some() && !is_blocked {
-            // First, because a punctuation may forward records for windows that are about to close.
+            // Punctuate first, because a punctuation may forward records for windows that are about to close.
             worked |= cx.punctuate_stream_time()? | self.punctuate_delayed()?;
         }
 
@@ -364,7 +372,7 @@ impl TaskGraph {
         }
     }
 
-    /// The number of stages up to the last timed operator, and at least one.
+    /// Returns the number of stages up to the last timed operator, and at least one.
     pub(crate) fn stages(&self) -> u32 {
         self.timed.iter().map(|node| node.stage + 1).max().unwrap_or(1)
     }

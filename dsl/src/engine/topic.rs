@@ -44,7 +44,7 @@ pub enum TopicRef {
     /// All topics whose whole name matches a regular expression.
     Pattern(Arc<str>),
 }
-/// `name` without the application ID: `<name>-repartition` or `<name>-changelog`.
+/// An internal topic, named `<name>-repartition` or `<name>-changelog` after the application ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InternalTopic {
     /// Name without the application ID.
@@ -104,7 +104,7 @@ impl TopicRef {
             Self::Internal(topic) => topic.full_name(application_id),
         }
     }
-    /// Returns the name without the application ID; for a pattern its text.
+    /// Returns the name without the application ID, or the text of a pattern.
     ///
     /// ```
     /// # use millstream_dsl::testing::millstream;

@@ -28,12 +28,12 @@ impl Default for CompleteUntil {
 }
 
 impl CompleteUntil {
-    /// Call after the versions are committed.
+    /// Advances the time. Call it only after the versions are committed.
     pub fn advance(&self, time: i64) {
         self.0.fetch_max(time, Ordering::Release);
     }
 
-    /// Returns -1 until the tables are loaded.
+    /// Returns the time, which is -1 until the tables are loaded.
     pub fn get(&self) -> i64 {
         self.0.load(Ordering::Acquire)
     }
@@ -49,7 +49,7 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    /// Returns `None` where nothing waits.
+    /// Returns the time up to which all versions are present, or `None` if the task does not wait for versions.
     pub(crate) fn complete_until(&self) -> Option<i64> {
         self.complete.get().map(CompleteUntil::get)
     }
@@ -61,7 +61,8 @@ impl Versions {
 
 #[doc(hidden)]
 impl TaskGraph {
-    /// Makes `process` [defer](ProcessError::is_deferral) records after that time, if the task joins a versioned global table.
+    /// Makes `process` [defer](ProcessError::is_deferral) records later than `complete`, if the task joins a versioned
+    /// global table.
     pub fn wait_for_versions(&mut self, complete: &CompleteUntil) {
         let versions = &self.context.versions;
         if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {

@@ -12,7 +12,7 @@ use super::{DropReason, TaskContext, TaskGraph, repeats};
 const INTERVAL_MS: i64 = 60_000;
 /// Smaller steps of stream time, and smaller differences between clocks, are not examined.
 pub(crate) const JUMP_MS: i64 = 5 * 60_000;
-/// A jump within past times may be a gap in the data, so it is reported only from this size.
+/// A jump to a time in the past may be a gap in the data, so it is reported only above this size.
 const LARGE_JUMP_MS: i64 = 24 * 3_600_000;
 
 /// The input record that was being processed.
@@ -41,7 +41,7 @@ impl Throttle {
         self.take(now)
     }
 
-    /// Returns the count if a warning is due, which it also is after the clock was set back.
+    /// Returns the count if a warning is due. It is also due after the clock was set back.
     fn take(&mut self, now: i64) -> Option<u64> {
         let is_recent = self
             .logged_at
@@ -63,14 +63,14 @@ struct Drops {
 /// The warnings of one task.
 #[derive(Default)]
 pub(crate) struct Warnings {
-    /// Some operator of the topology depends on time.
+    /// Whether to warn about jumps, which matter only if some operator of the topology depends on time.
     pub(crate) reports_jumps: Cell<bool>,
     drops: RefCell<Vec<Drops>>,
     jumps: RefCell<Throttle>,
     last_jump: RefCell<Option<(i64, Position)>>,
 }
 
-/// Returns the end of a sentence if the timestamp would be a date between 2001 and 2096 in another unit.
+/// Returns a suffix for a message if the timestamp would be a date between 2001 and 2096 in another unit.
 pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
     let fits = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
     let hints = [
@@ -90,7 +90,7 @@ pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
         .map_or("", |(_, hint)| hint)
 }
 
-/// `None` if the drop is part of normal operation.
+/// Returns advice for the warning, or `None` if the drop is part of normal operation.
 fn remedy(reason: DropReason) -> Option<&'static str> {
     Some(match reason {
         DropReason::Late => {
@@ -179,7 +179,7 @@ impl TaskContext {
             now.min(kafka_timestamp)
         };
         let is_future = timestamp.saturating_sub(written) > JUMP_MS;
-        // A jump to the present ends a quiet period.
+        // A jump to the present is normal after an idle period.
         let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > JUMP_MS;
         let is_suspect = is_future || is_large || !hint.is_empty();
         // The first record of a task always jumps.

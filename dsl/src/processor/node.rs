@@ -1,4 +1,4 @@
-//! A user's processor as an operator.
+//! Runs a custom processor as an operator.
 use std::{
     any::Any,
     cell::{Cell, RefCell},
@@ -264,7 +264,7 @@ struct Inner<K, V, K2, V2, P> {
     types: PhantomData<fn(K, V)>,
 }
 
-/// A user's processor as an operator.
+/// The operator that runs a custom processor.
 pub(crate) struct ProcessorNode<K, V, K2, V2, P>(Rc<Inner<K, V, K2, V2, P>>);
 
 impl<K, V, K2, V2, P> ProcessorNode<K, V, K2, V2, P>
@@ -303,7 +303,7 @@ where
     }
 }
 
-/// A node that runs a processor made by `supplier`.
+/// Returns the factory of a node that runs a processor created by `supplier`.
 pub(crate) fn process_node<K, V, K2, V2, P>(supplier: impl Fn() -> P + Send + Sync + 'static) -> Arc<dyn NodeFactory>
 where
     K: 'static,

@@ -77,7 +77,7 @@ pub(super) fn timelines(scope: &NodeScope<'_>) -> Vec<Rc<Expiry>> {
 }
 
 impl<K: 'static> Timers<K> {
-    /// `None` if the node has no timers.
+    /// Opens the timer store of a node, or returns `None` if it has no timers.
     pub(super) fn open(scope: &NodeScope<'_>) -> Result<Option<Rc<Self>>, Box<ProcessError>> {
         let timelines = timelines(scope);
         let (expiry, node) = match timelines.as_slice() {
@@ -137,7 +137,7 @@ impl<K: 'static> Timers<K> {
         self.replace(cx, row_key, at, cx.current_time().max(0)).map(drop)
     }
 
-    /// Returns the previous due time.
+    /// Writes or deletes the row of a timer, and returns its previous due time.
     fn replace(
         &self,
         cx: &TaskContext,

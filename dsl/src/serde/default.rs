@@ -99,7 +99,8 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     }
 }
 
-/// Finds the serde of a standard or registered type without a bound, for example of a `String` that a `map` returns.
+/// Finds the serde of a standard or registered type without a `DefaultSerde` bound, such as a `String` that `map`
+/// returns.
 pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     let wanted = TypeId::of::<T>();
     typed(standard(wanted).or_else(|| registered(wanted)))

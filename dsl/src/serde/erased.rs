@@ -1,4 +1,4 @@
-//! Serdes without their types, for code that finds them by topic.
+//! Type-erased serdes, for code that looks them up by topic.
 use std::{any::Any, sync::Arc};
 
 use super::SharedSerde;
@@ -20,7 +20,7 @@ impl AnyTypeSerde {
         }
     }
 
-    /// Returns `None` if it is the serde of another type.
+    /// Returns the typed serde, or `None` if it is not a serde of `T`.
     pub fn of<T: 'static>(&self) -> Option<SharedSerde<T>> {
         self.serde.downcast_ref().cloned()
     }

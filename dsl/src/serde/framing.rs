@@ -100,7 +100,7 @@ pub(crate) fn value_json<T>(serde: &dyn Serde<T>, value: &T) -> Option<String> {
     })
 }
 
-/// One field per element.
+/// A serde for sequences, with one length-prefixed field per element.
 pub(crate) struct SequenceSerde<T>(pub(crate) SharedSerde<T>);
 
 impl<T> Serde<Vec<T>> for SequenceSerde<T> {
@@ -120,7 +120,7 @@ impl<T> Serde<Vec<T>> for SequenceSerde<T> {
     }
 }
 
-/// Two fields per element.
+/// A serde for sequences of pairs, with two length-prefixed fields per element.
 pub(crate) struct PairsSerde<A, B>(pub(crate) SharedSerde<A>, pub(crate) SharedSerde<B>);
 
 impl<A, B> Serde<Vec<(A, B)>> for PairsSerde<A, B> {

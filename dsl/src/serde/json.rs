@@ -61,7 +61,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn deserialize(&self, bytes: &[u8]) -> Result<T, SerdeError> {
         // Some editors and Windows programs write a byte order mark, which JSON does not allow.
         let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-        // One check of the whole text is faster than one for each string.
+        // Validating UTF-8 once for the whole text is faster than once for each string.
         let value = match std::str::from_utf8(text) {
             Ok(text) => serde_json::from_str(text),
             Err(_) => serde_json::from_slice(text),

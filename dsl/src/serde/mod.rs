@@ -60,7 +60,7 @@ enum Fault {
 }
 
 impl SerdeError {
-    /// Adds that the bytes are those of a stored row, and the type that was expected.
+    /// Adds to the message that the bytes come from a stored row, and which type was expected.
     pub(crate) fn of_stored<T>(mut self) -> Self {
         let expected = std::any::type_name::<T>();
         self.message = format!("a stored row cannot be deserialized as `{expected}`: {}", self.message);
@@ -367,7 +367,7 @@ pub trait Serde<T>: Send + Sync {
 /// A shared serde, as stored in a topology.
 pub type SharedSerde<T> = Arc<dyn Serde<T>>;
 
-/// A shared serde is a serde, so that options take either.
+/// A shared serde is itself a serde, so that options accept both.
 impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     fn has_unique_encoding(&self) -> bool {
         (**self).has_unique_encoding()
@@ -502,7 +502,7 @@ pub(crate) fn read_into<T>(
     }
 }
 
-/// Writes into a cleared buffer; false: the value is null and has no bytes.
+/// Clears `out` and serializes a value into it. Returns `false` if the value is null and has no bytes.
 pub(crate) fn write<T>(serde: &dyn Serde<T>, value: &T, out: &mut Vec<u8>) -> Result<bool, SerdeError> {
     out.clear();
     if serde.is_null(value) {
@@ -512,7 +512,7 @@ pub(crate) fn write<T>(serde: &dyn Serde<T>, value: &T, out: &mut Vec<u8>) -> Re
     Ok(true)
 }
 
-/// [`write`] for the key of a store.
+/// Like [`write`], for the key of a store.
 pub(crate) fn write_key<T>(serde: &dyn Serde<T>, key: &T, out: &mut Vec<u8>) -> Result<bool, SerdeError> {
     out.clear();
     if serde.is_null(key) {
@@ -522,7 +522,7 @@ pub(crate) fn write_key<T>(serde: &dyn Serde<T>, key: &T, out: &mut Vec<u8>) -> 
     Ok(true)
 }
 
-/// [`read_into`] for a record of a topic.
+/// Like [`read_into`], for a record of a topic.
 pub(crate) fn read_at<T>(
     serde: &dyn Serde<T>,
     bytes: Option<&[u8]>,
@@ -535,7 +535,7 @@ pub(crate) fn read_at<T>(
     }
 }
 
-/// [`write`] for a record of a topic.
+/// Like [`write`], for a record of a topic.
 pub(crate) fn write_at<T>(
     serde: &dyn Serde<T>,
     value: &T,

@@ -13,7 +13,7 @@ use super::{
     strict::{KEY, Strict},
 };
 
-/// As for JSON. Deeper input could overflow the stack.
+/// The nesting limit, which is the same as for JSON. Deeper input could overflow the stack.
 const MAX_DEPTH: usize = 128;
 
 /// Creates a MessagePack serde, which needs the feature `msgpack`. It is faster than [`json`] for values with many numbers.
@@ -38,13 +38,14 @@ pub fn msgpack<T: Serialize + DeserializeOwned>() -> impl Serde<T> + Clone {
 
 struct MessagePack<T>(PhantomData<fn(T) -> T>);
 
-/// Types such as `Uuid` get their readable form, because serde expects that one in flattened and untagged fields.
+/// Serializes a value. Types such as `Uuid` use their readable form, which serde expects in flattened and untagged
+/// fields.
 fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(), SerdeError> {
     let mut serializer = Serializer::new(out).with_struct_map().with_human_readable();
     value.serialize(&mut serializer).map_err(|_| SerdeError::new(problem))
 }
 
-/// The text of the error may quote the payload.
+/// Converts a deserialization error without copying its text, which may quote the payload.
 #[cold]
 fn unreadable(error: &Error) -> SerdeError {
     SerdeError::new(match error {
@@ -78,7 +79,8 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
             input.set_max_depth(MAX_DEPTH);
             input
         };
-        // The library counts the levels of a recursive enum only if it reads them as maps. A short value has few.
+        // The library enforces the depth limit for a recursive enum only if it reads it as maps, so do that first.
+        // Short input cannot be nested deeply enough to matter.
         if bytes.len() > 4 * MAX_DEPTH {
             IgnoredAny::deserialize(&mut open()).map_err(|error| unreadable(&error))?;
         }

@@ -1,4 +1,4 @@
-//! Null: `Option` of a type that has a serde.
+//! The serde of `Option`, which represents null.
 use super::{IntoSerde, Serde, SerdeContext, SerdeError, SharedSerde};
 
 /// `None` is null (no bytes); `Some` has the format of the inner serde.

@@ -60,7 +60,8 @@ impl Serde<String> for StringSerde {
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut String) -> Result<(), SerdeError> {
         value.clear();
-        // The check works in 64-byte blocks and then byte by byte. A separate input below 64 bytes takes a faster path.
+        // The ASCII check scans 64-byte blocks and then single bytes. The remainder is faster to check as a separate
+        // slice.
         let (steps, rest) = bytes.split_at(bytes.len() & !63);
         if !steps.is_empty()
             && let (Ok(steps), Ok(rest)) = (steps.as_ascii_str(), rest.as_ascii_str())
@@ -86,7 +87,7 @@ fn text(bytes: &[u8]) -> Result<&str, SerdeError> {
     std::str::from_utf8(bytes).map_err(|e| SerdeError::new(format!("not UTF-8 at byte {}", e.valid_up_to())))
 }
 
-/// Bytes as they are. Kafka: `ByteArraySerializer`.
+/// Raw bytes, unchanged. Kafka: `ByteArraySerializer`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BytesSerde;
 impl Serde<Vec<u8>> for BytesSerde {

@@ -1,6 +1,6 @@
 //! A pass-through serializer that gives hash collections a fixed order and rejects what JSON would lose.
 //!
-//! Other values keep their bytes: the bytes of a key select its partition.
+//! Other values are serialized unchanged, because the bytes of a key determine its partition.
 use std::any::type_name;
 
 use serde::ser::{self, Error as _, Serialize, Serializer};
@@ -32,7 +32,8 @@ impl<T: Serialize, const R: u8> Serialize for Strict<T, R> {
     }
 }
 
-/// Serde's data model does not distinguish a set from a list. Only the name of the collection does.
+/// Detects a `HashMap` or `HashSet` by its type name, because serde's data model does not distinguish a set from a
+/// list.
 fn is_hashed<I>() -> bool {
     let name = type_name::<I>().split('<').next().unwrap_or_default();
     name.ends_with("HashMap") || name.ends_with("HashSet")

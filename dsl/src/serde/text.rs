@@ -62,7 +62,7 @@ mod tests {
 
     #[test]
     fn values_render_by_their_type() {
-        // Eight bytes that are text, too.
+        // These eight bytes are also valid text.
         assert_eq!(shown(&I64Serde, &0x4142_4344_4546_4748), "4702394921427289928");
         assert_eq!(shown(&StringSerde, &"7".to_owned()), "\"7\"");
         assert_eq!(shown(&StringSerde, &"<b> \"\n".to_owned()), "\"<b> \\\"\\n\"");

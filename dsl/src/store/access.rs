@@ -125,7 +125,7 @@ pub(crate) enum Keeps {
     Value,
     /// A value and its timestamp.
     Timestamp,
-    /// Headers, too.
+    /// A value and its headers.
     Headers,
 }
 
@@ -185,7 +185,7 @@ impl StoreFailure {
     pub(crate) fn kind(&self) -> ProcessErrorKind {
         match self {
             Self::Serialize { .. } => ProcessErrorKind::Serialization,
-            // An unavailable schema registry says nothing about the row.
+            // An unavailable schema registry does not mean that the row is corrupt.
             Self::Deserialize { error, .. } if error.is_unavailable() => ProcessErrorKind::Deserialization,
             Self::NullKey { .. } => ProcessErrorKind::NullKey,
             Self::NegativeTime { .. } => ProcessErrorKind::InvalidArgument,
@@ -277,14 +277,15 @@ impl<K, V, S> Typed<K, V, S> {
     pub(crate) fn time(&self) -> i64 {
         self.context.current_time()
     }
-    /// Counts a write that is too late for the store as a dropped record, as Kafka Streams does.
+    /// Counts a write that the store rejected as too late as a dropped record, as Kafka Streams does. Returns
+    /// `accepted`.
     pub(crate) fn count_late(&self, taken: bool) -> bool {
         if !taken {
             self.context.drop_record(&self.name, DropReason::Late);
         }
         taken
     }
-    /// Kafka Streams has no windows and no records before the epoch.
+    /// Rejects a negative time, because Kafka Streams allows no windows or records before the epoch.
     pub(crate) fn check_time(&self, time: i64) -> Result<(), StoreFailure> {
         if time >= 0 {
             return Ok(());

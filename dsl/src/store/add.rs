@@ -67,7 +67,7 @@ pub struct Store<K, V> {
     types: PhantomData<fn(K, V)>,
 }
 
-/// Length of the segments of a versioned store, as Kafka Streams chooses it.
+/// Returns the segment interval of a versioned store, as Kafka Streams chooses it.
 pub(crate) fn default_segment_ms(history_retention_ms: i64) -> i64 {
     match history_retention_ms {
         ..=60_000 => (history_retention_ms / 3).max(2_000),
@@ -339,7 +339,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     pub fn session_with_headers(name: impl Into<Arc<str>>, retention: Duration) -> Self {
         Self::session(name, retention).keeping_headers()
     }
-    /// The changelog has the headers of a row as those of its record, as in Kafka Streams.
+    /// Stores headers with each row, and logs them as the headers of the changelog record, as in Kafka Streams.
     fn keeping_headers(mut self) -> Self {
         self.spec.logged_headers = LoggedHeaders::Kept;
         self
@@ -659,7 +659,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     pub fn name(&self) -> &Arc<str> {
         &self.spec.name
     }
-    /// The store with the serdes found for its types.
+    /// Validates the definition, resolves its serdes and converts it to a `StoreBuilder`.
     #[track_caller]
     pub(crate) fn resolve(self, builder: &mut Builder) -> StoreBuilder {
         let name = self.spec.name.clone();

@@ -29,7 +29,7 @@ type AnySerdes = Arc<dyn Any + Send + Sync>;
 /// Finds the serdes of a collection store, and completes its definition.
 pub(super) type Resolve = Box<dyn FnOnce(&mut Builder, StoreBuilder) -> StoreBuilder + Send + Sync>;
 
-/// Takes the place of [`StoreSerdes`], so that a key-value handle cannot open the store.
+/// The serdes of a collection store. It replaces [`StoreSerdes`], so that a key-value handle cannot open the store.
 pub(super) struct Collection {
     /// `StoreSerdes` of a key and all its elements, for queries.
     pub(super) whole: AnySerdes,
@@ -94,7 +94,7 @@ impl Assemble for Collection {
     }
 }
 
-/// The rows of a collection store in a task. A row's value is one field, so that an element can be null.
+/// The rows of a collection store in a task. A row's value is a length-prefixed field, so that an element can be null.
 pub(super) struct Elements<K, V> {
     pub(super) rows: Typed<K, V, KeyValueStore>,
     ttl: Option<(Rc<Expiry>, Rc<TaskContext>)>,
@@ -148,7 +148,8 @@ impl<K, V> Elements<K, V> {
         found.map(|_| self.decode(&value)).transpose()
     }
 
-    /// The element's timestamp is at least `not_before`. One that has already expired is counted as late.
+    /// Writes an element with a timestamp of at least `not_before`. An already expired one is dropped and counted as
+    /// late.
     pub(super) fn put(&self, row: &[u8], value: &V, not_before: Option<i64>) -> Result<(), StoreFailure> {
         let mut field = Vec::new();
         put_value(&*self.rows.serdes.value, value, &mut field).map_err(|error| StoreFailure::Serialize {

@@ -52,7 +52,7 @@ pub(crate) fn key_of(row_key: &[u8]) -> Option<Vec<u8>> {
     Some(unescape(row_key.strip_prefix(&[KEYED])?)?.0)
 }
 
-/// A bound above all rows of an escaped key and below those of the next key. No row has it.
+/// Returns a bound above all rows of an escaped key and below those of the next key. The bound is never a row key.
 pub(crate) fn end_of(mut prefix: Vec<u8>) -> Vec<u8> {
     prefix.pop();
     prefix.push(1);
@@ -64,7 +64,7 @@ pub(crate) fn malformed(store: &KeyValueStore) -> StateError {
     StateError::MalformedRow { store }
 }
 
-/// A store for the rows of an operator. It has no record cache, so the changelog has the writes in their order.
+/// Defines a store for the rows of an operator. It has no record cache, so the changelog keeps the order of the writes.
 pub(crate) fn operator_store(name: Arc<str>, settings: Settings) -> StoreBuilder {
     let mut store = StoreBuilder::persistent(name, StoreKind::KeyValue { timestamped: false }, settings);
     store.default_backend = true;
@@ -72,7 +72,7 @@ pub(crate) fn operator_store(name: Arc<str>, settings: Settings) -> StoreBuilder
 }
 
 impl dyn Assemble {
-    /// Returns the first key in a range, or the last.
+    /// Returns the first key in a range, or the last if `reverse` is set.
     pub fn next_key(
         &self,
         store: &Rc<KeyValueStore>,

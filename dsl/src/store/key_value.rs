@@ -159,7 +159,7 @@ impl<K, V> Rows<K, V> {
             self.0.raw.put(key, value, timestamp, &context)
         })
     }
-    /// The timestamp of a write without one. An out-of-order record does not shorten the life of a row.
+    /// Returns the timestamp for a write that specifies none. An out-of-order record does not shorten the TTL of a row.
     fn time_for(&self, key: &K) -> Result<i64, StoreFailure> {
         let Some((ttl, cx)) = &self.1 else {
             return Ok(self.0.time());

@@ -14,7 +14,7 @@ use super::{
 use crate::serde::{Serde, SharedSerde, framing::SequenceSerde};
 
 const MAX_HINTS: usize = 16_384;
-/// Above the number of any element.
+/// An upper bound for element numbers.
 const LIMIT: u64 = 1 << 62;
 
 impl<K: 'static, V: 'static> Store<K, Vec<V>> {
@@ -47,7 +47,9 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
 /// A processor's handle to a [list store](Store::list). Adding or removing an element costs the same at any length.
 pub struct ListStore<K, V> {
     elements: Elements<K, V>,
-    /// The numbers that lists had when last used. They save scans, and are checked because a TTL also changes lists.
+    /// The element numbers of each list when it was last used. They avoid scans, but must be verified because a TTL
+    /// also
+    /// changes lists.
     hints: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
 }
 
@@ -63,7 +65,7 @@ impl<K: 'static, V: 'static> Handle for ListStore<K, V> {
 
 struct List {
     prefix: Vec<u8>,
-    /// Starts at 1 or later.
+    /// The numbers of the list's elements, which start at 1 or later.
     numbers: Range<u64>,
 }
 
@@ -74,7 +76,7 @@ impl List {
 }
 
 impl<K, V> ListStore<K, V> {
-    /// Returns the lowest or highest number of an element, from `from` on.
+    /// Returns the lowest or highest element number that is at least `from`.
     fn seek(&self, list: &List, from: u64, highest: bool) -> Result<Option<u64>, StoreFailure> {
         let Some(row) = self
             .elements
@@ -94,7 +96,7 @@ impl<K, V> ListStore<K, V> {
         self.elements.checked(number).map(Some)
     }
 
-    /// Runs `f` with the current numbers of a list, which it keeps up to date.
+    /// Runs `f` with the current element numbers of a list. `f` must keep them up to date.
     fn with_list<T>(&self, key: &K, f: impl FnOnce(&mut List) -> Result<T, StoreFailure>) -> Result<T, StoreFailure> {
         let prefix = self.elements.prefix(key)?;
         let Range { mut start, mut end } = self.hints.borrow().get(&prefix).cloned().unwrap_or(1..1);

@@ -162,7 +162,7 @@ trait Keys<K>: Send + Sync {
     fn read(&self, bytes: &[u8], window: Option<Window>) -> Result<K, SerdeError>;
     /// Returns the part of the bytes that determines the partition.
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> &'a [u8];
-    /// The serde of the key inside a window.
+    /// Returns the serde of the inner key, if the keys are windowed.
     fn inner(&self) -> Option<&dyn Any> {
         None
     }

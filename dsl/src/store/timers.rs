@@ -1,4 +1,4 @@
-//! The format of a timer store: `key ++ 0 ++ name` to the due time, whose top bit marks the wall clock.
+//! The format of a timer store. It maps `key ++ 0 ++ name` to the due time, whose top bit marks a wall-clock timer.
 //!
 //! The due time is not the timestamp of the changelog record, because brokers reject timestamps in the future.
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use crate::{
 /// When a timer fires, in milliseconds since the epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum At {
-    /// When event time reaches it: before the first record with this timestamp or a later one.
+    /// When event time reaches this time, just before the first record with this timestamp or a later one.
     StreamTime(i64),
-    /// When the wall clock reaches it.
+    /// When the wall clock reaches this time.
     WallClock(i64),
 }
 
@@ -60,13 +60,13 @@ impl Serde<At> for TimerTimes {
     }
 }
 
-/// Turns the bytes of a record key into those of its timer.
+/// Extends a serialized record key to the row key of its timer.
 pub(crate) fn append_name(name: &str, key: &mut Vec<u8>) {
     key.push(0);
     key.extend_from_slice(name.as_bytes());
 }
 
-/// Returns the record key and the name.
+/// Splits the row key of a timer into the record key and the timer name.
 pub(crate) fn split(row_key: &[u8]) -> Result<(&[u8], &str), SerdeError> {
     let end = row_key.iter().rposition(|byte| *byte == 0);
     let parts = end.and_then(|end| Some((&row_key[..end], std::str::from_utf8(&row_key[end + 1..]).ok()?)));

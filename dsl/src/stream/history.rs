@@ -1,4 +1,4 @@
-//! The options of a warm start: the cut-over of a source, and the sinks that take history.
+//! The options of a warm start: the cut-over of a source, and the sinks that receive history.
 use std::sync::Arc;
 
 use super::{Consumed, Produced, TimestampExtractor};
@@ -52,7 +52,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         for (_, problem) in problems.into_iter().filter(|(applies, _)| *applies) {
             builder.violation(name, format!("history_before {problem}"));
         }
-        // Ordering rejects a pattern.
+        // A pattern needs no check here, because an ordered topology rejects it.
         if let SourceTopics::Names(topics) = &self.topics {
             builder.history.topics.extend(topics.iter().cloned());
         }

@@ -1,4 +1,4 @@
-//! Topologies node by node, without the DSL.
+//! Builds topologies node by node, without the DSL.
 use std::sync::Arc;
 
 use crate::{
@@ -475,7 +475,7 @@ impl TopologyBuilder {
                 .add_read_only(filled.store, &filled.topic, source, (&processor.into(), node));
         }
     }
-    /// A store and the one topic that fills it.
+    /// Resolves a store and the source of the single topic that fills it.
     #[track_caller]
     fn filled_store<K: 'static, V: 'static, SK: 'static, SV: 'static>(
         &mut self,

@@ -36,7 +36,7 @@ impl<K, V> Consumed<K, V> {
         self
     }
 
-    /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned as it is.
+    /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned unchanged.
     pub(super) fn bounded(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         let Some(limit_ms) = self.max_ahead.map(whole_millis) else {
             return source;
@@ -55,7 +55,8 @@ impl<K, V> Consumed<K, V> {
         )
     }
 
-    /// Instances read a global topic at different times, so they would reject different records.
+    /// Rejects a limit on a global store. Instances read its topic at different times, so they would reject different
+    /// records.
     #[track_caller]
     pub(crate) fn check_global_limit(&self, name: &Arc<str>, builder: &mut Builder) {
         if self.is_global && self.max_ahead.is_some() {
@@ -79,7 +80,8 @@ impl SourceWrapper for Bounded {
         &*self.inner
     }
 
-    /// Returns the complement of a rejected timestamp: callers ignore negative times, and pass them on to `process`.
+    /// Returns a rejected timestamp as its bitwise complement. Callers ignore negative times, but pass them to
+    /// `process`.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let by_clock = cx.real_time_ms().max(0).saturating_add(self.limit_ms);

@@ -28,7 +28,7 @@ pub use timestamps::{ExtractInput, TimestampExtractor};
 
 /// A stream of records. Kafka Streams: `KStream`. Cheap to clone, and does not borrow the builder.
 pub struct KStream<K, V> {
-    /// Shared with the builder.
+    /// The logical graph, shared with the builder.
     pub(crate) builder: BuilderRef,
     /// The node whose output this is.
     pub(crate) node: GraphId,
@@ -36,11 +36,11 @@ pub struct KStream<K, V> {
     pub(crate) name: Arc<str>,
     /// The key's serde, while the key type is unchanged. It produced `Record::key_bytes`.
     pub(crate) key_serde: Option<SharedSerde<K>>,
-    /// The serde the value came with, while the value's type is unchanged.
+    /// The value's serde, while the value type is unchanged.
     pub(crate) value_serde: Option<SharedSerde<V>>,
     /// The sources of the sub-topology so far, which a join must co-partition.
     pub(crate) sources: Arc<BTreeSet<Arc<str>>>,
-    /// Whether the key may have changed since the partitioning was made.
+    /// Whether the key may have changed since the stream was last partitioned.
     pub(crate) repartition_required: bool,
 }
 

@@ -27,7 +27,7 @@ struct Source<K, V> {
     lend_key_bytes: bool,
     /// The last record's key and value, kept to reuse their allocations.
     last: Cell<Option<Box<Pair<K, V>>>>,
-    /// Empty unless records are decoded before they are processed.
+    /// Records that were decoded before processing, at most one per topic.
     ready: RefCell<Vec<Ready<K, V>>>,
 }
 
@@ -87,7 +87,7 @@ impl<K, V> Source<K, V> {
         Ok(pair)
     }
 
-    /// Keeps one decoded record per topic, because each head is examined before the earliest is processed.
+    /// Keeps one decoded record per topic, because the head of each topic is decoded before the earliest is processed.
     fn keep_ready(&self, raw: &RawRecord<'_>, pair: Box<Pair<K, V>>) {
         let (topic, id, pair) = (raw.topic.unwrap_or_default(), RecordId::of(raw), Some(pair));
         let mut ready = self.ready.borrow_mut();
@@ -253,7 +253,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     }
 }
 
-/// A source that decodes with these serdes.
+/// Returns the factory of a source that decodes with these serdes.
 pub(crate) fn source_factory<K: 'static, V: 'static>(
     key: SharedSerde<K>,
     value: SharedSerde<V>,
@@ -262,7 +262,7 @@ pub(crate) fn source_factory<K: 'static, V: 'static>(
     new_source(key, value, extractor, true)
 }
 
-/// A source whose readers may have other key serdes than it has.
+/// Returns the factory of a source that does not pass on key bytes, because its readers may use other key serdes.
 pub(crate) fn source_factory_without_key_bytes<K: 'static, V: 'static>(
     key: SharedSerde<K>,
     value: SharedSerde<V>,

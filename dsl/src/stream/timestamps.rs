@@ -1,4 +1,4 @@
-//! Where the timestamp of a record comes from.
+//! Timestamp extractors, which determine the event time of a record.
 use std::sync::Arc;
 
 /// The input of a custom timestamp extractor.

@@ -34,7 +34,7 @@ impl<S: Handle> FixedKeyProcessor<String, i64, i64> for UsesStore<S> {
     }
 }
 
-/// Lends the handle of a store to `f`, in a processor that is given a record of time 1000: for examples of handles.
+/// Calls `f` with a store handle, inside a processor that receives one record with the timestamp 1000.
 pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     store: Store<K, V>,
     f: impl Fn(&S) -> Lent + Send + Sync + 'static,
@@ -52,7 +52,7 @@ pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     Ok(runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?)
 }
 
-/// Calls a function wherever a processor of any kind is given a record.
+/// A processor of any kind that calls a function for each record.
 struct Calls<F>(Arc<F>);
 
 impl<F> Processor<String, i64, String, i64> for Calls<F>
@@ -89,7 +89,7 @@ fn counts() -> Store<String, i64> {
     Store::key_value("counts")
 }
 
-/// Two records, both of the key `a`: 1 at the time 1000, and 2 at 2000.
+/// Pipes two records with the key `a`: 1 at the time 1000, and 2 at 2000.
 fn two_records(topology: &Topology) -> Steps {
     let runner = Runner::new(topology)?;
     for (n, time) in [(1i64, 1_000), (2, 2_000)] {
@@ -98,8 +98,9 @@ fn two_records(topology: &Topology) -> Steps {
     Ok(runner)
 }
 
-/// The processor `step` between the topic `in` and the sinks `sink` (topic `out`) and `other` (topic `others`), with the
-/// store `counts`, after two records of the key `a`: 1 at the time 1000, and 2 at 2000.
+/// Runs `f` as the processor `step` on two records with the key `a`: 1 at the time 1000, and 2 at 2000. The processor
+/// reads
+/// the topic `in`, and has the store `counts` and the sinks `sink` (topic `out`) and `other` (topic `others`).
 pub fn with_context<F>(f: F) -> Steps
 where
     F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent + Send + Sync + 'static,
@@ -114,8 +115,9 @@ where
     two_records(&builder.build()?)
 }
 
-/// As [`with_context`], for a processor of values whose children are the filter `small`, with the sink `out`, and the
-/// filter `large`, with the sink `others`. Both let everything pass.
+/// Like [`with_context`], for a fixed-key processor. Its children are the filter `small`, which writes to `out`, and
+/// the
+/// filter `large`, which writes to `others`. Both pass every record.
 pub fn with_values<F>(f: F) -> Steps
 where
     F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent + Send + Sync + 'static,
@@ -130,7 +132,7 @@ where
     two_records(&builder.build()?)
 }
 
-/// As [`with_context`], for a transformer of the values of a table, whose results go to the topic `out`.
+/// Like [`with_context`], for a value transformer of a table, whose results go to the topic `out`.
 pub fn with_transformer<F>(f: F) -> Steps
 where
     F: Fn(&TransformContext<'_>, &String, Option<&i64>) -> Result<Option<i64>, BoxError> + Send + Sync + 'static,

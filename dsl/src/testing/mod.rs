@@ -1,4 +1,4 @@
-//! A tiny runner for examples of this crate: one task, everything in memory. Users have `TopologyTestDriver`.
+//! A minimal single-task, in-memory runner for this crate's doc examples. Applications use `TopologyTestDriver`.
 mod lend;
 
 /// The paths of the crate `millstream`, so that examples here read as they do in an application.
@@ -46,7 +46,7 @@ pub struct Written {
     pub value: Bytes,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// Chosen by a custom partitioner.
+    /// The partition, if a custom partitioner chose one.
     pub partition: Option<i32>,
     /// Header names and values.
     pub headers: Vec<(String, Bytes)>,
@@ -92,7 +92,7 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// With the default handlers and no cache.
+    /// Creates a runner with the default handlers and no record cache.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -106,7 +106,7 @@ impl Runner {
     pub fn new(topology: &Topology) -> Result<Self, Box<dyn Error>> {
         Self::with(topology, Handlers::default(), 0)
     }
-    /// With these handlers and a record cache.
+    /// Creates a runner with these handlers and a record cache of `cache_bytes`.
     ///
     /// ```
     /// # use millstream_dsl::{prelude::*, testing::Runner};
@@ -157,7 +157,7 @@ impl Runner {
             looped: Cell::new(0),
         })
     }
-    /// The graph, for everything else.
+    /// Returns the task's operator graph.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -171,7 +171,7 @@ impl Runner {
     pub fn graph(&self) -> &TaskGraph {
         &self.graph
     }
-    /// One record at time 0.
+    /// Pipes one record with the timestamp 0.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -190,7 +190,7 @@ impl Runner {
     ) -> Result<(), Box<ProcessError>> {
         self.pipe_at(topic, key, value, 0)
     }
-    /// One record, at a time in milliseconds since the epoch.
+    /// Pipes one record with a timestamp in milliseconds since the epoch.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -218,7 +218,7 @@ impl Runner {
             .then_some(v.as_slice());
         self.pipe_bytes(topic, key, value, timestamp)
     }
-    /// One record as bytes.
+    /// Pipes one serialized record.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -295,7 +295,7 @@ impl Runner {
         self.graph.punctuate_stream_time()?;
         self.graph.flush_caches()
     }
-    /// Everything written, internal topics too.
+    /// Returns all written records, including those of internal topics.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};
@@ -310,7 +310,7 @@ impl Runner {
     pub fn written(&self) -> Vec<Written> {
         self.capture.written.borrow().clone()
     }
-    /// Keys and values written to a topic so far; records that cannot be read are left out.
+    /// Returns the keys and values written to a topic so far, omitting records that cannot be deserialized.
     ///
     /// ```
     /// # use millstream_dsl::{driver::TopologyTestDriver, prelude::*};

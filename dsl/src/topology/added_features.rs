@@ -1,13 +1,15 @@
-//! Finds the time up to which an application had processed input without a `rolling` operator.
+//! Finds the time up to which an application had processed input before a `rolling` operator was added.
 //!
-//! Behind a new repartition topic the operator's own task is new, so each task upstream commits that time too.
+//! Downstream of a new repartition topic, the operator's own task is new too, so each upstream task also commits that
+//! time.
 use std::collections::BTreeSet;
 
 use super::{Subtopology, TopicRef, Topology, TopologyData, holding::beyond, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
 
-/// Takes a source topic and the name of a mark. Returns the highest value of the mark among the topic's committed offsets, where
-/// the partition time stands in for a missing mark.
+/// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
+/// offsets,
+/// using the partition time where the mark is missing.
 type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
 
 impl TopologyData {
@@ -37,7 +39,7 @@ impl TaskGraph {
 }
 
 impl Topology {
-    /// Marks that time in a task that was just opened.
+    /// Sets the `AddedAt` mark of each `rolling` operator in a task that was just opened.
     #[doc(hidden)]
     pub fn mark_added_features(&self, subtopology: &Subtopology, graph: &TaskGraph, committed: Committed<'_>) {
         let marks = &graph.context.marks;

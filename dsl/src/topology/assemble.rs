@@ -17,12 +17,13 @@ pub trait Assemble: Any + Send + Sync {
         as_of: Option<i64>,
     ) -> Result<Option<(i64, Vec<u8>)>, AssembleError>;
 
-    /// Serializes a key with a record that has not arrived, for [`preview`](Self::preview) on any instance.
+    /// Serializes a key and a hypothetical record, so that any instance can [`preview`](Self::preview) them.
     fn preview_request(&self, _key: &[u8], _record: &dyn Any) -> Result<Vec<u8>, AssembleError> {
         Err(AssembleError::NO_PREVIEW)
     }
 
-    /// Returns the value that the record would get at this time. A key without rows has one only if `or_new` is set.
+    /// Returns the value that the record would get at this time. A key without rows has a value only if `or_new` is
+    /// set.
     fn preview(
         &self,
         _store: &Rc<KeyValueStore>,
@@ -53,7 +54,7 @@ impl AssembleError {
 }
 
 impl Topology {
-    /// Returns `None` for a store with one row per key.
+    /// Returns the assembler of a store, or `None` if the store has one row per key.
     #[doc(hidden)]
     pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
         let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);

@@ -1,7 +1,9 @@
 //! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
 //!
-//! A task commits a mark for each operator that consumes or stores a table, so one without a mark is new. Offsets without any mark
-//! come from an earlier version, Kafka Streams or a tool. Their operators count as filled, since adding a row twice is worse.
+//! A task commits a mark for each operator that consumes or stores a table, so an operator without a mark is new.
+//! Offsets
+//! without any mark come from an earlier version, Kafka Streams or a tool. Their operators count as filled, because
+//! adding a row twice is worse than missing it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -30,7 +32,7 @@ struct Planner<'a> {
     graph: &'a TaskGraph,
     parts: &'a [TablePart],
     replayed: &'a [Arc<str>],
-    /// In a [dry run](super::dry_run), the stores that have rows. Those of the graph are then empty.
+    /// In a [dry run](super::dry_run), the stores that have rows. The graph's own stores are empty in a dry run.
     filled: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
     known: BTreeMap<String, i64>,
@@ -38,12 +40,13 @@ struct Planner<'a> {
     targets: BTreeMap<usize, Vec<String>>,
     /// The planned targets, and whether they forward their results.
     planned: BTreeMap<usize, bool>,
-    /// Tables whose earlier rows are in no store, each with the table that is the cause.
+    /// Maps each table whose earlier rows are in no store to the table that causes this.
     lacking: BTreeMap<usize, usize>,
     obstacles: Vec<ProcessError>,
 }
 
-/// Returns the stores of the aggregations that read a sink's topic. They identify it, because a topic can be renamed.
+/// Returns the stores of the aggregations that read a sink's topic. They identify the sink even if the topic is
+/// renamed.
 fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
     let topic = internal_sink(&data.nodes[sink]);
     let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));
@@ -79,7 +82,7 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
 }
 
 impl Planner<'_> {
-    /// Returns `None` for something new.
+    /// Returns the committed back-fill progress of an operator, or `None` if the operator is new.
     fn mark(&self, id: &str, is_new: bool) -> Option<i64> {
         let known = self.known.get(&Mark::Filled.name(id)).copied();
         known.or((self.known.is_empty() && !is_new).then_some(DONE))
@@ -118,7 +121,7 @@ impl Planner<'_> {
         self.object(index, &format!("{reason}; {ACCEPT}"));
     }
 
-    /// Notes that a table lacks rows. That matters now if a join looks them up.
+    /// Records that a table is missing rows because of `cause`, and rejects a join that looks them up.
     fn lacks(&mut self, index: usize, cause: usize) {
         self.lacking.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
@@ -144,7 +147,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the paths from tables with rows, and sets `lack` if a table lacks some.
+    /// Returns the paths to a node from the tables that have rows. Sets `missing_cause` if a table is missing rows.
     fn paths(&self, index: usize, lack: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
         let (mut paths, mut stores) = (Vec::new(), BTreeSet::new());
         for parent in self.data.nodes[index].parents.iter().copied() {
@@ -210,7 +213,7 @@ impl Planner<'_> {
                 ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
             );
         }
-        // A filter or map that only gains a store has forwarded these rows before.
+        // A filter or map that has only gained a store has already forwarded these rows.
         let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
         let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
         self.planned.insert(index, mark % 2 == 1);

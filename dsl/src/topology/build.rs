@@ -85,13 +85,14 @@ fn move_children(builder: &mut Builder, from: GraphId, to: GraphId) {
         None => return,
     };
     for child in children {
-        // A child of both keeps one edge.
+        // A child of both sources keeps a single edge.
         builder.unlink(from, child);
         builder.link(to, child);
     }
 }
 
-/// Whether a repartition topic at this operator leaves all other state in its tasks, and the topology valid.
+/// Whether a repartition topic can be inserted at this operator without moving other state or invalidating the
+/// topology.
 fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     let (nodes, Some(&index)) = (&draft.nodes, draft.by_name.get(name)) else {
         return false;
@@ -100,7 +101,7 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     // Another input would move to the new sub-topology too, which can change partition counts.
     let is_own = |parent: &usize| *parent == index || below.contains(parent);
     let can_move = |n: &usize| nodes[*n].stores.is_empty() && nodes[*n].parents.iter().all(is_own);
-    // An ordered topic rejects the results of async calls that other records can overtake.
+    // An ordered topic must not receive async results that other records can overtake.
     let above = ancestors(nodes, index);
     let merges = above.iter().any(|n| nodes[*n].parents.len() > 1);
     let mut calls = above.iter().filter_map(|n| holding(&nodes[*n]));
@@ -108,7 +109,7 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     below.iter().all(can_move) && !(draft.event_time.ordered && reorders)
 }
 
-/// `draft` is the topology without optional repartition topics.
+/// Writes all logical nodes. `draft` is the same topology written without the optional repartition topics.
 fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&TopologyWriter>) {
     let mut written = vec![false; builder.nodes.len()];
     let priority = |id: GraphId| (builder.nodes.get(id.0).map_or(0, |n| n.priority), id);

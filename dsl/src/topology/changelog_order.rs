@@ -16,7 +16,7 @@ use super::{
 use crate::engine::mutants::is_injected;
 
 impl Topology {
-    /// Returns the place of a changelog in a commit: higher ranks are acknowledged first. None: it need not wait.
+    /// Returns the rank of a changelog in a commit, or `None` if it need not wait. Higher ranks are acknowledged first.
     #[doc(hidden)]
     pub fn changelog_rank(&self, store: &Arc<str>) -> Option<usize> {
         let (nodes, built) = (&self.inner.nodes, self.store_named(store)?);
@@ -29,8 +29,9 @@ impl Topology {
         (has_effects && !built.repeats_output && !is_injected("TimerChangesNotHeld")).then_some(rank)
     }
 
-    /// Returns the rank of the timers that a store has gained. They precede their operator's state, which could otherwise
-    /// keep a repeated record from setting them again. None: the store has no timers.
+    /// Returns the rank of newly set timers, or `None` if the store has no timers. They are logged before their
+    /// operator's
+    /// state, which could otherwise keep a reprocessed record from setting them again.
     #[doc(hidden)]
     pub fn new_timers_rank(&self, store: &Arc<str>) -> Option<usize> {
         self.store_named(store)?.timer_keys.as_ref()?;
@@ -38,7 +39,7 @@ impl Topology {
     }
 
     /// Returns the other stores that can receive the effects of a change. If their caches are empty, the change may be
-    /// logged between commits. None: some effects are written only by a commit.
+    /// logged between commits. Returns `None` if some effects are written only by a commit.
     #[doc(hidden)]
     pub fn stores_affected_by(&self, store: &Arc<str>) -> Option<Vec<Arc<str>>> {
         let nodes = &self.inner.nodes;

@@ -1,4 +1,4 @@
-//! Decides which operators of an ordered topology follow the clock, and how far behind it they stay.
+//! Decides which operators of an ordered topology follow the clock of their lane, and how far behind it they stay.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
@@ -15,13 +15,14 @@ use super::{
 /// How time reaches one operator.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeClock {
-    /// How long operators upstream hold results. Its time stays behind by as much.
+    /// How long upstream operators hold results. The operator's time lags by as much.
     pub(super) lag_ms: i64,
-    /// The lane whose clock it follows. None: it has no due work, so only its own records advance its time.
+    /// The lane whose clock the operator follows. `None` if it has no due work, so only its own records advance its
+    /// time.
     pub(super) lane: Option<usize>,
 }
 
-/// By node. An operator without an entry keeps the time rules of an unordered topology.
+/// The clocks by node index. An operator without an entry keeps the time rules of an unordered topology.
 pub(crate) type ClockPlan = BTreeMap<usize, NodeClock>;
 
 pub(super) fn is_window_suppression(node: &Node) -> bool {
@@ -53,7 +54,7 @@ fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTr
     topics.filter_map(|topic| order.lane_of(&topic)).collect()
 }
 
-/// Returns the nodes whose records can be any time behind the clock, and warns about those with due work.
+/// Returns the nodes whose records can be arbitrarily far behind the clock, and warns about those with due work.
 fn detached(
     writer: &mut TopologyWriter,
     subtopologies: &[Subtopology],
@@ -102,7 +103,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
-        // `suppress` goes by the end of a window, and a sliding or session window still takes a record at that time.
+        // `suppress` uses the end of a window, and a sliding or session window still accepts a record at that time.
         let inclusive_end = i64::from(is_window_suppression(&nodes[index]) && flows[index].has_inclusive_end);
         let has_due_work = parts(nodes, index).any(|part| due.contains(&part));
         let clock = NodeClock {
@@ -124,7 +125,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {
     for store in subtopologies.iter_mut().flat_map(|part| &mut part.stores) {
-        // The first user writes it. The others are readers, or the other side of a join.
+        // The first user writes the store. The others are readers, or the other side of a join.
         let extra = users(nodes, &store.spec.name)
             .enumerate()
             .filter(|(position, n)| *position == 0 || timing(&nodes[*n]).is_some())

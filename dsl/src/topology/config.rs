@@ -98,7 +98,7 @@ impl UpgradeFrom {
             minor: minor.parse().map_err(|_| wrong())?,
         })
     }
-    /// Whether old and new value of a grouped table may be in one record: not before 3.5.
+    /// Whether this version reads the old and new value of a grouped table from one record, as 3.5 and later do.
     pub(crate) fn knows_combined_changes(self) -> bool {
         self >= Self { major: 3, minor: 5 }
     }

@@ -95,18 +95,22 @@ impl TopologyWriter {
     }
 }
 
-/// The place of a store with deadlines in the topology. Numbers are those of nodes.
+/// The position in the topology of a store with timers or a TTL. All numbers are node indices.
 pub(super) struct Site<'a> {
     pub(super) store: &'a StoreBuilder,
     /// The first node that uses the store.
     pub(super) owner: usize,
     pub(super) ancestors: BTreeSet<usize>,
     pub(super) descendants: BTreeSet<usize>,
-    /// They include the sources of the store's readers: a table must expire while only the stream that joins it has records.
+    /// The sources that advance the store's clock. They include those of its readers, because a table must expire even
+    /// if
+    /// only the stream that joins it has records.
     pub(super) sources: Vec<usize>,
 }
 
-/// In topology order. An operator's timers come before its TTLs, so that a timer still sees a row that expires with it.
+/// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
+/// timer
+/// still sees a row that expires at the same time.
 pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
@@ -198,7 +202,7 @@ impl Site<'_> {
             .deadlines
             .select(|expiry| *expiry.rows.name() == *self.store.spec.name);
         for (n, hooks) in hooks.iter().enumerate() {
-            // The stores that follow the sources stop together, which keeps them in time order.
+            // Any full async operator blocks all stores that follow the sources, which keeps them in time order.
             for expiry in own.iter().filter(|expiry| n > self.owner || !expiry.is_delayed) {
                 expiry.run.holders.borrow_mut().extend(hooks.holder.clone());
             }
@@ -216,7 +220,7 @@ impl Site<'_> {
 }
 
 impl Topology {
-    /// Whether it has timers or a TTL.
+    /// Whether the topology has timers or a TTL.
     #[doc(hidden)]
     pub fn has_deadlines(&self) -> bool {
         self.inner.stores.iter().any(StoreBuilder::has_deadlines)

@@ -8,7 +8,7 @@ use super::{
     node::{Node, NodeKind},
 };
 
-/// The sub-topologies of a topology with their nodes, global ones included, by id.
+/// Returns the ID, the global flag and the nodes of each sub-topology, in ID order.
 fn parts(data: &TopologyData) -> Vec<(u32, bool, &[usize])> {
     let tasks = data.subtopologies.iter().map(|s| (s.id, false, s.nodes.as_slice()));
     let globals = data.globals.iter().map(|(id, nodes)| (*id, true, nodes.as_slice()));
@@ -89,7 +89,7 @@ pub(super) fn mermaid(data: &TopologyData) -> String {
     drawing.finish()
 }
 
-/// Topics and stores are drawn once, outside of the sub-topologies that share them.
+/// A Mermaid flowchart in progress. Topics and stores are drawn once, outside the sub-topologies that share them.
 struct Drawing {
     out: String,
     topics: Vec<Arc<str>>,

@@ -6,7 +6,7 @@ use millstream_state::{NoChangelog, StateEngine, TaskState};
 use super::{Subtopology, Topology, instantiate::assemble_task};
 use crate::engine::{NoOutput, ProcessError, TaskEnvironment, TaskGraph};
 
-/// What the cluster shows of a task.
+/// The committed state of a task, as read from the cluster.
 pub struct CommittedTask {
     /// The entries of its offset metadata, sorted.
     pub entries: Vec<(String, i64)>,

@@ -11,9 +11,9 @@ use crate::{
 #[doc(hidden)]
 pub struct SourceTopic {
     pub topic: TopicRef,
-    /// `None` for a global store.
+    /// The sub-topology that reads the topic, or `None` for a global store.
     pub subtopology: Option<u32>,
-    /// `None` for a repartition topic.
+    /// The key and value serdes, or `None` for a repartition topic.
     pub serdes: Option<TopicSerdes>,
 }
 

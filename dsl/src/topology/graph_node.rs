@@ -8,23 +8,22 @@ use super::{Builder, CallSite, TopologyWriter};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct GraphId(pub(crate) usize);
 
-/// How a logical node becomes nodes of the topology. It is given the node's name and the names of the nodes whose
-/// output it takes.
+/// Writes a logical node as nodes of the topology. It receives the node's name and the names of its parents.
 pub(crate) type WriteNode = Box<dyn Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter)>;
 
 /// The role of a node in optimization.
 pub(crate) enum Role {
     /// No special role.
     Plain,
-    /// Sink, repartition topic and source.
+    /// A repartition topic with its sink and source.
     Repartition(RepartitionRole),
-    /// A stream-stream join; the node that keeps the records of its other side.
+    /// A stream-stream join. `other_windowed` is the node that stores the records of its other side.
     StreamJoin { other_windowed: GraphId },
 }
 
 /// A node of the logical graph.
 pub(crate) struct GraphNode {
-    /// Name of the topology node whose output children take.
+    /// The name of the topology node whose output the children receive.
     pub(crate) name: Arc<str>,
     /// Whether it may change the key.
     pub(crate) key_changing: bool,
@@ -34,21 +33,21 @@ pub(crate) struct GraphNode {
     pub(crate) merge: bool,
     /// Whether it is a join that emits results for null keys, which upstream repartition topics must then keep.
     pub(crate) joins_null_keys: bool,
-    /// Windowed aggregations: how long after its end a window still changes, in milliseconds.
+    /// For a windowed aggregation, how long after its end a window can still change, in milliseconds.
     pub(crate) grace_ms: Option<i64>,
     pub(crate) parents: Vec<GraphId>,
     pub(crate) children: Vec<GraphId>,
     pub(crate) write: WriteNode,
-    /// Replaces `write` where the operator can get a repartition topic without harm to a running application.
+    /// A variant of `write` that adds a repartition topic. It is used where that is safe for a running application.
     pub(crate) write_repartitioned: Option<WriteNode>,
     pub(crate) removed: bool,
-    /// Nodes are written in this order, once their parents are.
+    /// The order in which nodes are written, once their parents have been.
     pub(crate) priority: usize,
     pub(crate) role: Role,
     pub(super) site: CallSite,
 }
 impl GraphNode {
-    /// A node that neither changes keys nor merges.
+    /// Creates a node that neither changes keys nor merges.
     pub(crate) fn new(name: Arc<str>, write: impl Fn(&Arc<str>, &[Arc<str>], &mut TopologyWriter) + 'static) -> Self {
         Self {
             name,
@@ -69,7 +68,7 @@ impl GraphNode {
     }
 }
 
-/// A repartition topic as the optimiser sees it.
+/// The optimizer's view of a repartition topic.
 pub(crate) type RepartitionRole = Rc<dyn MergeRepartition>;
 
 /// Merges several repartition topics into one.

@@ -213,7 +213,7 @@ pub(super) fn asked_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec
     kept.into_iter().map(named).collect()
 }
 
-/// The topics of sources by node name.
+/// Returns the topics of the named source nodes that pass `wanted`.
 fn topics<'a>(
     names: &'a [Arc<str>],
     writer: &'a TopologyWriter,

@@ -1,4 +1,4 @@
-//! Where the rows of each store belong after its sub-topology has got more partitions.
+//! Plans a *move*: copying each store's rows to their new partitions when its sub-topology gets more partitions.
 use std::{collections::BTreeMap, sync::Arc};
 
 use millstream_state::{StoreKind, StoreSpec};
@@ -21,7 +21,7 @@ use crate::{
 pub struct Growth {
     pub old: i32,
     pub new: i32,
-    /// If false, every row keeps its partition.
+    /// Whether keys are hashed to new partitions. If false, every row keeps its partition.
     pub rehashes: bool,
 }
 
@@ -43,7 +43,8 @@ impl Growth {
         self.step() < self.old
     }
 
-    /// The old and the new partition of a hash differ by a multiple of the greatest common divisor.
+    /// Returns the greatest common divisor of the counts. The old and new partition of a hash differ by a multiple of
+    /// it.
     fn step(self) -> i32 {
         let (mut a, mut b) = (self.old, self.new);
         while self.rehashes && a > 0 {
@@ -72,26 +73,27 @@ impl Obstacle {
 /// What a move does with a changelog record.
 pub enum Destination {
     Partition(i32),
-    /// With another value.
+    /// It is copied to this partition with a new value.
     Rewritten(i32, Vec<u8>),
+    /// It is copied to every successor of its partition.
     Successors,
     /// It is not needed, or a [derived](RowMover::derived) row replaces it.
     Omitted,
-    /// Its key does not lead to the partition that it is in.
+    /// Its key does not hash to the partition that it is in.
     Misplaced,
 }
 
 /// Values by new partition and key.
 pub type DerivedRows = BTreeMap<(i32, Vec<u8>), Vec<u8>>;
 
-/// Knows the row format of a store. Keys are those of the changelog, without the window of a window or session store.
+/// Routes the changelog records of one store. Keys are changelog keys, without the window of a window or session store.
 pub trait RowMover {
     fn route(&self, from: i32, key: &[u8], value: Option<&[u8]>) -> Result<Destination, SerdeError>;
-    /// The store whose changelog it reads instead of its own.
+    /// Returns another store whose changelog is read instead of this store's own.
     fn source(&self) -> Option<Arc<str>> {
         None
     }
-    /// Gets each record once, one partition after another, before [`derived`](Self::derived).
+    /// Receives each record once, one partition after another, before [`derived`](Self::derived) is called.
     fn observe(&mut self, _from: i32, _key: &[u8], _value: Option<&[u8]>) {}
     /// Returns the rows that describe a whole task, and so cannot be copied.
     fn derived(&mut self) -> Result<DerivedRows, Obstacle> {
@@ -99,7 +101,7 @@ pub trait RowMover {
     }
 }
 
-/// Takes the router of the store, and a function that returns that of a node by name.
+/// Creates a `RowMover` from the router of its store and a function that returns the router of a named node.
 pub(crate) type OpenMover =
     Arc<dyn Fn(Router, &dyn Fn(&str) -> Router) -> Result<Box<dyn RowMover>, Obstacle> + Send + Sync>;
 
@@ -137,7 +139,7 @@ impl Router {
     }
 }
 
-/// A mover that needs only the partition and the key of a record.
+/// Returns a mover that needs only the partition and the key of a record.
 pub(crate) fn by_key(route: impl Fn(i32, &[u8]) -> Result<Destination, SerdeError> + 'static) -> Box<dyn RowMover> {
     struct ByKey<F>(F);
     impl<F: Fn(i32, &[u8]) -> Result<Destination, SerdeError>> RowMover for ByKey<F> {

@@ -12,7 +12,7 @@ use super::{
 const BEFORE_VERSIONS: &str =
     "drops the history from before the first version of its table; use left_join_global to keep those records";
 
-/// The warm start of a topology. Empty without one. Not a stable interface.
+/// The warm-start plan of a topology, which is empty if no source has history. Not a stable interface.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct HistoryPlan {
@@ -20,7 +20,7 @@ pub struct HistoryPlan {
     pub cut_over: Option<i64>,
     /// The source topics that have history.
     pub topics: BTreeSet<Arc<str>>,
-    /// The sinks and async operators that take history.
+    /// The sinks and async operators that have opted in to receiving history.
     opted_in: BTreeSet<Arc<str>>,
     /// The processors that exist for their side effect.
     pub(crate) terminals: BTreeSet<Arc<str>>,
@@ -31,7 +31,7 @@ pub struct HistoryPlan {
 }
 
 impl HistoryPlan {
-    /// Returns what the names of an application's history topics start with. The source topic follows.
+    /// Returns the prefix of an application's history topics. The name of the source topic follows it.
     pub fn prefix(application_id: &str) -> String {
         format!("{application_id}-millstream-history-")
     }
@@ -61,7 +61,7 @@ impl HistoryPlan {
 }
 
 impl Builder {
-    /// Records whether a sink or an async operator takes history.
+    /// Records whether a sink or an async operator receives history.
     pub(crate) fn opt_in(&mut self, name: &Arc<str>, takes_history: bool) {
         self.history.opted_in.extend(takes_history.then(|| name.clone()));
     }
@@ -83,7 +83,7 @@ impl Topology {
     }
 }
 
-/// The records that an async operator holds do not count.
+/// Whether a node has a store other than the one in which an async operator holds records.
 fn has_state(node: &Node) -> bool {
     node.stores.len() > usize::from(holding(node).is_some())
 }
@@ -126,7 +126,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     }
 }
 
-/// Warns if an operator that skips history keeps it from a store.
+/// Returns a warning if an operator that skips history keeps it from reaching a downstream store.
 fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
     let nodes = &writer.nodes;
     let (first, remedy) = match &nodes[index].kind {

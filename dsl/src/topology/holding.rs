@@ -147,7 +147,7 @@ impl TopologyWriter {
 }
 
 impl Topology {
-    /// Whether it has an async operator.
+    /// Whether the topology has an async operator.
     #[doc(hidden)]
     pub fn has_async(&self) -> bool {
         holders(&self.inner.nodes).next().is_some()

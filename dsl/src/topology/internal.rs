@@ -14,7 +14,7 @@ use super::{
 /// Shared by the builder and all handles.
 pub(crate) type BuilderRef = Rc<RefCell<Builder>>;
 
-/// A source made by `stream`.
+/// A source node created by `stream`.
 pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
     pub(crate) topics: SourceTopics,
@@ -57,13 +57,13 @@ pub(crate) struct Builder {
     join_topics: HashMap<GraphId, Box<dyn Any>>,
     /// The generated store names, including those of stores that may never be created.
     pub(crate) generated_names: Vec<Arc<str>>,
-    /// By the name or pattern of each source topic.
+    /// The serdes of each source topic, by its name or pattern.
     pub(crate) source_serdes: std::collections::HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
     pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
-    /// Source streams by topics, so that two streams of one topic become one source.
+    /// The sources of all streams, kept so that two streams of one topic can become one source.
     pub(crate) stream_sources: Vec<StreamSource>,
 }
 

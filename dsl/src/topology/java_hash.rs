@@ -29,7 +29,7 @@ pub(crate) fn java_partition_order(topics: &[String]) -> Vec<usize> {
     order
 }
 
-/// Buckets of a Java `HashMap` of this many entries.
+/// Returns the number of buckets of a Java `HashMap` with this many entries.
 pub(super) fn java_capacity(entries: usize) -> u32 {
     let mut capacity: u32 = 16;
     while entries as u64 * 4 > u64::from(capacity) * 3 {
@@ -38,7 +38,7 @@ pub(super) fn java_capacity(entries: usize) -> u32 {
     capacity
 }
 
-/// Bucket of a string in a Java `HashMap`.
+/// Returns the bucket of a string in a Java `HashMap`.
 pub(super) fn java_bucket(name: &str, capacity: u32) -> u32 {
     bucket(java_hash(name), capacity)
 }
@@ -47,7 +47,7 @@ fn bucket(hash: u32, capacity: u32) -> u32 {
     (hash ^ (hash >> 16)) & (capacity - 1)
 }
 
-/// `String.hashCode()`.
+/// Computes Java's `String.hashCode()`.
 fn java_hash(name: &str) -> u32 {
     name.encode_utf16()
         .fold(0u32, |h, unit| h.wrapping_mul(31).wrapping_add(u32::from(unit)))

@@ -4,7 +4,7 @@
 //! red-black tree at each insertion. Users compare that text in tests, so the tree is reproduced exactly.
 use std::cmp::Ordering;
 
-/// Items in the order of Java. Links are positions in `nodes`.
+/// A red-black tree that is balanced as Java's is. Links are indices into `nodes`.
 #[derive(Clone, Default)]
 pub(super) struct JavaTree {
     nodes: Vec<TreeNode>,

@@ -14,11 +14,13 @@ use super::{
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct KeyedInputs {
-    /// Its name and source line.
+    /// The operator's name and source line.
     pub operator: String,
     pub topics: Vec<TopicRef>,
     pub changelog: Option<InternalTopic>,
-    /// False for operators of Kafka Streams, which accepts any partition counts here, and for `deduplicate`.
+    /// Whether a mismatch is an error. It is not for `deduplicate`, or for the operators of Kafka Streams, which
+    /// accepts
+    /// any partition counts here.
     pub is_required: bool,
 }
 

@@ -18,14 +18,14 @@ use crate::serde::{SerdeError, SharedSerde, write, write_key};
 pub(crate) type AnySerde = Arc<dyn Any + Send + Sync>;
 pub(crate) type Merge = Arc<dyn Fn(&[u8], &[u8]) -> Result<Vec<u8>, SerdeError> + Send + Sync>;
 
-/// In place of a [`Route`]: the topic has the keys in their stored encoding.
+/// A marker used in place of a [`Route`] if the topic has the keys in their stored encoding.
 pub(super) struct AsStored;
 
 /// Re-encodes the keys of a store.
 pub(crate) trait KeyCodec: Send + Sync {
     fn is_unique(&self) -> bool;
     fn canonical(&self, stored: &[u8]) -> Result<Vec<u8>, SerdeError>;
-    /// The bytes by which `route` partitions the key in `topic`. None: the topic has keys of another type.
+    /// Returns the bytes by which `route` partitions the key in `topic`, or `None` if the topic has another key type.
     fn partition_key(&self, stored: &[u8], route: &AnySerde, topic: &str) -> Result<Option<Vec<u8>>, SerdeError>;
 }
 
@@ -101,7 +101,7 @@ pub struct StoreKeys {
     pub spec: StoreSpec,
     /// Whether the newer of two rows with equal keys replaces the older.
     pub keeps_newer: bool,
-    /// Otherwise, the function that combines their values, if there is one.
+    /// The function that combines the values of such rows if `keeps_newer` is false, if there is one.
     pub merge: Option<Merge>,
     /// Whether a custom processor chooses the keys.
     pub is_custom: bool,
@@ -136,7 +136,7 @@ impl Topology {
     /// the newer row, and an aggregation or a custom store stops the application. Names and topics do not change.
     ///
     /// # Errors
-    /// When the topology has no such store with values of type `V`.
+    /// Fails if the topology has no such store with values of type `V`.
     pub fn merge_equal_keys<V: 'static>(
         mut self,
         store: &str,
@@ -204,14 +204,14 @@ impl Topology {
         stores.find(|known| *known.spec.name == *store)?.keys.as_ref()
     }
 
-    /// The first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
+    /// Returns the first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
     pub(super) fn upstream_of(&self, store: &Arc<str>) -> Vec<&Node> {
         let nodes = &self.inner.nodes;
         let writer = users(nodes, store).take(1);
         writer.flat_map(|n| self.with_ancestors(n)).map(|n| &nodes[n]).collect()
     }
 
-    /// Returns a node and all its ancestors in its task. The order is depth-first, and selects the route of a key.
+    /// Returns a node and all its ancestors in its task, depth first. The order determines which route a key uses.
     pub(super) fn with_ancestors(&self, node: usize) -> Vec<usize> {
         let (mut pending, mut seen, mut found) = (vec![node], BTreeSet::new(), Vec::new());
         while let Some(index) = pending.pop() {

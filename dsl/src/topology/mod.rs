@@ -101,7 +101,7 @@ pub struct Subtopology {
     pub sources: Vec<TopicRef>,
     /// Where to start without a committed offset, one per source; `None`: the application's default (earliest).
     pub resets: Vec<Option<OffsetReset>>,
-    /// Topics written to (fixed ones).
+    /// The topics that it writes to, excluding those chosen per record.
     pub sinks: Vec<TopicRef>,
     /// Stores of its tasks, in opening order, with the changelog of each (`None`: logging off, or the source topic
     /// serves as changelog).
@@ -116,7 +116,7 @@ pub(crate) struct TopologyData {
     pub(crate) subtopologies: Vec<Subtopology>,
     /// Group id and nodes of each global table.
     pub(crate) globals: Vec<(u32, Vec<usize>)>,
-    /// Topics of each rule.
+    /// The topics of each co-partitioning requirement, as Kafka Streams would state it.
     pub(crate) asked_copartitions: Vec<Vec<TopicRef>>,
     pub(crate) keyed_inputs: Vec<KeyedInputs>,
     pub(crate) global_stores: Vec<StoreDefinition>,
@@ -391,8 +391,8 @@ impl Topology {
     pub fn build_global(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
         instantiate::build_global(self, environment)
     }
-    /// One graph with the nodes of all subtopologies and global tables (test driver): sources, sinks and stores are
-    /// concatenated in subtopology order, global ones last.
+    /// Builds one graph with all sub-topologies and global tables, for the test driver. Sources, sinks and stores are
+    /// concatenated in sub-topology order, global ones last.
     pub(crate) fn build_all(&self, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
         instantiate::build_all(self, environment)
     }

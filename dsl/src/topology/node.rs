@@ -39,7 +39,7 @@ pub enum SinkTarget {
     Topic(Arc<str>),
     /// A repartition topic.
     Internal(InternalTopic),
-    /// Chosen per record; the text shown by `describe`.
+    /// A topic chosen per record. The string is the text that `describe` shows.
     Dynamic(Arc<str>),
 }
 impl SinkTarget {
@@ -99,7 +99,7 @@ pub(super) fn ancestors(nodes: &[Node], index: usize) -> BTreeSet<usize> {
     reachable(index, |n| nodes[n].parents.clone())
 }
 
-/// Returns what can be reached in one or more steps.
+/// Returns the nodes that can be reached from `from` in one or more steps.
 pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTreeSet<usize> {
     let (mut found, mut open) = (BTreeSet::new(), next(from));
     while let Some(n) = open.pop() {
@@ -121,7 +121,7 @@ pub(super) fn is_internal(topic: &TopicRef) -> bool {
     matches!(topic, TopicRef::Internal(_))
 }
 
-/// The parents of a repartition source are the sinks of its topic.
+/// Returns the parents of a node. For a repartition source, these are the sinks of its topic.
 pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
     let read = nodes[index].source_topics();
     let writes = |n: &usize| internal_sink(&nodes[*n]).is_some_and(|topic| read.contains(&topic));
@@ -132,7 +132,7 @@ pub(super) fn parents(nodes: &[Node], index: usize) -> Vec<usize> {
 }
 
 impl Node {
-    /// Returns the topics that it reads. Only a source has any.
+    /// Returns the topics that the node reads. Only a source has any.
     pub(crate) fn source_topics(&self) -> Vec<TopicRef> {
         match &self.kind {
             NodeKind::Source { topics, .. } => topics.refs(),
@@ -162,15 +162,15 @@ pub(crate) enum Role {
     Other,
     /// Passes the updates of a table on unchanged.
     ToStream,
-    /// Makes a table of a stream, which no topic can fill again.
+    /// Converts a stream to a table, which cannot be restored from a source topic.
     ToTable,
-    /// Can forward several records with the key of one.
+    /// Can forward several records for one input record, all with its key.
     FlatMapValues,
     /// Computes rolling features.
     Rolling,
-    /// Keeps the IDs or the replies of requests, which expire whatever the order of its records.
+    /// Stores the IDs or the replies of requests. Their expiry does not depend on the order of records.
     Requests,
-    /// A processor of the user, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
+    /// A custom processor, with its [`hold`](crate::operators::Processing::hold) in milliseconds.
     Processor(Option<i64>),
     /// The source of a repartition topic that has a custom partitioner.
     CustomPartitioner,

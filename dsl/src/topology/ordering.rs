@@ -34,10 +34,11 @@ pub struct OrderPlan {
 pub struct Lane {
     pub subtopology: u32,
     pub topics: Vec<TopicRef>,
-    /// Its sub-topology has due work, async calls or a processor of the user.
+    /// Whether the sub-topology has time-triggered results, async calls or a custom processor.
     pub acts_on_time: bool,
-    /// Each record updates only its own key, once: no operator also gets those of another lane, and its only repartition topics
-    /// are those in which a foreign-key join subscribes.
+    /// Whether each record updates only its own key, and only once. No operator of the lane also receives records of
+    /// another
+    /// lane, and the lane's only repartition topics are the subscription topics of foreign-key joins.
     pub is_separate: bool,
 }
 
@@ -113,7 +114,8 @@ pub(super) fn prepare(writer: &mut TopologyWriter) {
     disable_caches(writer);
 }
 
-/// A record cache forwards the last update of a key at each commit, so commits would decide what downstream operators see.
+/// Disables caches with observers downstream. A cache forwards only the last update of a key at each commit, so commits
+/// would decide what downstream operators see.
 fn disable_caches(writer: &mut TopologyWriter) {
     let (nodes, history) = (&writer.nodes, &writer.history);
     for store in &mut writer.stores {
@@ -150,7 +152,7 @@ struct Source {
     subtopology: u32,
     topics: Vec<TopicRef>,
     acts_on_time: bool,
-    /// One record can reach a node more than once.
+    /// Whether one record can reach a node more than once.
     multiplies: bool,
     nodes: BTreeSet<usize>,
     stores: BTreeSet<Arc<str>>,
@@ -163,7 +165,7 @@ impl Source {
     }
 }
 
-/// Adds a warning for each place where order cannot be guaranteed.
+/// Plans the lanes and writers, and adds a warning for each place where order cannot be guaranteed.
 pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -> OrderPlan {
     let mut plan = OrderPlan::default();
     if !writer.event_time.ordered {
@@ -217,7 +219,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
     plan
 }
 
-/// Leaves out sub-topologies that have nothing to order.
+/// Returns the source nodes, omitting those of sub-topologies that have nothing to order.
 fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source> {
     let (nodes, due) = (&writer.nodes, super::clocks::with_due_work(writer));
     let takes_part = |s: &&Subtopology| {
@@ -286,7 +288,7 @@ fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
             labels = joined;
         } else if let Some(store) = sources[a].shared_store(&sources[b])
             && let (Some(first), Some(second)) = (sources[a].topics.first(), sources[b].topics.first())
-            // A foreign-key join discards outdated responses by itself.
+            // A foreign-key join discards outdated responses, so it needs no warning.
             && !(is_internal(second) && second.name().ends_with("-topic"))
         {
             warnings.push(format!(

@@ -15,7 +15,7 @@ pub enum StoreOrigin {
         /// The input topics. The store has as many partitions as the largest of them.
         topics: Vec<TopicRef>,
     },
-    /// Every instance holds all of them.
+    /// Every instance holds all rows.
     Global,
 }
 

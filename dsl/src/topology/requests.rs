@@ -13,11 +13,11 @@ use crate::engine::{Around, ProcessResult, TaskContext, TopicRef, WrappedRecord}
 /// A topic of requests. The first three fields are node names.
 #[derive(Clone)]
 pub(crate) struct RequestSource {
-    /// Forwards first attempts.
+    /// The node that forwards first attempts.
     pub(crate) admit: Arc<str>,
-    /// Forwards retries.
+    /// The node that forwards retries.
     pub(crate) retries: Arc<str>,
-    /// Sends results, once `reply` has been written.
+    /// The node that sends results. It exists once `reply` has been written to the topology.
     pub(crate) respond: Arc<str>,
     pub(crate) replies: StoreBuilder,
     pub(crate) reply_topics: Vec<Arc<str>>,
@@ -38,7 +38,8 @@ impl Around for Exit {
     }
 }
 
-/// A custom processor may keep a record and its headers, and forward them later.
+/// Whether a request can continue later, or in another task, after this node. A custom processor counts, because it may
+/// keep a record and its headers, and forward them later.
 fn is_exit(node: &Node) -> bool {
     internal_sink(node).is_some() || holding(node).is_some() || matches!(node.role, Role::Processor(_))
 }
@@ -72,7 +73,7 @@ impl TopologyWriter {
         None
     }
 
-    /// Returns the nodes that records pass from one node to another, including both.
+    /// Returns the nodes on the paths from one node to another, including both.
     fn path(&self, from: &str, to: &str) -> BTreeSet<usize> {
         let (Some(&from), Some(&to)) = (self.by_name.get(from), self.by_name.get(to)) else {
             return BTreeSet::new();
@@ -114,7 +115,7 @@ impl TopologyWriter {
         }
     }
 
-    /// Disables the record caches of a node. Returns why it cannot pass on each request, if there is a reason.
+    /// Disables the record caches of a node. Returns a reason if the node cannot forward one result per request.
     fn prepare_for_requests(&mut self, index: usize) -> Option<&'static str> {
         let nodes = &self.nodes;
         if timing(&nodes[index]).is_some_and(|timing| timing.holds) {

@@ -1,4 +1,4 @@
-//! Names the entries of offset metadata that are outdated when a removed operator returns.
+//! Finds the entries of offset metadata that are outdated when a removed operator is added back.
 use std::collections::BTreeSet;
 
 use super::{Topology, backfill::targets, node::Role};
@@ -10,7 +10,7 @@ use crate::engine::{
 /// Entries of offset metadata that must not be used.
 pub struct OutdatedEntries {
     marks: BTreeSet<String>,
-    /// The IDs of clocks. Those of windows are never among them, because closed windows stay closed.
+    /// The IDs of outdated clocks. The clocks of windows are never outdated, because closed windows stay closed.
     pub clocks: Vec<String>,
 }
 

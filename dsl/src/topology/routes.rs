@@ -34,7 +34,7 @@ pub struct KeyRoute {
 }
 
 impl KeyRoute {
-    /// A topic in `by_input` has no route, because a key does not show which bytes its producer wrote.
+    /// Resolves a route. A topic in `by_input` has none, because a key does not show which bytes its producer wrote.
     pub(crate) fn of(route: &AnySerde, application_id: &str, by_input: &[Arc<str>]) -> Option<Self> {
         let known = route.downcast_ref::<Route>();
         let known = known.filter(|route| !by_input.contains(&route.topic.name))?;

@@ -13,11 +13,11 @@ use crate::serde::{
 /// The known serdes by type, and those still unresolved.
 #[derive(Default)]
 pub(super) struct Serdes {
-    /// Chosen for this topology.
+    /// The serdes that the user has chosen for this topology.
     chosen: HashMap<TypeId, Box<dyn Any>>,
     /// The `DefaultSerde` of each type that was seen with that bound. A function without the bound cannot test for it.
     own: HashMap<TypeId, Box<dyn Any>>,
-    /// `Option` of the chosen types.
+    /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, Box<dyn Any>>,
     late: Vec<Missing>,
 }
@@ -124,14 +124,15 @@ pub(crate) fn no_serde(type_name: &str) -> String {
     format!("no serde for `{type_name}`: {advice}")
 }
 
-/// Paths such as `alloc::vec::Vec` or `shop::main::Order` do not resolve in the user's code.
+/// Strips module paths, because paths such as `alloc::vec::Vec` or `shop::main::Order` do not resolve in the user's
+/// code.
 fn without_modules(type_name: &str) -> String {
     let is_path = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '{' | '}');
     let parts = type_name.split_inclusive(|c| !is_path(c));
     parts.filter_map(|part| part.rsplit("::").next()).collect()
 }
 
-/// A serde that is known when the topology is built.
+/// A placeholder for a serde that is resolved when the topology is built.
 struct Late<T>(OnceLock<SharedSerde<T>>);
 impl<T: 'static> Late<T> {
     fn found(&self) -> Result<&SharedSerde<T>, SerdeError> {

@@ -65,7 +65,7 @@ impl TopologyWriter {
 
     fn warn_about_foreign_key_join(&mut self, responses: usize, operators: &BTreeSet<usize>) {
         let child = |n: usize| self.nodes[n].children.first().copied().unwrap_or(n);
-        // The source of the responses feeds the resolver, and that the result.
+        // The source of the responses feeds the resolver, which feeds the node of the join result.
         let join = self.located(child(child(responses)));
         self.warnings.push(format!(
             "the results of {} can depend on processing speed, because only the final table is defined after the \
@@ -116,7 +116,7 @@ impl TopologyWriter {
             .iter()
             .filter(|store| node.stores.contains(&store.spec.name));
         stores.any(|store| match store.spec.kind {
-            // It only delays the updates of a table.
+            // A suppression buffer only delays the updates of a table.
             StoreKind::Suppress => false,
             _ if owner(&self.nodes, &store.spec.name) != Some(index) => has_clock || observes_order,
             StoreKind::Window { .. } | StoreKind::Session { .. } => has_clock || observes_order,

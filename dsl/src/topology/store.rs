@@ -24,41 +24,42 @@ pub struct StoreDefinition {
 pub(crate) struct StoreBuilder {
     /// The store specification.
     pub(crate) spec: StoreSpec,
-    /// What its operator declares for the manifest.
+    /// The settings that its operator declares for the manifest.
     pub(crate) settings: Settings,
     /// Overrides of and additions to the default changelog topic configs.
     pub(crate) topic_config: Vec<(String, String)>,
-    /// The input topic that serves as changelog, without one of its own.
+    /// The input topic that serves as the changelog, if the store has none of its own.
     pub(crate) source_changelog: Option<Arc<str>>,
     /// The source topic that fills it, whether or not that serves as changelog.
     pub(crate) table_source: Option<StoreSource>,
     /// Whether the store uses the application's default backend instead of the one in `spec`.
     pub(crate) default_backend: bool,
-    /// The user has not chosen `spec.caching`.
+    /// Whether `spec.caching` is a default rather than the user's choice.
     pub(crate) default_caching: bool,
-    /// `None` if the store has one row per key.
+    /// Builds a key's value for queries. `None` if the store has one row per key.
     pub(crate) assembler: Option<Arc<dyn super::Assemble>>,
     /// A `StoreSerdes<K, V>`, for the handles of processors.
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     /// Converts rows to text for queries.
     pub(crate) text: Option<Arc<dyn RowText>>,
-    /// `None` if rows are not looked up by key.
+    /// The key format, for migrations. `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
-    /// `None` if `keys` is enough to move its rows to more partitions.
+    /// Moves the rows to more partitions. `None` if `keys` is enough for that.
     pub(crate) mover: Option<super::growth::OpenMover>,
     pub(crate) ttl: Option<super::Ttl>,
     /// The lead time of a versioned global table.
     pub(crate) lead_ms: Option<i64>,
-    /// The deletion of an expired row is forwarded.
+    /// Whether the deletion of an expired row is forwarded.
     pub(crate) retracts: bool,
-    /// Its operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
+    /// Whether the operator recovers from a changelog that is ahead of the output, so that changes can be logged
+    /// immediately.
     pub(crate) repeats_output: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,
 }
 
 impl StoreBuilder {
-    /// A store with the usual changelog.
+    /// Creates a store with the default changelog settings.
     pub(crate) fn new(settings: Settings, spec: StoreSpec) -> Self {
         Self {
             spec,
@@ -80,7 +81,7 @@ impl StoreBuilder {
             timer_keys: None,
         }
     }
-    /// A store with a [`persistent_spec`].
+    /// Creates a store with a [`persistent_spec`].
     pub(crate) fn persistent(name: Arc<str>, kind: StoreKind, settings: Settings) -> Self {
         Self::new(settings, persistent_spec(name, kind))
     }
@@ -91,7 +92,7 @@ impl StoreBuilder {
             _ => self.spec.kind == other.spec.kind,
         }
     }
-    /// Serdes of the rows, so that processors can have typed handles.
+    /// Sets the serdes of the rows, so that processors can have typed handles.
     #[must_use]
     pub(crate) fn with_serdes(mut self, serdes: impl RowText + Any) -> Self {
         let serdes = Arc::new(serdes);
@@ -104,7 +105,7 @@ impl StoreBuilder {
         self.repeats_output = true;
         self
     }
-    /// A config of the changelog topic.
+    /// Sets a config of the changelog topic.
     #[must_use]
     pub(crate) fn topic_config(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.topic_config.push((key.into(), value.into()));
@@ -173,7 +174,7 @@ impl StoreBuilder {
     }
 }
 
-/// Returns the specification that stores start from: logged and persistent, without a record cache or headers.
+/// Returns the default specification of a store: logged and persistent, without a record cache or headers.
 pub(crate) fn persistent_spec(name: Arc<str>, kind: StoreKind) -> StoreSpec {
     StoreSpec {
         name,

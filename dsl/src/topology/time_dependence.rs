@@ -9,12 +9,12 @@ use super::{
     time_flow::timing,
 };
 
-/// A sub-topology whose tasks do not simply take turns.
+/// The rules for a sub-topology whose input is interleaved by timestamp instead of round-robin.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct InterleavingPlan {
     pub subtopology: u32,
-    /// Its tasks feed a topic with a time-dependent reader. Otherwise each task only aligns its own inputs.
+    /// Whether its tasks feed a topic with a time-dependent reader. If not, each task aligns only its own inputs.
     pub across_tasks: bool,
     /// For each source, the sources of this sub-topology that it must not overtake.
     pub waits_for: Vec<Vec<usize>>,
@@ -25,7 +25,8 @@ pub struct InterleavingPlan {
 }
 
 impl Topology {
-    /// Returns nothing if no result depends on the order in which tasks run.
+    /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order in which
+    /// tasks run.
     #[doc(hidden)]
     pub fn interleaving(&self) -> Vec<InterleavingPlan> {
         let graph = Reachability::new(&self.inner);

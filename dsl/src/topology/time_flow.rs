@@ -9,7 +9,7 @@ use super::{
 };
 use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
 
-/// What is known about the records on an edge.
+/// The timing properties of the records on an edge.
 #[derive(Clone, Default)]
 pub(super) struct Flow {
     pub(super) lag_ms: i64,
@@ -28,7 +28,7 @@ pub(super) struct Flow {
 
 pub(super) struct Flows<'a> {
     nodes: &'a [Node],
-    /// What enters each node.
+    /// The flow into each node, once it has been computed.
     known: Vec<Option<Flow>>,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn parts(nodes: &[Node], index: usize) -> impl Iterator<Item = usize>
     (0..nodes.len()).filter(move |n| *n == index || is_part(&nodes[*n]))
 }
 
-/// The topics that a node reads or writes.
+/// Returns the topics that a node reads or writes.
 fn topics(node: &Node) -> Vec<TopicRef> {
     match &node.kind {
         NodeKind::Source { topics, .. } => topics.refs(),
@@ -233,7 +233,7 @@ fn feeds_time(nodes: &[Node], sites: &[Site<'_>], index: usize) -> bool {
     downstream.iter().any(is_timed) || sites.iter().any(|site| downstream.contains(&site.owner))
 }
 
-/// Returns the place of a node's due work, if it follows the clock. `part` orders an operator's timers before its TTL.
+/// Returns the scheduling state of a node, if it follows its lane's clock. `part` orders its timers before its TTL.
 fn schedule(
     data: &TopologyData,
     cx: &TaskContext,
@@ -254,7 +254,9 @@ fn schedule(
 }
 
 impl TopologyWriter {
-    /// An empty topic says nothing about the progress of the tasks that write it, unless it is ordered.
+    /// Rejects `close_when_idle` for timed operators downstream of an unordered topic that the application writes. Such
+    /// a
+    /// topic can be empty while the tasks that write it lag.
     pub(super) fn check_idle_time(&mut self) {
         if self.event_time.idle_delay().is_none() {
             return;

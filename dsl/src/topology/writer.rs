@@ -280,11 +280,12 @@ impl TopologyWriter {
             ..store
         });
     }
-    /// The sources (by node name) must have equal partition counts.
+    /// Requires the named source nodes to have equal partition counts.
     pub(crate) fn copartition(&mut self, sources: &[Arc<str>]) {
         self.copartition_as(sources, sources);
     }
-    /// Like [`copartition`](Self::copartition), where Kafka Streams requires it of the sources in `asked` instead.
+    /// Like [`copartition`](Self::copartition), for cases where Kafka Streams requires it of the sources in `asked`
+    /// instead.
     /// Those appear in `Topology::asked_copartition_groups`.
     pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], asked: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
@@ -309,7 +310,7 @@ impl TopologyWriter {
             Some(sources) => sources.iter().for_each(|source| self.add_real(source, out)),
         }
     }
-    /// Enforced partition counts must agree where topics are co-partitioned.
+    /// Checks that the enforced partition counts of co-partitioned topics agree.
     fn check_copartitions(&mut self) {
         for Copartition { sources: group, .. } in self.copartitioned.clone() {
             let mut known: Vec<(Arc<str>, Option<i32>)> = Vec::new();
@@ -367,7 +368,8 @@ impl TopologyWriter {
             self.violation(&name, message);
         }
     }
-    /// A store filled from a topic that also serves as its changelog. Kafka Streams: `addReadOnlyStateStore`.
+    /// Adds a store that is filled from a topic, which also serves as its changelog. Kafka Streams:
+    /// `addReadOnlyStateStore`.
     #[track_caller]
     pub(crate) fn add_read_only(
         &mut self,
@@ -388,7 +390,7 @@ impl TopologyWriter {
         };
         self.add_store(store, std::slice::from_ref(processor.0));
     }
-    /// Checks the rules and makes the topology.
+    /// Checks the rules and creates the topology.
     pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
         self.add_time_indexes();
         self.check_copartitions();

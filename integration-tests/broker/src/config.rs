@@ -68,7 +68,7 @@ impl ServerConfig {
         self
     }
 
-    /// Heap of each broker in MiB (default 384).
+    /// Sets the heap size of each broker in MiB (default 384).
     #[must_use]
     pub fn heap_mib(mut self, mib: u32) -> Self {
         self.heap_mib = mib;
@@ -83,7 +83,7 @@ impl ServerConfig {
         self
     }
 
-    /// Listen on this port and the following ones (default: free ports).
+    /// Sets the port of the first broker; the others use the following ports (default: free ports).
     #[must_use]
     pub fn first_port(mut self, port: u16) -> Self {
         self.first_port = Some(port);

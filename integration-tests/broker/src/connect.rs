@@ -17,7 +17,7 @@ const PLUGINS: [(&str, &str); 2] = [
     ("debezium-connector-postgres", "3.7.1.Final"),
     ("debezium-connector-jdbc", "3.1.2.Final"),
 ];
-/// The worker has these libraries, and a second copy in a plugin clashes with them.
+/// The prefixes of libraries that the worker provides. A second copy in a plugin would conflict with them.
 const PROVIDED: [&str; 3] = ["kafka-", "connect-", "jackson-"];
 const CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 const MIRROR: &str = "
@@ -37,7 +37,7 @@ const MIRROR: &str = "
     checkpoints.topic.replication.factor=1
     offset-syncs.topic.replication.factor=1";
 
-/// Logs errors to the standard output, and stops when this value is dropped.
+/// A Connect worker that logs errors to the standard output, and stops when this value is dropped.
 pub struct ConnectWorker {
     _server: Server,
     _dir: TempDir,

@@ -19,9 +19,9 @@ const ZOOKEEPER: &str = "zookeeper-pid";
 /// A cluster that outlives this process.
 #[derive(Debug)]
 pub struct DetachedCluster {
-    /// `host:port,...`
+    /// The bootstrap servers, as `host:port,...`.
     pub bootstrap: String,
-    /// Logs and data.
+    /// The directory with the logs and data.
     pub dir: PathBuf,
     /// Process ids of the brokers.
     pub pids: Vec<u32>,
@@ -31,7 +31,7 @@ fn home() -> Result<PathBuf> {
     Ok(cache_dir()?.join("broker"))
 }
 
-/// Starts brokers that outlive this process. One such cluster per user.
+/// Starts brokers that outlive this process. Each user can run only one such cluster.
 pub fn start_detached(config: &ServerConfig) -> Result<DetachedCluster> {
     let dir = home()?;
     if !running(&dir).is_empty() {

@@ -17,7 +17,7 @@ const REGISTRY_VERSION: &str = "2.3.1.Final";
 /// A marker file, written last so that an interrupted download is not mistaken for a complete one.
 const COMPLETE: &str = "complete";
 
-/// `${XDG_CACHE_HOME:-~/.cache}/millstream`.
+/// Returns `${XDG_CACHE_HOME:-~/.cache}/millstream`.
 pub fn cache_dir() -> Result<PathBuf> {
     let base = match std::env::var_os("XDG_CACHE_HOME").filter(|v| !v.is_empty()) {
         Some(dir) => PathBuf::from(dir),
@@ -33,7 +33,7 @@ pub fn cache_dir() -> Result<PathBuf> {
     Ok(base.join("millstream"))
 }
 
-/// Directory with the jars of the Kafka that is tested against; downloads them with Maven the first time.
+/// Returns the directory with the jars of the default Kafka version. The first call downloads them with Maven.
 pub fn kafka_libs() -> Result<PathBuf> {
     kafka_libs_of(Version::default())
 }
@@ -51,20 +51,20 @@ pub fn kafka_libs_of(version: Version) -> Result<PathBuf> {
     libs(&format!("kafka-{version}-slf4j-{SLF4J_VERSION}"), &wanted)
 }
 
-/// Directory with the jars of the Kafka Streams that is compared with.
+/// Returns the directory with the jars of the Kafka Streams version that tests compare with.
 pub fn kafka_streams_libs() -> Result<PathBuf> {
     let wanted = [(KAFKA, "kafka-streams", KAFKA_VERSION), SLF4J];
     libs(&format!("kafka-streams-{KAFKA_VERSION}"), &wanted)
 }
 
-/// Directory with the jars of Spring for Apache Kafka.
+/// Returns the directory with the jars of Spring for Apache Kafka.
 pub fn spring_kafka_libs() -> Result<PathBuf> {
     const VERSION: &str = "3.3.10";
     let wanted = [("org.springframework.kafka", "spring-kafka", VERSION), SLF4J];
     libs(&format!("spring-kafka-{VERSION}"), &wanted)
 }
 
-/// Directory with the schema registry that is tested against.
+/// Returns the directory with the schema registry that tests use.
 pub(crate) fn registry_libs() -> Result<PathBuf> {
     once(&format!("apicurio-registry-{REGISTRY_VERSION}"), |dir| {
         let artifact = format!("io.apicurio:apicurio-registry-app:{REGISTRY_VERSION}:tar.gz:all");
@@ -114,7 +114,7 @@ pub(crate) fn download(wanted: &[Artifact<'_>], dir: &Path) -> Result<()> {
     download_pinned(wanted, &[], dir)
 }
 
-/// The POMs in `pins` determine the versions of indirect dependencies.
+/// Downloads the artifacts. The POMs in `pins` determine the versions of indirect dependencies.
 pub(crate) fn download_pinned(wanted: &[Artifact<'_>], pins: &[Artifact<'_>], dir: &Path) -> Result<()> {
     let list = |artifacts: &[Artifact<'_>], more: &str| {
         let dependencies = artifacts.iter().map(|(group, artifact, version)| {

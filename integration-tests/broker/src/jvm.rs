@@ -19,7 +19,7 @@ use super::version::Version;
 use super::zookeeper::ZooKeeperSpec;
 
 const STOP_LIMIT: Duration = Duration::from_secs(30);
-/// Another process may take a port between the check and the broker's bind.
+/// The number of start attempts. Another process may take a port between the check and the broker's bind.
 const ATTEMPTS: usize = 3;
 
 /// The processes to start. ZooKeeper starts first.
@@ -99,7 +99,7 @@ fn jvm_options(config: &ServerConfig) -> Vec<String> {
     options
 }
 
-/// 16 bytes in base64url, as Kafka writes its ids. Applications tell a mirror from its source by this ID.
+/// Returns a unique cluster ID: 16 bytes in base64url, as Kafka writes it. It distinguishes a mirror from its source.
 fn cluster_id() -> String {
     use base64::Engine;
     static CLUSTERS: AtomicU32 = AtomicU32::new(0);
@@ -111,7 +111,7 @@ fn cluster_id() -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// `host:port,...` of the nodes.
+/// Returns the bootstrap servers, as `host:port,...`.
 pub(crate) fn bootstrap(specs: &[NodeSpec]) -> String {
     specs
         .iter()
@@ -120,7 +120,7 @@ pub(crate) fn bootstrap(specs: &[NodeSpec]) -> String {
         .join(",")
 }
 
-/// Brokers of a test, ended on drop. Logs are kept when the test fails.
+/// The brokers of a test, which are stopped on drop. Their logs are kept if the test fails.
 pub struct JvmCluster {
     /// Declared first, so that the brokers stop before the other fields are dropped.
     nodes: Vec<Node>,
@@ -131,7 +131,7 @@ pub struct JvmCluster {
 impl JvmCluster {
     /// Starts the cluster and waits until every broker accepts connections.
     pub fn start(config: &ServerConfig) -> Result<Self> {
-        // A starting JVM fills a core. Many at the same time would expire the group sessions of running tests.
+        // A starting JVM saturates a core. Starting many in parallel would expire the group sessions of running tests.
         static STARTING: Mutex<()> = Mutex::new(());
         let _turn = STARTING.lock();
         let mut attempt = 1;
@@ -174,12 +174,12 @@ impl JvmCluster {
         self.nodes.iter_mut().try_for_each(Node::wait_ready)
     }
 
-    /// `host:port,...`
+    /// Returns the bootstrap servers, as `host:port,...`.
     pub fn bootstrap(&self) -> String {
         bootstrap(&self.nodes.iter().map(|n| n.spec.clone()).collect::<Vec<_>>())
     }
 
-    /// Number of brokers, running or not.
+    /// Returns the number of brokers, running or not.
     pub fn brokers(&self) -> usize {
         self.nodes.len()
     }

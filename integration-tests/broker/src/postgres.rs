@@ -12,7 +12,7 @@ use super::ports::free_ports;
 use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// PostgreSQL does not run as root.
+/// The user and group ID to use instead of root, as which PostgreSQL cannot run.
 const UNPRIVILEGED: u32 = 65_534;
 const SETTINGS: [&str; 7] = [
     "--listen_addresses=127.0.0.1",
@@ -72,7 +72,7 @@ impl PostgresServer {
         self.sql("").map(drop)
     }
 
-    /// SIGKILL alone would leak shared memory.
+    /// Stops the server with `pg_ctl`, because SIGKILL alone would leak shared memory.
     fn stop(&mut self) {
         if let Ok(mut control) = program("pg_ctl", self.dir.path()) {
             let _ = control.args(["stop", "--mode=immediate"]).output();
@@ -117,7 +117,7 @@ impl Drop for PostgresServer {
     }
 }
 
-/// A command that runs as the owner of `dir`, without the user's `PG*` variables.
+/// Returns a command that runs as the owner of `dir`, without the user's `PG*` variables.
 fn program(name: &str, dir: &Path) -> Result<Command> {
     // Debian keeps the server's programs off the path.
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();

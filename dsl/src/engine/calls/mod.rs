@@ -15,12 +15,12 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// Wakes a thread.
 pub type Notify = Arc<dyn Fn() + Send + Sync>;
 
-/// Runs futures independently of the stream threads, and has a monotonic clock.
+/// An executor that runs futures independently of the stream threads and provides a monotonic clock.
 pub trait Spawn: Send + Sync {
     fn spawn(&self, future: BoxFuture<()>);
     fn now(&self) -> Duration;
     fn sleep_until(&self, deadline: Duration) -> BoxFuture<()>;
-    /// In a simulation: the latency of the next call, and whether its response is lost.
+    /// In a simulation, returns the latency of the next call and whether its response is lost.
     fn interference(&self) -> Option<(Duration, bool)> {
         None
     }
@@ -53,7 +53,8 @@ pub(crate) trait SharedCalls: Any + Send + Sync {
     fn metrics(&self) -> CallMetrics;
 }
 
-/// There is one for each instance, so that concurrency limits apply across its threads and tasks.
+/// The executor and shared state of async operators. There is one per instance, so that concurrency limits apply
+/// across its threads and tasks.
 pub struct CallRuntime {
     spawn: Arc<dyn Spawn>,
     operators: Mutex<BTreeMap<Arc<str>, Arc<dyn SharedCalls>>>,
@@ -74,7 +75,7 @@ impl CallRuntime {
             .collect()
     }
 
-    /// Returns the shared part of an operator, which the first task creates. None: the name belongs to another type.
+    /// Returns the shared part of an operator, which the first task creates, or `None` if it has a different type.
     pub(crate) fn shared<T: SharedCalls>(
         &self,
         name: &Arc<str>,

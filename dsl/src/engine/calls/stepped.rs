@@ -9,7 +9,7 @@ use std::{
 
 use super::{BoxFuture, Notify, Spawn, lock};
 
-/// Polls futures only in [`run`](Self::run), and drops them when it is dropped.
+/// An executor that polls futures only in [`run`](Self::run), and drops them when it is dropped.
 pub struct Stepped(Handle);
 
 #[derive(Clone)]
@@ -28,7 +28,7 @@ struct State {
 }
 
 impl Stepped {
-    /// `notify` is called when a future needs to be polled.
+    /// Creates an executor. `notify` is called when a future needs to be polled.
     pub fn new(notify: Notify) -> Self {
         Self(Handle {
             state: Arc::default(),

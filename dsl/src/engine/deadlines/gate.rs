@@ -1,6 +1,6 @@
-//! Advances the clocks of timers and TTLs with each record, and handles what is due before the record passes.
+//! Advances the clocks of timers and TTLs with each record, and handles due rows before the record is processed.
 //!
-//! Only topologies with timers or a TTL have these hops.
+//! A gate is the extra node that does this. Only topologies with timers or a TTL have gates.
 use std::{rc::Rc, sync::Arc};
 
 use super::{Expiry, Scope};
@@ -13,14 +13,14 @@ use crate::engine::{
 const INLINE_STEPS: u32 = 256;
 
 impl ProcessError {
-    /// Whether the record was not processed because timers must fire first. Offer it again after the time hook has finished.
+    /// Whether the record was not processed because timers must fire first. Retry it after the time hook has finished.
     #[doc(hidden)]
     pub fn is_deferral(&self) -> bool {
         self.asked == Asked::Deferred
     }
 }
 
-/// The positions of the stores whose clocks one node advances.
+/// The stores whose clocks one node advances, as indices into `Deadlines::all`.
 #[derive(Default)]
 pub(crate) struct Gate(Vec<usize>);
 
@@ -40,7 +40,7 @@ impl Gate {
         (!own.is_empty()).then_some(Self(own))
     }
 
-    /// Returns whether something is due.
+    /// Advances the clocks to `timestamp`, and returns whether any row is due.
     #[inline(always)]
     fn observe(&self, cx: &TaskContext, timestamp: i64) -> bool {
         let (all, mut is_due) = (cx.deadlines.all.borrow(), false);
@@ -51,14 +51,15 @@ impl Gate {
         is_due
     }
 
-    /// Returns whether something is due without a new timestamp.
+    /// Returns whether any row is due, without advancing the clocks.
     #[inline]
     fn is_due(&self, cx: &TaskContext) -> bool {
         let all = cx.deadlines.all.borrow();
         self.0.iter().filter_map(|n| all.get(*n)).any(|expiry| expiry.is_due())
     }
 
-    /// Advances to `timestamp`, outside of any operator. False: the time hook has to finish before the record may pass.
+    /// Advances to `timestamp` and handles due rows, outside of any operator. Returns `false` if the record must wait
+    /// for the time hook to finish.
     #[inline(always)]
     pub(crate) fn open(&self, cx: &TaskContext, timestamp: i64) -> Result<bool, Box<ProcessError>> {
         if self.observe(cx, timestamp) {
@@ -68,7 +69,8 @@ impl Gate {
         }
     }
 
-    /// Takes the time of the sources. The async operators upstream must hold nothing. Returns whether something was due.
+    /// Advances the clocks to the time of the sources, and returns whether any row was due. The async operators
+    /// upstream must hold no records.
     pub(crate) fn catch_up(&self, cx: &TaskContext) -> Result<bool, Box<ProcessError>> {
         let mut is_due = false;
         for expiry in self.0.iter().filter_map(|n| cx.deadlines.all.borrow().get(*n).cloned()) {
@@ -139,7 +141,7 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
             let error = ProcessError::new(ProcessErrorKind::Other, &self.source, "the record waits for due timers");
             return Err(marked(error, Asked::Deferred));
         }
-        // This hop is not an operator, so it must not pass the error of a sink to the processing handler.
+        // The gate is not an operator, so it must not pass the error of a sink to the processing handler.
         self.children
             .forward(cx, record)
             .map_err(|error| marked(error, Asked::Yes))?;

@@ -21,24 +21,24 @@ use super::{
 
 type Handler = Box<dyn Fn(&TaskContext, &[u8], i64) -> ProcessResult>;
 
-/// The rows of one store that become due by one clock.
+/// The timers or expiring rows of one store, and the clock that makes them due.
 pub(crate) struct Expiry {
     pub(crate) rows: Rc<KeyValueStore>,
     /// The operator that writes the store.
     pub(crate) node: Arc<str>,
     /// The `SharedSerde` of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<Arc<dyn Any + Send + Sync>>,
-    /// A row is due this long after its time.
+    /// The delay from a row's timestamp to its due time.
     pub(crate) after_ms: i64,
     pub(crate) by_wall_clock: bool,
     pub(crate) clock: Rc<Clock>,
     /// The nodes whose records advance the clock: the sources, or the store's own operators if it `is_delayed`.
     pub(crate) driven_by: Vec<Arc<str>>,
-    /// The sources whose time it takes while the async operators upstream hold nothing.
+    /// The sources whose time advances the clock while the async operators upstream hold no records.
     pub(crate) passed_by: Vec<Arc<str>>,
-    /// An operator upstream holds records back, so the time of the sources would overtake them.
+    /// Whether an upstream operator holds records back, so that the time of the sources would overtake them.
     pub(crate) is_delayed: bool,
-    /// The async operator that holds them last. Like a source, it lets a record wait for the time hook.
+    /// The last async operator that holds those records. Like a source, it can make a record wait for the time hook.
     pub(crate) released_by: Option<Arc<str>>,
     pub(crate) run: Run,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Expiry {
 pub(crate) struct Run {
     /// The record caches upstream, and those that feed table joins.
     pub(crate) caches: RefCell<Vec<TableCache>>,
-    /// Nothing is handled while one of these async operators is full.
+    /// The async operators that block firing while they are full.
     pub(crate) holders: RefCell<Vec<Rc<dyn Holder>>>,
     handler: RefCell<Option<Handler>>,
     /// Shared with [`Deadlines`].
@@ -60,7 +60,8 @@ pub(crate) struct Run {
 }
 
 impl Expiry {
-    /// Replaces the deletion of a due row. `f` gets its key and the event time, and must delete the row or give it a later time.
+    /// Calls `f` for a due row instead of deleting it. `f` receives the key and the event time, and must delete the row
+    /// or give it a later time.
     pub(crate) fn on_due(&self, f: impl Fn(&TaskContext, &[u8], i64) -> ProcessResult + 'static) {
         self.run.handler.replace(Some(Box::new(f)));
     }
@@ -78,7 +79,7 @@ impl Expiry {
         Ok(self.is_expired(timestamp) && self.rows.time_of(key)?.is_none())
     }
 
-    /// The timestamp of a row that a processor writes now.
+    /// Returns the timestamp for a row that a processor writes now.
     pub(crate) fn row_time(&self, cx: &TaskContext) -> i64 {
         if self.by_wall_clock {
             cx.wall_clock_ms()
@@ -91,7 +92,7 @@ impl Expiry {
         self.by_wall_clock && self.timer_keys.is_some()
     }
 
-    /// A lower bound for the next due time.
+    /// Returns a lower bound for the next due time.
     #[inline]
     fn next(&self) -> Option<i64> {
         let earliest = self.rows.earliest_time(self.is_second_timeline());
@@ -110,7 +111,7 @@ impl Expiry {
             .try_for_each(|cache| cache.flush(usize::MAX))
     }
 
-    /// Handles the first row if it is due at `due`, or else corrects the index.
+    /// Handles the earliest row if it is due at `due`. Otherwise only corrects the store's time index.
     fn step(&self, cx: &TaskContext, due: i64) -> ProcessResult {
         let failed = |error| cx.store_failed(&self.node, error);
         let mut key = self.run.key.take();
@@ -192,14 +193,14 @@ impl TimedOperator for Expiry {
 /// The timers and TTLs of a task.
 #[derive(Default)]
 pub(crate) struct Deadlines {
-    /// In topology order, which decides among equal times.
+    /// The stores in topology order, which breaks ties between equal due times.
     all: RefCell<Vec<Rc<Expiry>>>,
     /// The event time of the row that is being handled. The clocks may be far ahead of it.
     firing_at: Rc<Cell<Option<i64>>>,
-    /// Whether the task's owner offers a deferred record again.
+    /// Whether the caller of `process` retries a deferred record.
     may_defer: Cell<bool>,
     wall_clock_waits: Cell<bool>,
-    /// For each async operator so far, the end of the records that wall-clock timers wait for.
+    /// For each async operator checked so far, the end of the sequence numbers that wall-clock timers wait for.
     awaited: RefCell<Vec<u64>>,
     fired: Cell<u64>,
     expired: Cell<u64>,
@@ -238,7 +239,7 @@ impl Deadlines {
     }
 }
 
-/// Handlers refer to the context that holds them. Dropping this breaks the cycle.
+/// Clears the deadlines when dropped. This breaks the reference cycle between the context and its handlers.
 pub(crate) struct DeadlinesGuard(pub(crate) Rc<TaskContext>);
 
 impl Drop for DeadlinesGuard {
@@ -251,7 +252,8 @@ impl Drop for DeadlinesGuard {
 enum Scope<'a> {
     EventTime,
     WallClock,
-    /// Only these, in the middle of a record: the operators upstream are running and must not be entered.
+    /// Only the stores with these indices, while a record is in progress. The operators upstream are running and must
+    /// not be re-entered.
     Nested(&'a [usize]),
 }
 
@@ -263,7 +265,7 @@ impl TaskContext {
             .pop()
     }
 
-    /// Returns the earliest due time, and the position of its store.
+    /// Returns the earliest due time, and the index of its store.
     fn first_due(&self, all: &[Rc<Expiry>], scope: Scope<'_>) -> Option<(i64, usize)> {
         let due = |(n, expiry): (usize, &Rc<Expiry>)| {
             let now = match (scope, expiry.by_wall_clock) {
@@ -303,8 +305,8 @@ impl TaskContext {
             if let Some((due, _)) = first.filter(|_| scope != Scope::WallClock) {
                 self.deadlines.firing_at.set(Some(due));
             }
-            // A cached update may cancel the deadline. And like a change of source, a change of store must not leave updates
-            // in the caches on both sides of a join.
+            // Flush the caches when the store changes: a cached update may cancel the deadline, and, as with a change
+            // of source, updates must not remain in the caches on both sides of a join.
             let store = first.map(|(_, store)| store);
             if let Some(flushed) = store.or(current).filter(|_| store != current && !is_nested) {
                 all[flushed].flush_caches()?;
@@ -324,13 +326,14 @@ impl TaskContext {
         if waits || !self.fire(Scope::WallClock, has_time)? {
             return Ok(false);
         }
-        // They may have set event-time timers in the past.
+        // The wall-clock timers may have set event-time timers in the past.
         self.fire(Scope::EventTime, has_time).map(|_| true)
     }
 }
 
 impl TaskGraph {
-    /// The first step of the time hook. These clocks move together, so that their rows are handled in the order of time.
+    /// Runs the first step of the time hook. Advances all clocks that follow the sources together, so that their rows
+    /// are handled in time order.
     pub(super) fn advance_deadlines(
         &self,
         stages: u32,
@@ -367,7 +370,7 @@ impl TaskGraph {
         self.context.deadlines.wall_clock_waits.get()
     }
 
-    /// Returns whether a wall-clock timer may be pending. If the store cannot be read, firing reports that.
+    /// Returns whether a wall-clock timer may be pending. A store error counts as pending, so that firing reports it.
     #[doc(hidden)]
     pub fn has_wall_clock_timers(&self) -> bool {
         let all = self.context.deadlines.all.borrow();
@@ -375,7 +378,7 @@ impl TaskGraph {
         by_clock.any(|expiry| expiry.rows.has_times(expiry.is_second_timeline()).unwrap_or(true))
     }
 
-    /// Lets wall-clock timers fire once the input so far has passed all async operators. Call it until they no longer wait.
+    /// Resumes wall-clock timers once the input so far has passed all async operators. Call it until they have resumed.
     #[doc(hidden)]
     pub fn resume_wall_clock_timers(&self) {
         let mut awaited = self.context.deadlines.awaited.borrow_mut();

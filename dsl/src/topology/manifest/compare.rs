@@ -11,7 +11,7 @@ const FINISH: &str = "stop the input and call KafkaStreams::finish in the previo
 pub struct Change {
     /// The store or topic.
     pub name: String,
-    /// A sentence with the operator, and the old and new value.
+    /// A sentence that names the operator and the old and new value.
     pub what: String,
     pub verdict: Verdict,
 }
@@ -24,7 +24,7 @@ pub enum Verdict {
     /// Start-up fails, unless it finds that the risk does not apply.
     Rejected {
         risk: Risk,
-        /// What would happen.
+        /// The harm that the change would cause.
         loss: String,
         remedy: String,
     },
@@ -147,7 +147,8 @@ fn changed_hold(old: &Manifest, new: &Manifest) -> Option<Change> {
     })
 }
 
-/// Records in ordered topics have stamps that depend on the holds of the version that wrote them.
+/// Returns the verdict for a changed hold, the time for which upstream operators delay results. Records in ordered
+/// topics have stamps that depend on the holds of the version that wrote them.
 fn in_flight() -> Verdict {
     rejected(
         Risk::RecordsInFlight,
@@ -204,7 +205,7 @@ impl Named<'_> {
         declared.or(self.name.ends_with(HELD_RECORDS).then_some(Kind::HeldRecords))
     }
 
-    /// `added` has the logged stores that the same deployment adds.
+    /// Returns the verdicts for removing the store. `added` has the logged stores that the same deployment adds.
     fn removed(&self, added: &[&str]) -> Vec<(String, Verdict)> {
         let what = format!("{self} is removed");
         let Some(topic) = self.store.changelog_topic() else {
@@ -296,7 +297,7 @@ impl Named<'_> {
         let rename = match before.changelog_topic() {
             Some(topic) => format!("give the store a new name and delete the topic {topic}"),
             None if before.on_disk => "give the store a new name".to_owned(),
-            // It is filled again at every start.
+            // An in-memory store without a changelog is filled again at every start.
             None => return Verdict::Compatible,
         };
         let remedy = format!(
@@ -330,7 +331,8 @@ impl Named<'_> {
                         });
                     }
                     found.extend(verdicts.into_iter().map(|verdict| (sentence(name, was, is), verdict)));
-                    // The remedy would be the same, and a new size of tumbling windows is also a new advance.
+                    // Report only the first conflict: the remedy is the same, and a new tumbling size is also a new
+                    // advance.
                     if matches!(effect, Effect::Conflict) {
                         break;
                     }
@@ -350,7 +352,7 @@ impl Named<'_> {
         found
     }
 
-    /// Returns the rejections of another grace period or delay that are due to the clocks downstream.
+    /// Returns the rejections of a changed grace period or delay that are caused by its effect on downstream clocks.
     fn shifted_clocks(&self, before: &Store, is_shorter: bool, is_ordered: bool) -> Vec<Verdict> {
         let in_other_tasks = before.delays_other_tasks && self.store.delays_other_tasks;
         let in_own_task = before.delays_own_task && self.store.delays_own_task;
@@ -400,7 +402,7 @@ fn differences<'a>(old: &'a Settings, new: &'a Settings) -> Vec<(Setting, &'a st
         (was != is).then_some((setting, was, is))
     };
     let mut found: Vec<_> = all.into_iter().filter_map(values).collect();
-    // Another type of store or window has other settings altogether.
+    // A different type of store or window has different settings altogether, so report only the type.
     if matches!(found.first(), Some((Setting::StoreType | Setting::WindowType, ..))) {
         found.truncate(1);
     }

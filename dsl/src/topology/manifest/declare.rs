@@ -47,7 +47,7 @@ impl Topology {
     }
 }
 
-/// Returns nothing if there is a pattern.
+/// Returns the full names of the topics, or an empty set if any of them is a pattern.
 fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
     let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
@@ -127,7 +127,8 @@ impl Times {
         Self { flows, has_clock }
     }
 
-    /// `in_task` has the nodes upstream in the same task.
+    /// Returns how long other tasks hold back the input of a node with a clock. `in_task` has its ancestors in its
+    /// task.
     fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
         let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
         let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);

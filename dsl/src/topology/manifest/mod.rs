@@ -23,10 +23,10 @@ pub fn topic(application_id: &str) -> String {
     format!("{application_id}{TOPIC_SUFFIX}")
 }
 
-/// All topic names are full names.
+/// The stores and topics of one version of an application. All topic names are full names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// Counts the manifests of an application.
+    /// The sequence number of this manifest within its application.
     pub generation: u64,
     pub stores: BTreeMap<String, Store>,
     pub repartition_topics: BTreeSet<String>,
@@ -48,7 +48,7 @@ pub struct Manifest {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
-    /// Unknown for a store that only the group's topology lists.
+    /// The operator's settings, or `None` for a store that only the group's topology lists.
     settings: Option<Settings>,
     pub changelog: Option<Changelog>,
     /// Whether rows that are not logged survive a restart.
@@ -60,17 +60,17 @@ pub struct Store {
     pub task_inputs: BTreeSet<String>,
     /// The source topics upstream, also through repartition topics. Empty if they are not all known by name.
     pub sources: BTreeSet<String>,
-    /// The stores of the tables from which it is computed.
+    /// The stores of the tables from which this store is computed.
     tables: BTreeSet<String>,
-    /// The input topics of each `to_table` whose rows reach it through a repartition topic.
+    /// The input topics of each `to_table` whose rows reach the store through a repartition topic.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub converted_inputs: BTreeSet<String>,
-    /// Whether its grace period or delay decides how far an operator of another task stays behind.
+    /// Whether the store's grace period or delay determines the clock lag of an operator in another task.
     delays_other_tasks: bool,
-    /// The same for an operator of its own task.
+    /// Like `delays_other_tasks`, for an operator in the same task.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     delays_own_task: bool,
-    /// If it has a clock, for how long the operators of other tasks hold its input back.
+    /// How long operators in other tasks hold back the store's input, if its operator has a clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     hold_ms: Option<i64>,
 }
@@ -103,7 +103,7 @@ pub struct Retired {
 pub enum Unreadable {
     #[error("it has format version {0}, and this version of Millstream reads up to {VERSION}")]
     Newer(u64),
-    /// Has no part of the text, which could be anything.
+    /// The text cannot be parsed. The error does not quote it, because it could contain anything.
     #[error("it is corrupt")]
     Corrupt,
 }
@@ -150,7 +150,7 @@ impl Manifest {
         changelogs.chain(&self.repartition_topics).collect()
     }
 
-    /// Adds a store that a streams group uses, unless it is known. The group is right if the two disagree.
+    /// Adds a store that a streams group uses, unless it is known. The group takes precedence over the manifest.
     pub fn include(&mut self, name: &str, changelog: Changelog, is_repartitioned: bool) {
         let known = self.retired.remove(name).map(|retired| retired.store);
         let unknown = || Store {

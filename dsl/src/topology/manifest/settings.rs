@@ -1,4 +1,4 @@
-//! What a stateful operator declares about its store. A store cannot be created without it.
+//! The settings that a stateful operator must declare to create its store.
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Kind {
     /// A materialized table, or an aggregation without windows.
     Table,
-    /// Rows that a processor reads and writes as it likes.
+    /// Arbitrary rows of a custom processor.
     Processor,
     WindowedAggregation,
     StreamJoin,
-    /// The records of an outer join that have no partner yet.
+    /// The records of an outer join that have no matching record yet.
     UnmatchedRecords,
     /// The records in the grace period of a stream-table join.
     JoinBuffer,
@@ -53,7 +53,7 @@ impl Kind {
         self == other || (is_plain(self) && is_plain(other))
     }
 
-    /// Names the rows if each is work that has yet to be done.
+    /// Returns a name for the rows in messages, if each row is pending work.
     pub(super) fn pending_work(self) -> Option<&'static str> {
         match self {
             Self::UnmatchedRecords => Some("unmatched records"),
@@ -105,7 +105,7 @@ pub(super) enum Effect {
 }
 
 impl Setting {
-    /// Returns its name in messages, and the effect of a change.
+    /// Returns the setting's name in messages, and the effect of changing it.
     pub(super) fn rule(self) -> (&'static str, Effect) {
         use Effect::{Conflict, Migration};
         match self {
@@ -141,7 +141,7 @@ pub(crate) const ON_WINDOW_CLOSE: &str = "on window close";
 #[must_use]
 pub(crate) struct Settings {
     pub(super) kind: Kind,
-    /// Compared as text, so the formats must not change.
+    /// The values are compared as text, so their formats must not change.
     pub(super) values: BTreeMap<Setting, String>,
 }
 
