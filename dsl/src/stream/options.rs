@@ -1,4 +1,4 @@
-//! Options of sources, sinks and operators: plain builders.
+//! Builders for the options of sources, sinks and operators.
 use std::sync::Arc;
 
 use crate::{
@@ -226,12 +226,12 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     }
 }
 impl<K: 'static, V: 'static> Consumed<K, V> {
-    /// Removes the extractor, which Kafka Streams ignores for global stores.
+    /// Marks the source as global and removes the extractor, which Kafka Streams ignores for global stores.
     pub(crate) fn with_times_of_records(mut self) -> Self {
         self.is_global = true;
         self.timestamps(TimestampExtractor::default())
     }
-    /// The source of exactly one topic; anything else is a violation.
+    /// Returns the topic and its source. Records a violation unless there is exactly one topic, given by name.
     #[track_caller]
     pub(crate) fn single(&self, name: &Arc<str>, builder: &mut Builder) -> Option<(Arc<str>, Arc<dyn SourceFactory>)> {
         let topic = self.topics.single();
@@ -241,13 +241,13 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         let source = self.source(name, builder);
         Some((topic?, source))
     }
-    /// The source with the serdes found for its types.
+    /// Returns the source factory, with its serdes resolved.
     #[track_caller]
     pub(crate) fn source(&self, name: &Arc<str>, builder: &mut Builder) -> Arc<dyn SourceFactory> {
         let (key, value) = self.serdes(name, builder);
         self.configure(source_factory(key, value, self.extractor.clone()))
     }
-    /// The serdes given, or those of the types.
+    /// Returns the given serdes or the defaults of the types. Also checks the options and records them in the builder.
     #[track_caller]
     pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> (SharedSerde<K>, SharedSerde<V>) {
         self.check_global_limit(name, builder);

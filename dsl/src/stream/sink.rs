@@ -96,7 +96,7 @@ pub(crate) fn topic_of_pair<K: 'static, V: 'static>(
     Arc::new(move |record: &Outgoing<'_, K, V>| Ok(topic(record.key, record.value)))
 }
 
-/// How a sink writes.
+/// The settings of a sink.
 pub(crate) struct SinkOptions<K, V> {
     /// Serde of the key.
     pub(crate) key: SharedSerde<K>,
@@ -106,7 +106,7 @@ pub(crate) struct SinkOptions<K, V> {
     pub(crate) reuse_key_bytes: bool,
     /// The topic's name, for the partitioner.
     pub(crate) topic: Arc<str>,
-    /// Chooses the topic of each record; None: the fixed topic.
+    /// Chooses the topic of each record. `None` if the topic is fixed.
     pub(crate) topic_fn: Option<TopicFn<K, V>>,
     /// Chooses partitions.
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
@@ -136,7 +136,7 @@ struct Sink<K, V> {
     value_buffer: RefCell<Vec<u8>>,
 }
 
-/// A sink with these options.
+/// Returns the factory of a sink with these options.
 pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -> Arc<dyn NodeFactory> {
     Arc::new(options)
 }
@@ -274,7 +274,7 @@ impl<K, V> Sink<K, V> {
         if cause.is_some_and(SerdeError::is_wrong_type) {
             return Err(error.in_sink());
         }
-        // A dead letter that cannot be sent is another error, which stops the task.
+        // If the dead letter cannot be sent, that is a separate error, which stops the task.
         cx.production_failed(error.in_sink(), record.timestamp, record.headers)
     }
 
