@@ -11,7 +11,7 @@ const AS_JSON: &str = "-Z unstable-options --output-format json --cap-lints allo
 const BASELINES: &str = "xtask/api/baseline";
 
 pub(crate) fn check() -> Result {
-    // A released item stays promised after it has been hidden from the documentation.
+    // A released item must keep existing even after it has been hidden from the documentation.
     run_on_api(&format!("{AS_JSON} --document-hidden-items"), &[BASELINES])
 }
 

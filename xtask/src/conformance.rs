@@ -5,7 +5,7 @@ use clap::Args;
 
 use crate::run::{self, Result, program_for_tests};
 
-/// Cases of the repository.
+/// The directory of the repository's cases.
 pub(crate) const CASES: &str = "integration-tests/conformance/cases";
 
 /// Options of `conformance`.

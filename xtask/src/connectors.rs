@@ -1,4 +1,5 @@
-//! Every adapter against its real server. The default tier has only Redis, as part of the workspace's build.
+//! Tests and benchmarks every adapter against its real server. The default tier tests only Redis, in the workspace
+//! build.
 use std::process::Command;
 
 use crate::prerequisites::Need;
@@ -11,7 +12,7 @@ pub(crate) const PACKAGE: &str = "millstream-connectors";
 pub(crate) const DEFAULT_FEATURE: &str = "millstream-connectors/redis";
 const ADAPTERS: [&str; 6] = ["activemq", "postgres", "pulsar", "rabbitmq", "redis", "sqs"];
 
-/// Maven fetches the other servers.
+/// Installs the tools and the packaged servers. Maven fetches the other servers.
 fn ensure_prerequisites() -> Result {
     use Need::{Compiler, Java, JavaCompiler, Maven, Postgres, Protoc, RabbitMq, Redis};
     servers::ensure(&[Compiler, Protoc, Java, JavaCompiler, Maven, Postgres, RabbitMq, Redis])

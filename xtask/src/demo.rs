@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: the examples, with nothing to set up.
+//! `cargo xtask demo`: runs the examples without any setup.
 use std::process::Command;
 
 use clap::{Args, ValueEnum};
@@ -109,7 +109,8 @@ fn feature_for(file: &str, has_compiler: impl Fn() -> bool) -> &'static str {
     }
 }
 
-/// Also takes the store from the example's arguments, because the example itself does not accept that option.
+/// Returns the store and the remaining arguments. Removes `--store` from the example's arguments, because the example
+/// itself does not accept that option.
 fn chosen(mut store: Store, arguments: &[String]) -> Result<(Store, Vec<&str>)> {
     let mut rest = Vec::new();
     let mut left = arguments.iter().map(String::as_str);

@@ -32,7 +32,7 @@ const PACKAGES: [&str; 15] = [
     "millstream-test-broker",
     "xtask",
 ];
-/// Their features that need no C or C++.
+/// The features of those packages that need no C or C++.
 const FEATURES: &str =
     "millstream/http,millstream/metrics,millstream/opentelemetry,millstream/toml,millstream-examples/http";
 /// Crates that compile C or C++, or search for prebuilt libraries.
@@ -53,7 +53,7 @@ pub(crate) fn target() -> PathBuf {
     paths::root().join(configured.unwrap_or_else(|| "target".into()))
 }
 
-/// A subcommand of cargo, without default features.
+/// Returns a cargo subcommand without default features.
 fn cargo(subcommand: &str) -> Command {
     let mut cargo = plain_cargo();
     // Incremental state makes the first build a third slower, and enabling it later would compile everything again.
@@ -70,7 +70,7 @@ pub(crate) fn cargo_on(subcommand: &str, package: &str) -> Command {
     command
 }
 
-/// A subcommand on every package that has such a build.
+/// Like `cargo`, for all packages of the pure Rust build.
 pub(crate) fn cargo_on_all(subcommand: &str) -> Command {
     let mut command = cargo(subcommand);
     command.args(["--features", FEATURES]);
@@ -97,13 +97,13 @@ pub(crate) fn check() -> Result<Vec<String>> {
     Ok(all)
 }
 
-/// `tree` has a line `name version ...` for each occurrence of a crate.
+/// Returns the name and version of each crate in the output of `cargo tree`, which has a line for each occurrence.
 fn crates(tree: &str) -> BTreeSet<(&str, &str)> {
     let words = tree.lines().map(str::split_whitespace);
     words.filter_map(|mut words| words.next().zip(words.next())).collect()
 }
 
-/// An application compiles the client of a system only if it enables that adapter.
+/// Checks that an application compiles the client of a system only if it enables that adapter.
 fn connector_findings(library: &str, without_adapters: &str) -> Vec<String> {
     let (library, without_adapters) = (crates(library), crates(without_adapters));
     let is_unwanted = |found: &&(&str, &str)| {

@@ -1,4 +1,4 @@
-//! The worked examples against PostgreSQL, Kafka Connect, RabbitMQ and Redis.
+//! Tests the worked examples against PostgreSQL, Kafka Connect, RabbitMQ and Redis.
 use std::process::Command;
 
 use crate::prerequisites::Need;

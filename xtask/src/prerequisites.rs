@@ -10,9 +10,9 @@ use crate::run::{Result, run, succeeds};
 pub(crate) enum Need {
     /// A C++ compiler, for RocksDB.
     Compiler,
-    /// For librdkafka.
+    /// `make`, for librdkafka.
     Make,
-    /// libclang and its headers, for the bindings of both.
+    /// libclang and its headers, for the bindings of RocksDB and librdkafka.
     Libclang,
     /// Headers for the feature `kerberos`.
     Gssapi,
@@ -20,25 +20,25 @@ pub(crate) enum Need {
     LibrdkafkaOptions,
     /// Java 17 or newer, for real Kafka.
     Java,
-    /// The Java compiler, for the peer of the benchmark.
+    /// The Java compiler, for the Kafka Streams side of the benchmarks.
     JavaCompiler,
-    /// Fetches Kafka.
+    /// Maven, which downloads Kafka.
     Maven,
-    /// The reference for rolling features.
+    /// SQLite, the reference implementation for rolling features.
     Sqlite,
-    /// Installs and runs pyarrow, DuckDB and Polars.
+    /// Python, which installs and runs pyarrow, DuckDB and Polars.
     Python,
-    /// Counts instructions.
+    /// Valgrind, which counts instructions.
     Valgrind,
-    /// For the test of the web UI.
+    /// A Chromium-based browser, for the test of the web UI.
     Browser,
     /// MIT Kerberos: the library, its headers and a KDC.
     Kerberos,
-    /// The server and `psql`.
+    /// The PostgreSQL server and `psql`.
     Postgres,
-    /// The server.
+    /// The RabbitMQ server.
     RabbitMq,
-    /// The server.
+    /// The Redis server.
     Redis,
     /// The Protobuf compiler, for the Pulsar client.
     Protoc,
@@ -170,7 +170,7 @@ fn install_line(needs: &[Need]) -> String {
     )
 }
 
-/// Package names depend on the package index, so it is updated first.
+/// Updates the package index, on which the package names depend, and then returns the install command.
 fn install_line_when_updated(needs: &[Need], prefix: &[&str]) -> String {
     let mut update = Command::new(prefix.first().copied().unwrap_or("sh"));
     update
@@ -209,7 +209,7 @@ fn jdk_package() -> &'static str {
     }
 }
 
-/// `17` of `openjdk version "17.0.15"` or `javac 17.0.15`.
+/// Returns a Java tool's major version, such as `17` for `openjdk version "17.0.15"` or `javac 17.0.15`.
 fn major_version(program: &str) -> Option<u32> {
     let output = Command::new(program)
         .arg("-version")

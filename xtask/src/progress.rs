@@ -15,7 +15,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// `name` selects the file of durations, so that other commands can keep their own.
+    /// Loads the previous durations. `name` selects their file, so that each command can keep its own.
     pub(crate) fn new(name: &str) -> Self {
         let file = paths::cache().join(format!("{name}-times.json"));
         // A missing or unreadable file only disables the estimates.

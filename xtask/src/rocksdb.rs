@@ -1,4 +1,4 @@
-//! A prebuilt RocksDB for tests, which takes 3 seconds instead of 12 minutes.
+//! Installs a prebuilt RocksDB for tests, which takes 3 seconds instead of 12 minutes of compilation.
 //!
 //! conda-forge packages RocksDB releases, and `librocksdb-sys` can link one instead of compiling its own copy. It is
 //! used only if it is exactly the release in `Cargo.lock`, so tests run the same code as users. Benchmarks compile
@@ -90,7 +90,7 @@ fn install(release: &str, home: &Path) -> Option<()> {
     is_there.then_some(())
 }
 
-/// `11.8.1` of the package `librocksdb-sys 0.19.0+11.8.1`.
+/// Returns the RocksDB release in the lock file, such as `11.8.1` for `librocksdb-sys 0.19.0+11.8.1`.
 fn bundled_release(lock: &str) -> Option<&str> {
     let (_, package) = lock.split_once("name = \"librocksdb-sys\"")?;
     let (_, version) = package.split_once("version = \"")?;

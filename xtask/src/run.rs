@@ -36,7 +36,7 @@ pub(crate) fn cargo() -> Command {
     cargo
 }
 
-/// A subcommand of cargo on the whole workspace, optimised.
+/// Returns a cargo subcommand for an optimised build of the whole workspace.
 ///
 /// Always selects the whole workspace and the same features, even for one program. Both affect the features of
 /// dependencies, and a difference would recompile RocksDB and librdkafka.
@@ -141,7 +141,7 @@ pub(crate) fn runnable(program: &Path) -> Command {
     command
 }
 
-/// The command as one would type it.
+/// Formats the command as it would be typed.
 pub(crate) fn text(command: &Command) -> String {
     let program = command.get_program().to_string_lossy();
     let mut text = program.rsplit('/').next().unwrap_or(&program).to_owned();

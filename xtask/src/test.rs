@@ -208,7 +208,8 @@ impl Options {
         }
     }
 
-    /// The one build of the default tier. Clippy compiles it, so that lints need no pass of their own.
+    /// Returns the command for the single build of the default tier. Clippy compiles it, so lints need no separate
+    /// pass.
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);
@@ -242,7 +243,7 @@ impl Options {
         tests
     }
 
-    /// Runs broker tests, and uses the time that they wait to build for a later step at the lowest priority.
+    /// Runs broker tests, which mostly wait, and meanwhile builds for a later step at the lowest priority.
     fn run_and_prebuild(&self, tests: impl FnOnce() -> Result, later: Step, build: &Command) -> Result {
         std::thread::scope(|scope| {
             if self.steps().contains(&later) {

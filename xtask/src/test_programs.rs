@@ -15,7 +15,7 @@ use crate::run::{self, Result, text};
 const CONCURRENT_PROGRAMS: usize = 2;
 const THREADS_PER_PROGRAM: &str = "4";
 const BROKER_TESTS: &str = "integration-tests/tests/kafka/main.rs";
-/// Programs that only compute, so that no delay can fail them.
+/// The test programs that only compute, so that running them at a low priority cannot make them fail.
 const CPU_BOUND: [&str; 3] = ["integration-tests/tests/simulation", "state/tests/kinds", "dsl"];
 
 struct Program {
@@ -29,7 +29,8 @@ struct Program {
 /// The result of a cargo command.
 pub(crate) struct Build {
     programs: Vec<Program>,
-    /// A set, because a library is compiled both for itself and for its tests.
+    /// The compiler's messages. A set removes the duplicates from compiling a library both for itself and for its
+    /// tests.
     warnings: BTreeSet<String>,
     variables: Vec<(OsString, OsString)>,
 }
@@ -96,12 +97,13 @@ impl Build {
         Ok(self.command(found.ok_or(format!("{BROKER_TESTS} was not built"))?))
     }
 
-    /// Runs every other test program, even after one has failed.
+    /// Runs all test programs except the broker tests, even after one has failed.
     pub(crate) fn run_without_brokers(&self) -> Result {
         self.run(|program| Some(self.command(program)))
     }
 
-    /// Runs the same programs with a filter, and then `broker_tests`. The CPU-bound programs fill the time that the others wait.
+    /// Runs all test programs with a filter, and `broker_tests` last. The CPU-bound ones run in the background
+    /// meanwhile.
     pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
         let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
         let command = |program: &Program| {
@@ -136,7 +138,7 @@ impl Build {
         }
     }
 
-    /// Prints one line, or the whole output of a program that failed.
+    /// Runs a test program and returns whether it passed. Prints one line, or its whole output if it failed.
     fn passes(program: &Program, mut command: Command) -> bool {
         let start = Instant::now();
         let result = run::captured(command.arg("--quiet"));

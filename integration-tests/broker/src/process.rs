@@ -43,7 +43,8 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// The watcher reads a pipe that only this process can write to, so EOF means that this process has exited.
+    /// Starts a shell that kills `pid` on EOF. Only this process can write to its pipe, so EOF means that it has
+    /// exited.
     pub(crate) fn watch(pid: u32) -> io::Result<Self> {
         let shell = Command::new("sh")
             .arg("-c")
@@ -57,7 +58,7 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Kills the watcher before closing the pipe, so that it never sees a deliberate EOF.
+    /// Kills the shell before closing its pipe, so that a normal drop does not trigger it.
     fn drop(&mut self) {
         let _ = self.shell.kill();
         let _ = self.shell.wait();

@@ -70,7 +70,7 @@ pub(crate) fn for_loopback(
     all.extend(specific.map(|(_, name, value)| (name.clone(), value.clone())));
     let log_dirs = log_dirs(data, config.disks);
     let log_dirs: Vec<_> = log_dirs.iter().map(|dir| dir.to_string_lossy()).collect();
-    // A quorum of two would not survive the loss of either.
+    // A quorum of two controllers would not survive the loss of either, so two brokers have only one.
     let controllers = if ports.len() == 2 { 1 } else { ports.len() };
     let voters: Vec<String> = ports
         .iter()

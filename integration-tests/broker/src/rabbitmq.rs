@@ -9,7 +9,7 @@ use super::ports::free_ports;
 use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(180);
-/// The script on the path would switch to the system's user and directories.
+/// The start script. The wrapper on the `PATH` would switch to the system's user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const PATHS: [&str; 6] = [
     "CONF_ENV_FILE",

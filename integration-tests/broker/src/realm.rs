@@ -26,7 +26,7 @@ impl Realm {
     /// Creates a realm without principals and starts its KDC.
     ///
     /// # Errors
-    /// When MIT Kerberos is missing, or its server does not start.
+    /// Fails if MIT Kerberos is missing, or its server does not start.
     pub fn start() -> Result<Self> {
         let dir = tempfile::Builder::new()
             .prefix("millstream-realm-")
@@ -64,7 +64,7 @@ impl Realm {
     /// Creates a principal and returns the path of its keytab.
     ///
     /// # Errors
-    /// When the principal cannot be created.
+    /// Fails if the principal cannot be created.
     pub fn keytab(&self, principal: &str) -> Result<PathBuf> {
         let file = self
             .dir
@@ -81,7 +81,7 @@ impl Realm {
     /// Adds a GSSAPI listener for this realm to the first broker, at `localhost:port`.
     ///
     /// # Errors
-    /// When the broker's principal cannot be created.
+    /// Fails if the broker's principal cannot be created.
     pub fn secure(&self, config: ServerConfig, port: u16) -> Result<ServerConfig> {
         let keytab = self.keytab("kafka/localhost")?;
         let login = format!(

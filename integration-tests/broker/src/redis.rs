@@ -76,7 +76,7 @@ impl RedisServer {
             .output()
             .context(what)?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        // With commands from its input, the exit status is always zero.
+        // When `redis-cli` reads commands from its input, its exit status is always zero.
         let errors = ["ERR ", "LOADING ", "WRONGTYPE ", "Could not connect"];
         match text
             .lines()

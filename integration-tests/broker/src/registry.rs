@@ -20,7 +20,7 @@ impl RegistryServer {
     /// Starts the registry and waits until it accepts connections. The first call downloads about 100 MB.
     ///
     /// # Errors
-    /// When Java or Maven is missing, or it does not start.
+    /// Fails if Java or Maven is missing, or the registry does not start.
     pub fn start() -> Result<Self> {
         let libs = registry_libs()?;
         let port = free_ports(1)?.first().copied().unwrap_or_default();

@@ -16,7 +16,7 @@ impl Server {
     /// Takes ownership of a newly started server and waits until it accepts connections.
     ///
     /// # Errors
-    /// When the server exits or does not accept connections in time.
+    /// Fails if the server exits or does not accept connections in time.
     pub(crate) fn attend(name: &'static str, child: Child, port: u16, limit: Duration) -> Result<Self> {
         let _watchdog = Watchdog::watch(child.id()).context(|| format!("starting the watchdog of {name}"))?;
         let mut server = Self { child, _watchdog };

@@ -1,4 +1,4 @@
-//! Typed reads from one JSON object of a case; absent and null fields mean the same.
+//! Typed access to the fields of one JSON object of a case. A null field counts as absent.
 use serde_json::Value as Json;
 
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ impl<'a> Args<'a> {
     pub(crate) fn text_or(self, field: &str, default: &'a str) -> &'a str {
         self.text(field).unwrap_or(default)
     }
-    /// The names of the key and the value serde.
+    /// Returns the names of the key and value serdes.
     pub(crate) fn serde_names(self) -> (&'a str, &'a str) {
         (
             self.text_or("key_serde", "string"),

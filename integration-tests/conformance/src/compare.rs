@@ -15,7 +15,7 @@ pub(crate) const SECTIONS: [&str; 11] = [
     "internal",
 ];
 
-/// The sections that differ, each with a readable difference.
+/// Returns the sections that differ, each with a description of the difference.
 pub(crate) fn compare(case: &Json, result: &Json) -> Vec<(&'static str, String)> {
     let expected = &case["expected"];
     SECTIONS
@@ -109,7 +109,7 @@ fn empty(json: &Json) -> bool {
     }
 }
 
-/// The first place where two values differ; numbers are equal by value.
+/// Describes the first difference between two values. Numbers are compared by value.
 fn values(at: &str, want: &Json, got: &Json) -> Option<String> {
     match (want, got) {
         _ if at.is_empty() && empty(want) && empty(got) => None,

@@ -6,13 +6,13 @@ use std::{
 
 use serde_json::Value as Json;
 
-/// One case, and the file it came from.
+/// A test case and its name.
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) json: Json,
 }
 
-/// All cases below the paths, sorted by path.
+/// Loads all cases below the paths. The files of a directory are sorted by path.
 pub(crate) fn load(paths: &[PathBuf]) -> Result<Vec<Case>, String> {
     let mut files = Vec::new();
     for path in paths {

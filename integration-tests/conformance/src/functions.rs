@@ -1,4 +1,4 @@
-//! Joiners, initializers and folds by name.
+//! The joiners, initializers and aggregators that cases refer to by name.
 use crate::value::{Dyn, FunctionFailed};
 
 /// Joins two values, either of which may be null.
@@ -42,7 +42,7 @@ impl Joiner {
     }
 }
 
-/// The first value of an aggregation.
+/// Returns the initial value of an aggregation.
 pub(crate) fn initializer(name: &str) -> Result<Dyn, String> {
     if let Some(constant) = name.strip_prefix("const:") {
         return Ok(Dyn::of_text(constant));

@@ -14,7 +14,7 @@ use crate::{
     value::Dyn,
 };
 
-/// A type that a key or value can have.
+/// A Rust type for keys or values that converts to and from `Dyn`.
 pub(crate) trait Like: Clone + Send + Sync + Sized + 'static {
     fn to_dyn(&self) -> Dyn;
     /// Returns `None` for a value of another type, where Java would fail a cast.
@@ -37,7 +37,7 @@ pub(crate) fn nullable(value: Dyn) -> Nullable {
     (!value.is_null()).then_some(value)
 }
 
-/// The value of one side of a join, which is null without a matching record.
+/// Returns the value of one side of a join, or null if there is no matching record.
 pub(crate) fn or_null(side: Option<&impl Like>) -> Dyn {
     side.map_or(Dyn::Null, Like::to_dyn)
 }
@@ -86,7 +86,7 @@ impl<T: Like> Like for Windowed<T> {
     }
 }
 
-/// A serde of a case for one of these types.
+/// Adapts a serde that a case names to one of these types.
 #[derive(Clone, Debug)]
 pub(crate) struct LikeSerde<T> {
     kind: SerdeKind,

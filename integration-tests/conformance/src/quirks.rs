@@ -5,7 +5,7 @@ const CORRECTIONS: &str = include_str!("../corrections.jsonl");
 const MANUAL: &str = include_str!("../../../docs/from-kafka-streams.md");
 const HEADING: &str = "## Quirks that Millstream does not share";
 
-/// Names of the cases in the table below the heading.
+/// Returns the names of the deviating cases, from the manual's table below `HEADING`.
 pub(crate) fn deviating() -> Vec<&'static str> {
     let section = MANUAL.split_once(HEADING).map_or("", |(_, rest)| rest);
     let section = section.split("\n## ").next().unwrap_or_default();
@@ -16,7 +16,7 @@ pub(crate) fn deviating() -> Vec<&'static str> {
         .collect()
 }
 
-/// The correct results of the cases in which Kafka Streams loses data.
+/// Returns the correct results of the cases in which Kafka Streams loses data.
 pub(crate) fn corrections() -> Result<Vec<Json>, serde_json::Error> {
     CORRECTIONS.lines().map(serde_json::from_str).collect()
 }

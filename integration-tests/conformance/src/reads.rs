@@ -1,4 +1,4 @@
-//! Reading stores: the reads of events, and the contents of all stores at the end of a run.
+//! Reads stores, for `read` events and for the contents of all stores at the end of a run.
 use std::rc::Rc;
 
 use millstream_dsl::{driver::TopologyTestDriver, engine::Topology};
@@ -14,7 +14,7 @@ use crate::{
     value::Dyn,
 };
 
-/// Stores of joins and buffers, which results leave out.
+/// Parts of the names of join and buffer stores, which results omit.
 const HIDDEN: [&str; 12] = [
     "JOINTHIS",
     "JOINOTHER",
@@ -104,7 +104,7 @@ impl View<'_> {
         ]))
     }
 
-    /// The result of a lookup, which has found `value` if there is a timestamp.
+    /// Formats the result of a lookup. `timestamp` is `None` if the lookup found nothing.
     fn found(&self, value: &[u8], timestamp: Option<i64>) -> Result<Json, String> {
         let Some(timestamp) = timestamp else {
             return Ok(Json::Null);
@@ -226,7 +226,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// One `read` event.
+/// Runs one `read` event and returns its result.
 pub(crate) fn read(driver: &TopologyTestDriver, catalogue: &Catalogue, args: Args<'_>) -> Result<Json, String> {
     let name = args.need("store")?;
     let op = args.need("op")?;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json, json};
 
 use crate::value::Dyn;
 
-/// Shared with the functions of the topology, which must be `Send + Sync`.
+/// The side effects of a run. It is shared with the functions of the topology, which must be `Send + Sync`.
 #[derive(Debug)]
 pub(crate) struct Recorder {
     at: AtomicI64,
@@ -40,7 +40,7 @@ impl Recorder {
         self.peeks.lock().unwrap_or_else(PoisonError::into_inner).push(seen);
     }
 
-    /// Names of the branches of a split.
+    /// Records the branch names of a split.
     pub(crate) fn note_branches(&self, split: &str, names: Json) {
         let mut branches = self.branches.lock().unwrap_or_else(PoisonError::into_inner);
         branches.insert(split.to_owned(), names);

@@ -18,7 +18,7 @@ use crate::{
     value::{Dyn, base64, unbase64},
 };
 
-/// The result object, or why the case cannot be interpreted.
+/// Returns the result object, or the reason why the case cannot be interpreted.
 pub(crate) fn run(case: &Json) -> Result<Json, String> {
     let recorder = Arc::new(Recorder::default());
     let mut out = Map::new();

@@ -1,4 +1,4 @@
-//! The dynamic value of a case: what a topic's key or value may be.
+//! The dynamically typed keys and values of cases.
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value as Json, json};
 
@@ -28,7 +28,7 @@ impl Dyn {
         Self::Text(text.to_owned())
     }
 
-    /// `text(x)` of the case format.
+    /// Implements `text(x)` of the case format.
     pub(crate) fn text(&self) -> String {
         match self {
             Self::Null => "null".into(),
@@ -41,7 +41,7 @@ impl Dyn {
         }
     }
 
-    /// `num(x)` of the case format.
+    /// Implements `num(x)` of the case format.
     pub(crate) fn number(&self) -> Result<i64, FunctionFailed> {
         match self {
             Self::Null => Ok(0),
@@ -54,7 +54,7 @@ impl Dyn {
         }
     }
 
-    /// The JSON form of results.
+    /// Returns the value as it appears in results.
     pub(crate) fn to_json(&self) -> Json {
         match self {
             Self::Null => Json::Null,
@@ -67,7 +67,7 @@ impl Dyn {
         }
     }
 
-    /// A value of an event, by the serde of its topic.
+    /// Parses the key or value of an event, according to the serde of its topic.
     pub(crate) fn from_json(json: &Json, serde: &str) -> Result<Self, String> {
         let wrong = || format!("{json} is no {serde}");
         if json.is_null() {
@@ -97,7 +97,7 @@ pub(crate) fn unbase64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD.decode(text).map_err(|e| format!("{text}: {e}"))
 }
 
-/// Decimal text of a double as Java prints the plain range (1.0, 0.25); enough for the numbers of cases.
+/// Formats a double as Java does outside scientific notation (1.0, 0.25), which is enough for the cases.
 fn double_text(n: f64) -> String {
     if n == n.trunc() && n.abs() < 1e7 {
         format!("{n:.1}")

@@ -38,7 +38,7 @@ fn entries(by_id: &Value) -> impl Iterator<Item = (u64, &Value)> {
     entries.filter_map(|(id, value)| Some((id.parse().ok()?, value)))
 }
 
-/// Every number in the description of an item is an ID.
+/// Maps the IDs in an item's description. Every number in it is an ID.
 fn renumber(value: &mut Value, resolve: &impl Fn(u64) -> u64) {
     match value {
         Value::Number(id) => *value = id.as_u64().map(resolve).into(),

@@ -74,7 +74,7 @@ fn read(files: &[PathBuf]) -> Result<Vec<Value>, Box<dyn Error>> {
     files.iter().map(parse).collect()
 }
 
-/// A line for each public item.
+/// Lists the public items, one per line.
 fn items(json: &Value) -> Result<String, Box<dyn Error>> {
     let file = tempfile::NamedTempFile::new()?;
     fs::write(&file, json.to_string())?;

@@ -29,7 +29,7 @@ impl Binary {
         })
     }
 
-    /// `NAME=BINARY`.
+    /// Parses `NAME=BINARY`.
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let (name, path) = text.split_once('=').ok_or("expected NAME=BINARY")?;
         let path = std::path::absolute(path).map_err(|e| format!("{path}: {e}"))?;
@@ -42,7 +42,7 @@ impl Binary {
         })
     }
 
-    /// Benchmarks that match a regular expression of criterion.
+    /// Returns the benchmarks that match a criterion filter, which is a regular expression.
     pub(crate) fn list(&self, filter: &str) -> Result<Vec<Id>> {
         let mut list = Command::new(&self.path);
         let text = output(list.args(["--bench", "--list", "--", filter]))?;
@@ -64,7 +64,7 @@ impl Binary {
     }
 }
 
-/// The binary of the benchmark `operators` in cargo's messages.
+/// Finds the binary of the benchmark `operators` in cargo's messages.
 fn executable(messages: &str) -> Option<PathBuf> {
     let parsed = messages
         .lines()

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::run::Result;
 
-/// A benchmark, `count/memory/10`.
+/// A benchmark ID, such as `count/memory/10`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Id {
     pub(crate) full: String,
@@ -54,7 +54,8 @@ fn json(path: &Path) -> Result<Value> {
     serde_json::from_str(&text).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// Uses the slope, as criterion does, or the mean for a slow benchmark with too few samples.
+/// Returns thousands of records per second. Uses the slope, as criterion does, or the mean if there are too few
+/// samples.
 fn rate(benchmark: &Value, estimates: &Value) -> Option<f64> {
     let records = benchmark["throughput"]["Elements"].as_f64()?;
     let slope = estimates["slope"]["point_estimate"].as_f64();

@@ -20,7 +20,7 @@ pub(crate) struct Options {
     seconds: u32,
 }
 
-/// The rows of the table, with ten keys in memory.
+/// The default filter: the benchmarks in the table of `bench/README.md`, with ten keys in memory.
 const DEFAULT: &str = "^(count|table group_by|stream-stream left join|outer join without partners|self-join\
     |sliding windows)/memory/10$";
 
@@ -72,10 +72,10 @@ struct Counted {
     records: u64,
 }
 
-/// The sum of all costs, and the calls of the driver's function that takes a record.
+/// Parses a callgrind profile. The record count is the number of calls of the driver's `pipe_bytes`.
 fn parse(profile: &str) -> Option<Counted> {
     let (mut total, mut records) = (None, 0);
-    // A name follows its number only on first use.
+    // Callgrind prints a function's name only with the first use of its number.
     let (mut of_driver, mut calls_driver) = (None, false);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or_else(|| line.strip_prefix("fn=")) {

@@ -110,6 +110,6 @@ fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &Forwarded) ->
 
 fn micro(arguments: &[String]) -> Result {
     prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;
-    // By pattern: `--benches` would also run the test harness of every library.
+    // Select by pattern, because `--benches` would also run the test harness of every library.
     run::run(cargo_on_workspace("bench").args(["--bench", "*", "--"]).args(arguments))
 }

@@ -56,7 +56,7 @@ fn failed(path: &Path) -> impl Fn(std::io::Error) -> String {
     move |error| format!("{}: {error}", path.display())
 }
 
-/// Returns a directory with the files of a commit. They get its time, so extracting them again causes no rebuild.
+/// Returns a directory with the files of a commit. They get the commit's time, so extracting again causes no rebuild.
 fn extract(home: &Path, commit: &str) -> Result<PathBuf> {
     let mut git = Command::new("git");
     git.current_dir(paths::root());
@@ -129,7 +129,7 @@ fn measure(home: &Path, program: &Path, arguments: [&str; 2], runs: u32) -> Resu
 /// Returns the instructions in the profile of one thread, if that thread processes records.
 fn stream_thread_total(profile: &str) -> Option<u64> {
     let total = profile.lines().find_map(|line| line.strip_prefix("totals:"))?;
-    // The first is the name of the module in released commits.
+    // Released commits use the first of these module names.
     let processes_records =
         profile.contains("runtime::stream::work") || profile.contains("runtime::stream::executor::round");
     total.trim().parse().ok().filter(|_| processes_records)

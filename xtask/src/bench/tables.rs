@@ -1,4 +1,4 @@
-//! Best and median of several runs as the tables of `bench/README.md`, in thousand records per CPU second.
+//! Formats best and median rates as the tables of `bench/README.md`, in thousands of records per CPU second.
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 

@@ -143,7 +143,7 @@ fn with_dependency(manifest: &str, dependency: &str) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Shares what the tests of the repository have compiled.
+/// Returns a cargo command that runs in `place` and reuses what the repository's tests have compiled.
 fn cargo(place: &Path) -> Command {
     let mut cargo = lean::plain_cargo();
     cargo

@@ -8,9 +8,9 @@ pub(super) enum Step {
     Run { command: String, output: Vec<String> },
 }
 
-/// A block between fences.
+/// A fenced code block.
 struct Block<'a> {
-    /// The last line of text above it.
+    /// The last line of text above the block.
     above: &'a str,
     language: &'a str,
     lines: Vec<&'a str>,
@@ -20,7 +20,7 @@ pub(super) fn steps(page: &str) -> Vec<Step> {
     blocks(page).into_iter().flat_map(|block| block.steps()).collect()
 }
 
-/// The first block of Rust.
+/// Returns the first Rust code block of a page.
 pub(super) fn first_program(page: &str) -> Option<String> {
     let program = blocks(page)
         .into_iter()

@@ -64,7 +64,7 @@ fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Findin
     used_modules(&code).into_iter().filter_map(against).collect()
 }
 
-/// The module from which the crate root re-exports a name.
+/// Returns the module from which the crate root re-exports a name.
 fn exporter<'a>(exports: &'a str, name: &str) -> Option<&'a str> {
     let mut statements = exports
         .split("\npub use ")

@@ -33,7 +33,7 @@ impl Lexer<'_> {
         true
     }
 
-    /// Length of the literal that starts here.
+    /// Returns the length of the literal that starts here, if there is one.
     fn literal(&self) -> Option<usize> {
         // An `r` or `b` that ends an identifier is not a literal prefix.
         let inside_word = self.code.ends_with(|c: char| c.is_alphanumeric() || c == '_');
@@ -68,7 +68,7 @@ impl Lexer<'_> {
     }
 }
 
-/// Block comments nest.
+/// Returns the length of the block comment at the start of `text`. Block comments can be nested.
 fn block_comment(text: &str) -> usize {
     let (mut depth, mut at) = (0_usize, 0);
     while let Some(rest) = text.get(at..).filter(|r| !r.is_empty()) {
@@ -88,7 +88,7 @@ fn block_comment(text: &str) -> usize {
     at
 }
 
-/// Length with both quotes.
+/// Returns the length of a quoted literal, including both quotes.
 fn quoted(text: &str, quote: char) -> usize {
     let mut escaped = false;
     for (at, c) in text.char_indices().skip(1) {
@@ -100,7 +100,7 @@ fn quoted(text: &str, quote: char) -> usize {
     text.len()
 }
 
-/// A character literal, not a lifetime.
+/// Whether `text` starts with a character literal rather than a lifetime.
 fn is_character(text: &str) -> bool {
     let mut chars = text.chars().skip(1);
     match chars.next() {

@@ -3,7 +3,7 @@ use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
 
-/// The one audited file.
+/// The only file that may contain `unsafe`.
 const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// The library crates. Tests and tools may use librdkafka directly, as an independent client.
@@ -16,7 +16,7 @@ const CORES: [&str; 3] = [
 const MOST_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
-/// Clocks, randomness and I/O.
+/// The names of clocks, randomness and I/O, which sans-I/O code must not use.
 const NOT_IN_CORES: [&str; 10] = [
     "Instant::now",
     "SystemTime::now",

@@ -21,7 +21,7 @@ pub(crate) fn check(files: &[File]) -> Vec<Finding> {
         .collect()
 }
 
-/// Recorded cases are data.
+/// Whether the file holds recorded data, which these rules do not apply to.
 fn is_data(path: &str) -> bool {
     path.contains("/conformance/cases/") || path.ends_with(".jsonl")
 }

@@ -45,12 +45,13 @@ impl QueueClient {
         Ok(Self { child, input, output })
     }
 
-    /// Creates a queue or topic. Only Pulsar has partitions, and zero means none.
+    /// Creates a queue or topic. `partitions` applies only to Pulsar, where zero means a non-partitioned topic.
     pub fn create(&mut self, queue: &str, partitions: u32) -> Result<()> {
         self.call(&format!("create\t{queue}\t{partitions}\n")).map(drop)
     }
 
-    /// Returns once the server has the messages. The Java class of the system lists its formats; the default is empty.
+    /// Sends messages and waits until the server has them. The system's Java class lists the formats; `""` is the
+    /// default.
     pub fn send(&mut self, queue: &str, format: &str, messages: &[QueueMessage]) -> Result<()> {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or("-".into(), |bytes| BASE64_STANDARD.encode(bytes));
         let mut request = format!("send\t{queue}\t{format}\t{}\n", messages.len());

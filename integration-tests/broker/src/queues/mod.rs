@@ -21,7 +21,7 @@ const START_LIMIT: Duration = Duration::from_secs(240);
 pub struct QueueServer {
     server: Option<Server>,
     system: QueueSystem,
-    /// For plain connections, for TLS, for the Java client or ElasticMQ itself, and for unconverted AMQP.
+    /// The ports for plain connections, for TLS, for the Java client or ElasticMQ itself, and for unconverted AMQP.
     ports: Vec<u16>,
     dir: TempDir,
 }
@@ -100,7 +100,8 @@ impl QueueServer {
         self.ports[1]
     }
 
-    /// Returns the port on which ActiveMQ keeps messages as they are. On the first, it converts them to JMS and adds IDs.
+    /// Returns the port on which ActiveMQ leaves messages unchanged. On the main port, it converts them to JMS and adds
+    /// IDs.
     pub fn unconverted_port(&self) -> u16 {
         self.ports[3]
     }
@@ -117,7 +118,7 @@ impl QueueServer {
         QueueClient::spawn(java)
     }
 
-    /// Without the user's variables, the AWS SDK finds neither credentials nor a proxy.
+    /// Returns a Java command with a cleared environment, so that the AWS SDK finds neither credentials nor a proxy.
     fn java(&self, program: &str, libs: PathBuf) -> Command {
         let mut command = Command::new(program);
         command

@@ -12,7 +12,7 @@ const PULSAR: &str = "4.2.4";
 /// A token that the test server of Pulsar accepts. It is signed with the key in the server's settings.
 pub const PULSAR_TOKEN: &str = "eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJhcHAifQ.Te3zX0Ghz2J_V0y71yQOjWbbQAm8cbs5zfEEArVkws8";
 
-/// Pulsar's server and client need them.
+/// The JVM options that Pulsar's server and client need for reflective access.
 pub(super) const OPENED_PACKAGES: [&str; 5] = [
     "--add-opens=java.base/java.io=ALL-UNNAMED",
     "--add-opens=java.base/java.nio=ALL-UNNAMED",

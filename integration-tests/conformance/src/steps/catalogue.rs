@@ -20,7 +20,7 @@ impl StoreSerdes {
         })
     }
 
-    /// The serdes that a step names.
+    /// Returns the serdes that a step names.
     pub(crate) fn of(step: Args<'_>) -> Result<Self, String> {
         let (key, value) = step.serde_names();
         Self::parse(key, value)

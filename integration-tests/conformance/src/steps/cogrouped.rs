@@ -27,7 +27,7 @@ const KNOWN: [&str; 9] = [
 
 type Made<T> = Result<T, BuildFailure>;
 
-/// `cogroup` on the first stream.
+/// Applies `cogroup` to the first stream.
 pub(crate) fn start<K: Key, V: Value>(grouped: &KGroupedStream<K, V>, a: Args<'_>) -> Made<Outcome> {
     a.only(&["id", "op", "from", "agg"])?;
     Ok(Outcome::one(grouped.try_cogroup(aggregator(a)?)))

@@ -13,7 +13,7 @@ use crate::{
     like::{Nullable, nullable, or_null},
 };
 
-/// Returns `None` if the other side is not a stream with this key type.
+/// Joins two streams. Returns `None` if the other side is not a stream with this key type.
 pub(crate) fn join<K: Key, V: Value>(
     stream: &KStream<K, V>,
     other: &Object,

@@ -50,7 +50,7 @@ impl From<String> for BuildFailure {
 
 /// The type-erased DSL handle that a step produces.
 pub(crate) trait Handle: Any {
-    /// A step that starts from this handle.
+    /// Applies a step whose input is this handle.
     fn step(&self, a: Args<'_>, maker: &mut Maker<'_>) -> Result<Outcome, BuildFailure>;
 }
 
@@ -60,7 +60,7 @@ impl dyn Handle {
     }
 }
 
-/// Shared, because several steps may start from one handle.
+/// A shared handle, because several steps may have the same input.
 pub(crate) type Object = std::rc::Rc<dyn Handle>;
 
 /// The result of a step.
@@ -86,7 +86,7 @@ pub(crate) struct Maker<'a> {
     objects: HashMap<String, Object>,
 }
 
-/// The topology of a case, and what is known about its parts.
+/// The topology of a case, and the serdes of its stores.
 pub(crate) struct Built {
     pub(crate) topology: Topology,
     pub(crate) catalogue: Catalogue,
@@ -173,7 +173,7 @@ fn topology_config(config: Args<'_>) -> Result<TopologyConfig, BuildFailure> {
     })
 }
 
-/// The error handlers of a case.
+/// Returns the error handlers of a case.
 pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     let mut handlers = Handlers::default();
     let should_continue = |field: &str| match config.text_or(field, "fail") {
@@ -195,14 +195,14 @@ pub(crate) fn handlers(config: Args<'_>) -> Result<Handlers, String> {
     Ok(handlers)
 }
 
-/// The serde of a topic of the case: `part` is `key` or `value`.
+/// Returns the serde name of a topic of the case. `part` is `key` or `value`.
 pub(crate) fn topic_serde<'a>(case: &'a Json, topic: &str, part: &str) -> &'a str {
     Args(&case["topics"])
         .part(topic)
         .map_or("string", |t| t.text_or(part, "string"))
 }
 
-/// The name of an operator.
+/// Returns the operator name of a step.
 pub(crate) fn named(a: Args<'_>) -> Named {
     a.text("name").map_or_else(Named::generated, Named::new)
 }
@@ -221,7 +221,7 @@ pub(crate) fn serde_of<T: Like>(case: &Json, a: Args<'_>, topic: &str, part: &st
 }
 
 impl Maker<'_> {
-    /// The handle of an earlier step.
+    /// Returns the handle of an earlier step.
     pub(crate) fn object(&self, id: &str) -> Result<Object, BuildFailure> {
         self.objects
             .get(id)

@@ -1,4 +1,4 @@
-//! Stores of tables, and serdes of groupings.
+//! Converts the arguments of a step to store, grouping and suppression options.
 use millstream_dsl::options::{BufferConfig, Eager, Grouped, Materialized, Strict, Suppressed};
 
 use super::{BuildFailure, Maker, StoreSerdes, serde, stores::millis, types::Key};
@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Maker<'_> {
-    /// The store of a step, with the serdes that the step names.
+    /// Returns the store options of a step, with the serdes that the step names.
     pub(crate) fn store_of<K: Like, V: Like>(
         &mut self,
         a: Args<'_>,
@@ -19,7 +19,7 @@ impl Maker<'_> {
         self.materialized(a, prefix, key, value)
     }
 
-    /// The store of a `count` step, whose values are longs.
+    /// Returns the store options of a `count` step, whose values are longs.
     pub(crate) fn count_store<K: Like>(
         &mut self,
         a: Args<'_>,
@@ -28,7 +28,7 @@ impl Maker<'_> {
         self.materialized(a, prefix, a.serde_names().0, "long")
     }
 
-    /// The store of a step, with serdes by name.
+    /// Returns the store options of a step, with the serdes named `key` and `value`.
     pub(crate) fn materialized<K: Like, V: Like>(
         &mut self,
         a: Args<'_>,

@@ -15,7 +15,7 @@ use crate::{
     value::Dyn,
 };
 
-/// A timestamp extractor by name.
+/// Returns the timestamp extractor with this name.
 fn extractor<V: Like>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> {
     Ok(match name {
         "record" => TimestampExtractor::Record,
@@ -37,7 +37,7 @@ fn extractor<V: Like>(name: &str) -> Result<TimestampExtractor<Dyn, V>, String> 
 }
 
 impl Maker<'_> {
-    /// A step without `from`.
+    /// Applies a step that has no input (`from`).
     pub(crate) fn start(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         match a.text_or("op", "") {
             "stream" => {
@@ -64,7 +64,7 @@ impl Maker<'_> {
         }
     }
 
-    /// `addGlobalStore`.
+    /// Applies an `addGlobalStore` step.
     fn add_global_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         let store = store(a)?.logging(false);
         let serdes = StoreSerdes::of(a)?;

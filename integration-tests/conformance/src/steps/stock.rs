@@ -1,4 +1,4 @@
-//! The stock processors of cases, on keys and values of any type.
+//! The stock processors: predefined processors that cases refer to by name. They accept keys and values of any type.
 use std::{marker::PhantomData, sync::Arc};
 
 use millstream_dsl::{

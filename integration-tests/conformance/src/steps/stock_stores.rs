@@ -50,7 +50,7 @@ pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String
     Ok(store.get(key)?.unwrap_or(Dyn::Null).text())
 }
 
-/// `store-put-timestamped`.
+/// Implements `store-put-timestamped`: writes or deletes the row.
 pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &Kept<'_>) -> Done {
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {

@@ -10,7 +10,7 @@ pub(crate) fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// The store of a step.
+/// Returns the store definition of a step.
 pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
     let st = a.part("store").ok_or_else(|| "a step without store".to_owned())?;
     st.only(&[
@@ -64,7 +64,7 @@ pub(crate) fn store(a: Args<'_>) -> Result<Store<Dyn, Dyn>, BuildFailure> {
 }
 
 impl Maker<'_> {
-    /// `addStore`.
+    /// Applies an `addStore` step.
     pub(crate) fn add_store(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&["id", "op", "store", "key_serde", "value_serde"])?;
         let store = store(a)?;

@@ -49,7 +49,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 };
                 let key = Expr::parse(key)?;
                 let f = move |k: &K, v: &Option<V>| key.apply(&k.to_dyn(), &v.to_dyn());
-                // The name is that of the stream, as in Kafka Streams.
+                // As in Kafka Streams, the step's name goes to `to_stream`, so this name is generated.
                 Ok(Outcome::one(stream.try_select_key_with(f, Named::generated())))
             }
             "groupBy" => {
@@ -93,7 +93,7 @@ fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<
 }
 
 impl Maker<'_> {
-    /// `table` and `globalTable`.
+    /// Applies a `table` or `globalTable` step.
     pub(crate) fn table(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&["id", "op", "topic", "store", "extractor", "name"])?;
         let topic = a.need("topic")?;
@@ -190,7 +190,7 @@ fn join_rows<K: Key, V: Value, R: Row>(
     }))
 }
 
-/// A join of two tables by a foreign key.
+/// Joins two tables by a foreign key.
 fn join_on<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<Dyn, O>,
@@ -220,7 +220,7 @@ fn join_on<K: Key, V: Row, O: Row>(
     }))
 }
 
-/// A join of two tables.
+/// Joins two tables by their primary key.
 fn join_tables<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<K, O>,

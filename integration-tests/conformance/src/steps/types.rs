@@ -17,11 +17,11 @@ use crate::{
 
 /// A key type.
 pub(crate) trait Key: Like {
-    /// `windowedBy` on a grouped stream of such keys.
+    /// Applies `windowedBy` to a grouped stream with this key type.
     fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
-    /// `windowedBy` on several grouped streams of such keys.
+    /// Applies `windowedBy` to cogrouped streams with this key type.
     fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<Outcome, BuildFailure>;
-    /// `until-window-closes`.
+    /// Returns the `until-window-closes` suppression, which needs a windowed key.
     fn until_window_closes(buffer: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure>;
 }
 
@@ -57,9 +57,9 @@ impl Key for Windowed<Dyn> {
 pub(crate) trait Value: Like {
     /// The value type of a table built from the stream.
     type Row: Row;
-    /// `toTable`.
+    /// Applies `toTable`.
     fn to_table<K: Key>(stream: &KStream<K, Self>, materialized: Materialized<K, Self::Row>) -> KTable<K, Self::Row>;
-    /// `reduce` without windows, in time windows and in session windows.
+    /// Applies `reduce` without windows. The next two methods apply it in time windows and in session windows.
     fn reduce<K: Key>(
         grouped: &KGroupedStream<K, Self>,
         fold: Fold,
@@ -75,7 +75,7 @@ pub(crate) trait Value: Like {
         fold: Fold,
         made: Materialized<Dyn, Self::Row>,
     ) -> KTable<Windowed<Dyn>, Self::Row>;
-    /// A table of such values as an outcome.
+    /// Wraps a table with this value type as the outcome of a step.
     fn table<K: Key>(table: KTable<K, Self>) -> Result<Outcome, BuildFailure>;
 }
 

@@ -1,4 +1,4 @@
-//! `windowedBy`, and when windowed results are emitted.
+//! Parses the windows of a `windowedBy` step and the emit strategy of an aggregation.
 use millstream_dsl::window::{EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, UnlimitedWindows};
 
 use super::{BuildFailure, stores::millis};
