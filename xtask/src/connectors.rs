@@ -1,5 +1,5 @@
-//! Tests and benchmarks every adapter against its real server. The default tier tests only Redis, in the workspace
-//! build.
+//! Tests and benchmarks every adapter against its real server. The default tier tests only Redis, as part of the
+//! workspace's build.
 use std::process::Command;
 
 use crate::prerequisites::Need;

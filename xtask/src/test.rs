@@ -208,8 +208,7 @@ impl Options {
         }
     }
 
-    /// Returns the command for the single build of the default tier. Clippy compiles it, so lints need no separate
-    /// pass.
+    /// Returns the command for the single build of the default tier. Clippy compiles it, which saves a lint pass.
     fn workspace(&self, subcommand: &str) -> Command {
         let mut cargo = cargo();
         cargo.args([subcommand, "--locked", "--workspace"]);

@@ -29,8 +29,7 @@ struct Program {
 /// The result of a cargo command.
 pub(crate) struct Build {
     programs: Vec<Program>,
-    /// The compiler's messages. A set removes the duplicates from compiling a library both for itself and for its
-    /// tests.
+    /// The compiler's messages. They are a set because a library is compiled both for itself and for its tests.
     warnings: BTreeSet<String>,
     variables: Vec<(OsString, OsString)>,
 }
@@ -102,8 +101,7 @@ impl Build {
         self.run(|program| Some(self.command(program)))
     }
 
-    /// Runs all test programs with a filter, and `broker_tests` last. The CPU-bound ones run in the background
-    /// meanwhile.
+    /// Runs all test programs with a filter, and `broker_tests` last. The CPU-bound ones run in the background.
     pub(crate) fn run_with(&self, filter: &[&str], broker_tests: &mut Command) -> Result {
         let computes = |program: &Program| CPU_BOUND.iter().any(|path| program.source.starts_with(path));
         let command = |program: &Program| {

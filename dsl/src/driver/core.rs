@@ -261,8 +261,7 @@ impl Core {
         Ok(())
     }
 
-    /// Processes one record. A record that the topology has written has a `stamp`; a piped one advances the clock
-    /// instead.
+    /// Processes one record. A looped-back record has a `stamp`; a piped one advances the clock instead.
     fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
         if let Some(clock) = &self.clock
             && let Some(lane) = clock.lane(source)

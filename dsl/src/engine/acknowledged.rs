@@ -21,8 +21,7 @@ impl NodeScope<'_> {
 }
 
 impl TaskGraph {
-    /// Sets whether deletions are deferred, which is needed if outputs and changelogs are written without a
-    /// transaction.
+    /// Sets whether deletions are deferred, which is needed if output is written without a transaction.
     #[doc(hidden)]
     pub fn defer_deletions(&self, defers: bool) {
         self.context.defers_deletions.set(defers);

@@ -1,8 +1,8 @@
 //! Sends the rows of existing tables to the operators that a deployment has added. `topology/backfill.rs` plans it.
 //!
 //! The task takes no input during a back-fill, so its tables do not change and the number of rows sent is enough to
-//! resume.
-//! The task is built with a [`Switch`] before each operator, which directs the rows to one new operator at a time.
+//! resume. The task is built with a [`Switch`] before each operator, which directs the rows to one new operator at a
+//! time.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,

@@ -232,8 +232,7 @@ impl TaskContext {
         self.record.buffered_key.replace(outer);
         result
     }
-    /// Runs `f` for a result that is triggered by time. It has its own key and the task's partition, but no topic or
-    /// offset.
+    /// Runs `f` for a time-triggered result. It has its own key and the task's partition, but no topic or offset.
     pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
         let place = (self.record.no_topic.clone(), self.task_partition(), -1);
         self.scoped(place, self.record.key_only(key), f)

@@ -1,8 +1,7 @@
 //! Lets a sink reuse the JSON that a store has just produced for the same value.
 //!
 //! The store *lends* the JSON while it forwards the value. Operators pass values by shared reference, so during the
-//! loan
-//! the same type and address identify the same value.
+//! loan the same type and address identify the same value.
 use std::{
     any::TypeId,
     cell::{Cell, Ref, RefCell},

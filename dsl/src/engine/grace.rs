@@ -66,8 +66,7 @@ impl TimedNode {
 #[doc(hidden)]
 impl TaskGraph {
     /// Finds the expired results of a task that was just opened. With unchanged settings there are none, because a
-    /// window
-    /// is emitted before the write that expires it.
+    /// window is emitted before the write that expires it.
     pub fn expired_results(&self) -> Vec<ExpiredResults> {
         let of_node = |node: &TimedNode| {
             let emitted = node.operator.emitted().filter(|emitted| emitted.is_restored.get())?;
@@ -79,8 +78,7 @@ impl TaskGraph {
                     .as_ref()
                     .map(|store| (store.kept_from(time), store.kept_from(time))),
             };
-            // Under at-least-once the store can be ahead of the commit. Rows that expired after the commit were
-            // emitted.
+            // Under at-least-once the store can be ahead of the commit. Rows that expired since were emitted.
             let (committed, _) = kept_from(observed.min(node.operator.clock().newest()))?;
             let (until, kept) = kept_from(observed)?;
             (next < committed).then(|| ExpiredResults {

@@ -64,8 +64,7 @@ impl TaskGraph {
         self.entries.get(source.0 as usize).ok_or_else(|| no_source(source))
     }
     /// Returns the timestamp from the source's extractor. If it is negative, `process` skips the record and counts it
-    /// as
-    /// dropped. `partition_time` is the highest timestamp seen on the partition, or -1.
+    /// as dropped. `partition_time` is the highest timestamp seen on the partition, or -1.
     pub fn extract_timestamp(
         &self,
         source: SourceIndex,

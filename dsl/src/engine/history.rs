@@ -1,5 +1,4 @@
-//! The two filters of a warm start: one drops output caused by history, the other input that the history already
-//! covers.
+//! The two filters of a warm start: one drops output caused by history, the other input that history covers.
 //!
 //! Only the runtime enables them, so any other user of a graph ignores `history_before`.
 use std::{cell::RefCell, rc::Rc};

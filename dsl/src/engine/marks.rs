@@ -21,8 +21,8 @@ pub(crate) enum Mark {
     Filled,
     /// Per `top_n` operator: the N that its results were merged for, or 0 while they are being merged again.
     MergedFor,
-    /// Per store: its partition count before a move. Per store and old partition: the [emit
-    /// position](super::inherited).
+    /// Per store: its partition count before a move. Per store and old partition: the
+    /// [emit position](super::inherited).
     Inherited,
 }
 
@@ -161,8 +161,7 @@ impl TaskGraph {
     }
 
     /// Records that the log of an input has restarted and repeats earlier offsets, so that its records get new call
-    /// IDs.
-    /// A second call with the same `identity` has no effect.
+    /// IDs. A second call with the same `identity` has no effect.
     pub fn restart_log(&self, topic: &str, identity: Option<u32>) {
         let marks = &self.context.marks;
         let known = marks.get(Mark::Log, topic);

@@ -107,8 +107,7 @@ impl TaskGraph {
     }
 
     /// Connects the async operators to their executor. `notify` is called when a result arrives. Set `is_bounded` if
-    /// the
-    /// caller respects [`is_full`](Self::is_full).
+    /// the caller respects [`is_full`](Self::is_full).
     pub fn connect_calls(&self, runtime: &CallRuntime, notify: &Notify, is_bounded: bool) {
         self.holders()
             .for_each(|holder| holder.connect(&self.context, runtime, notify.clone(), is_bounded));
@@ -168,8 +167,7 @@ impl TaskGraph {
         let worked = self.release_results(has_time);
         cx.poll.is_polling.set(false);
         // An interrupted emission resumes with its stamp. Other output without an input record must not overtake the
-        // held
-        // records.
+        // held records.
         if let Some(stamp) = interrupted.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }

@@ -12,8 +12,7 @@ use super::{Around, ProcessError, ProcessResult, TaskContext, heap::TimeHeap, wr
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
     /// The highest timestamp the task has seen, which is deterministic. The first run follows the first record, and
-    /// later
-    /// runs are at multiples of the interval.
+    /// later runs are at multiples of the interval.
     StreamTime,
     /// Wall-clock time. The first run is one interval after scheduling.
     WallClock,

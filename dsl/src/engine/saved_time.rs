@@ -10,8 +10,7 @@ pub struct SavedClock {
     pub now: i64,
     /// The stamp of due work that has not finished.
     pub stamp: Option<u128>,
-    /// The emit position: all rows before the time `next` have been emitted, as have the first `rows` rows at that
-    /// time.
+    /// The emit position: all rows before the time `next` have been emitted, plus the first `rows` rows at that time.
     pub next: i64,
     pub rows: i64,
 }
@@ -63,8 +62,7 @@ impl TaskGraph {
     /// Sets the clocks after a restart. The stream time and the processor metadata must have been restored.
     ///
     /// `source_times` has the highest timestamp that each source has delivered. `saved` receives the ID of a clock and
-    /// an
-    /// estimate, and returns the saved state or else the estimate.
+    /// an estimate, and returns the saved state or else the estimate.
     #[doc(hidden)]
     pub fn restore_clocks(
         &self,
@@ -80,8 +78,7 @@ impl TaskGraph {
                 .fold(-1, |a, b| a.max(*b));
             node.operator.resume(source_time);
             // A new operator has no saved clock, nor has one migrated from Kafka Streams. Its sources may be far ahead
-            // of
-            // its stores.
+            // of its stores.
             let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
@@ -133,8 +130,7 @@ impl TaskGraph {
     }
 
     /// Returns whether results are due, and the first stage with an open window or else `u32::MAX`. Returns `None` if
-    /// no
-    /// operator has a clock.
+    /// no operator has a clock.
     #[doc(hidden)]
     pub fn pending_results(&self) -> Option<(bool, u32)> {
         let stage = |node: &TimedNode| match node.operator.clock().now() < node.end()
@@ -157,8 +153,7 @@ impl TaskGraph {
         times.fold(self.stream_time(), i64::max)
     }
 
-    /// Resets every time beyond `limit` to `to`, and deletes the windows beyond `limit`. Call it before the first
-    /// record.
+    /// Resets every time beyond `limit` to `to`, and deletes the windows beyond `limit`. Valid only before any record.
     #[doc(hidden)]
     pub fn rewind_time(&self, limit: i64, to: i64) -> ProcessResult {
         let cx = &self.context;

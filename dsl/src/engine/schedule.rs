@@ -1,8 +1,7 @@
 //! Schedules due work (time-triggered results) in an ordered topology, as one more input that is merged by stamp.
 //!
 //! A stamp is `time(64) place(64)`, where the place breaks ties. Due work has a lower place than any source record, so
-//! it
-//! precedes the records of the same time. Its stamp depends only on the operator and its rows, so it survives a
+//! it precedes the records of the same time. Its stamp depends only on the operator and its rows, so it survives a
 //! restart.
 use std::cell::Cell;
 
@@ -98,8 +97,7 @@ impl TaskGraph {
         })
     }
 
-    /// Finds the earliest due work up to the stamp `limit`, and advances the other operators as far as that work
-    /// allows.
+    /// Finds the earliest due work up to the stamp `limit`, and advances the other operators as far as it allows.
     ///
     /// Operators are visited in topology order, so none advances past work whose output may still reach it.
     fn first_due(&self, feed: Feed, limit: u128) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
@@ -162,8 +160,7 @@ impl TaskGraph {
     }
 
     /// Runs the earliest due work of a lane while `has_time` returns true. No future record may have a stamp below
-    /// `limit`.
-    /// Returns `false` if nothing is due up to that stamp.
+    /// `limit`. Returns `false` if nothing is due up to that stamp.
     pub fn run_due(
         &self,
         lane: Option<usize>,

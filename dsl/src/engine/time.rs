@@ -66,8 +66,7 @@ impl Clock {
     }
 
     /// Applies a record's timestamp. A timestamp ahead of the record's stamp advances even a scheduled clock, because
-    /// it
-    /// expires rows of the operator's stores.
+    /// it expires rows of the operator's stores.
     #[inline]
     pub(crate) fn observe(&self, timestamp: i64) {
         if timestamp > self.newest.get() {
@@ -98,14 +97,12 @@ pub(crate) struct Emitted {
 /// An operator whose results depend on a clock.
 pub(crate) trait TimedOperator {
     fn clock(&self) -> &Clock;
-    /// Returns lower and upper bounds, derived from the stores, for the highest timestamp received. Empty stores give
-    /// -1.
+    /// Returns the stores' lower and upper bounds for the highest timestamp received. Empty stores give -1.
     fn stored_time(&self) -> (i64, i64);
     /// Whether there may be results that are due but not yet emitted.
     fn is_due(&self) -> bool;
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult;
-    /// Returns a lower bound for the time of the next due result, or `i64::MAX`. Emitting at that time raises the
-    /// bound.
+    /// Returns a lower bound for the time of the next due result, or `i64::MAX`. Emitting at that time raises it.
     fn next_due(&self) -> i64 {
         i64::MAX
     }
@@ -207,8 +204,7 @@ pub(crate) struct TimedNode {
     /// The scheduling state, if the operator follows the clock of an ordered topology.
     pub(crate) scheduled: Option<Scheduled>,
     /// Whether idle input advances the clock. It is false for an operator without due work in an ordered topology,
-    /// where
-    /// idle time could overtake the due work upstream.
+    /// where idle time could overtake the due work upstream.
     pub(crate) follows_idle_time: bool,
     /// The operator's index among the nodes of the topology.
     pub(crate) node: usize,
@@ -257,8 +253,7 @@ impl TimedNode {
 /// The state that the timed operators of a task share.
 #[derive(Default)]
 pub(crate) struct TaskTime {
-    /// Whether the topology has event-time settings. They disable the Kafka Streams rules that contradict a final
-    /// result.
+    /// Whether the topology has event-time settings. They disable Kafka Streams rules that break final results.
     pub(crate) exact: Cell<bool>,
     /// Whether each result is emitted with the record that makes it due, regardless of the emit interval.
     pub(crate) prompt: Cell<bool>,

@@ -99,8 +99,7 @@ impl<T: DefaultSerde> DefaultSerde for Option<T> {
     }
 }
 
-/// Finds the serde of a standard or registered type without a `DefaultSerde` bound, such as a `String` that `map`
-/// returns.
+/// Finds the serde of a standard or registered type without a `DefaultSerde` bound, e.g. for the result of `map`.
 pub(crate) fn default_serde_of<T: 'static>() -> Option<SharedSerde<T>> {
     let wanted = TypeId::of::<T>();
     typed(standard(wanted).or_else(|| registered(wanted)))

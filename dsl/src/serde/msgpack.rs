@@ -38,8 +38,7 @@ pub fn msgpack<T: Serialize + DeserializeOwned>() -> impl Serde<T> + Clone {
 
 struct MessagePack<T>(PhantomData<fn(T) -> T>);
 
-/// Serializes a value. Types such as `Uuid` use their readable form, which serde expects in flattened and untagged
-/// fields.
+/// Writes types such as `Uuid` in their readable form, which serde expects in flattened and untagged fields.
 fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(), SerdeError> {
     let mut serializer = Serializer::new(out).with_struct_map().with_human_readable();
     value.serialize(&mut serializer).map_err(|_| SerdeError::new(problem))

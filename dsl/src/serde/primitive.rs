@@ -60,8 +60,7 @@ impl Serde<String> for StringSerde {
     }
     fn deserialize_into(&self, bytes: &[u8], value: &mut String) -> Result<(), SerdeError> {
         value.clear();
-        // The ASCII check scans 64-byte blocks and then single bytes. The remainder is faster to check as a separate
-        // slice.
+        // The ASCII check scans 64-byte blocks and then single bytes. The remainder is faster to check separately.
         let (steps, rest) = bytes.split_at(bytes.len() & !63);
         if !steps.is_empty()
             && let (Ok(steps), Ok(rest)) = (steps.as_ascii_str(), rest.as_ascii_str())

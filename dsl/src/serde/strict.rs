@@ -32,8 +32,7 @@ impl<T: Serialize, const R: u8> Serialize for Strict<T, R> {
     }
 }
 
-/// Detects a `HashMap` or `HashSet` by its type name, because serde's data model does not distinguish a set from a
-/// list.
+/// Detects a `HashMap` or `HashSet` by its type name, because serde does not distinguish a set from a list.
 fn is_hashed<I>() -> bool {
     let name = type_name::<I>().split('<').next().unwrap_or_default();
     name.ends_with("HashMap") || name.ends_with("HashSet")

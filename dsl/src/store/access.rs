@@ -277,8 +277,7 @@ impl<K, V, S> Typed<K, V, S> {
     pub(crate) fn time(&self) -> i64 {
         self.context.current_time()
     }
-    /// Counts a write that the store rejected as too late as a dropped record, as Kafka Streams does. Returns
-    /// `accepted`.
+    /// Counts a write that was too late for the store as dropped, as Kafka Streams does. Returns `accepted`.
     pub(crate) fn count_late(&self, taken: bool) -> bool {
         if !taken {
             self.context.drop_record(&self.name, DropReason::Late);

@@ -148,8 +148,7 @@ impl<K, V> Elements<K, V> {
         found.map(|_| self.decode(&value)).transpose()
     }
 
-    /// Writes an element with a timestamp of at least `not_before`. An already expired one is dropped and counted as
-    /// late.
+    /// Writes an element with a timestamp of at least `not_before`. An expired one is dropped and counted as late.
     pub(super) fn put(&self, row: &[u8], value: &V, not_before: Option<i64>) -> Result<(), StoreFailure> {
         let mut field = Vec::new();
         put_value(&*self.rows.serdes.value, value, &mut field).map_err(|error| StoreFailure::Serialize {

@@ -48,8 +48,7 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
 pub struct ListStore<K, V> {
     elements: Elements<K, V>,
     /// The element numbers of each list when it was last used. They avoid scans, but must be verified because a TTL
-    /// also
-    /// changes lists.
+    /// also changes lists.
     hints: Rc<RefCell<FxHashMap<Vec<u8>, Range<u64>>>>,
 }
 

@@ -80,8 +80,7 @@ impl SourceWrapper for Bounded {
         &*self.inner
     }
 
-    /// Returns a rejected timestamp as its bitwise complement. Callers ignore negative times, but pass them to
-    /// `process`.
+    /// Returns the bitwise complement of a rejected timestamp. Callers pass negative times only to `process`.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let by_clock = cx.real_time_ms().max(0).saturating_add(self.limit_ms);

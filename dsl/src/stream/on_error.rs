@@ -29,8 +29,7 @@ impl<K, V> Consumed<K, V> {
 
     /// Sets the dead-letter topic for this source's failed records, instead of the application's. It receives them
     /// whatever the handler decides, so use [`on_error`](Self::on_error) to continue after them. For a record of a
-    /// global
-    /// table, all instances together write only one dead letter.
+    /// global table, all instances together write only one dead letter.
     #[must_use]
     pub fn dead_letters(mut self, topic: impl Into<Arc<str>>) -> Self {
         self.errors.dead_letter_topic = Some(topic.into());

@@ -99,8 +99,7 @@ fn two_records(topology: &Topology) -> Steps {
 }
 
 /// Runs `f` as the processor `step` on two records with the key `a`: 1 at the time 1000, and 2 at 2000. The processor
-/// reads
-/// the topic `in`, and has the store `counts` and the sinks `sink` (topic `out`) and `other` (topic `others`).
+/// reads the topic `in`, and has the store `counts` and the sinks `sink` (topic `out`) and `other` (topic `others`).
 pub fn with_context<F>(f: F) -> Steps
 where
     F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent + Send + Sync + 'static,
@@ -116,8 +115,7 @@ where
 }
 
 /// Like [`with_context`], for a fixed-key processor. Its children are the filter `small`, which writes to `out`, and
-/// the
-/// filter `large`, which writes to `others`. Both pass every record.
+/// the filter `large`, which writes to `others`. Both pass every record.
 pub fn with_values<F>(f: F) -> Steps
 where
     F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent + Send + Sync + 'static,

@@ -1,15 +1,13 @@
 //! Finds the time up to which an application had processed input before a `rolling` operator was added.
 //!
-//! Downstream of a new repartition topic, the operator's own task is new too, so each upstream task also commits that
-//! time.
+//! Downstream of a new repartition topic, the operator's task is new too, so each upstream task also commits that time.
 use std::collections::BTreeSet;
 
 use super::{Subtopology, TopicRef, Topology, TopologyData, holding::beyond, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
 
 /// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
-/// offsets,
-/// using the partition time where the mark is missing.
+/// offsets, using the partition time where the mark is missing.
 type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
 
 impl TopologyData {

@@ -22,8 +22,7 @@ pub trait Assemble: Any + Send + Sync {
         Err(AssembleError::NO_PREVIEW)
     }
 
-    /// Returns the value that the record would get at this time. A key without rows has a value only if `or_new` is
-    /// set.
+    /// Returns the value that the record would get at this time. A key without rows has one only if `or_new` is set.
     fn preview(
         &self,
         _store: &Rc<KeyValueStore>,

@@ -1,9 +1,8 @@
 //! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
 //!
 //! A task commits a mark for each operator that consumes or stores a table, so an operator without a mark is new.
-//! Offsets
-//! without any mark come from an earlier version, Kafka Streams or a tool. Their operators count as filled, because
-//! adding a row twice is worse than missing it.
+//! Offsets without any mark come from an earlier version, Kafka Streams or a tool. Their operators count as filled,
+//! because adding a row twice is worse than missing it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -45,8 +44,7 @@ struct Planner<'a> {
     obstacles: Vec<ProcessError>,
 }
 
-/// Returns the stores of the aggregations that read a sink's topic. They identify the sink even if the topic is
-/// renamed.
+/// Returns the stores of the aggregations that read a sink's topic. They identify the sink across topic renames.
 fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
     let topic = internal_sink(&data.nodes[sink]);
     let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));

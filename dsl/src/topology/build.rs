@@ -91,8 +91,7 @@ fn move_children(builder: &mut Builder, from: GraphId, to: GraphId) {
     }
 }
 
-/// Whether a repartition topic can be inserted at this operator without moving other state or invalidating the
-/// topology.
+/// Whether this operator can get a repartition topic without moving other state or invalidating the topology.
 fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
     let (nodes, Some(&index)) = (&draft.nodes, draft.by_name.get(name)) else {
         return false;

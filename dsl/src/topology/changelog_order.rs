@@ -30,8 +30,7 @@ impl Topology {
     }
 
     /// Returns the rank of newly set timers, or `None` if the store has no timers. They are logged before their
-    /// operator's
-    /// state, which could otherwise keep a reprocessed record from setting them again.
+    /// operator's state, which could otherwise keep a reprocessed record from setting them again.
     #[doc(hidden)]
     pub fn new_timers_rank(&self, store: &Arc<str>) -> Option<usize> {
         self.store_named(store)?.timer_keys.as_ref()?;

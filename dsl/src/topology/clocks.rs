@@ -17,8 +17,8 @@ use super::{
 pub(crate) struct NodeClock {
     /// How long upstream operators hold results. The operator's time lags by as much.
     pub(super) lag_ms: i64,
-    /// The lane whose clock the operator follows. `None` if it has no due work, so only its own records advance its
-    /// time.
+    /// The lane whose clock the operator follows. `None` if the operator has no due work, in which case only its own
+    /// records advance its time.
     pub(super) lane: Option<usize>,
 }
 

@@ -103,14 +103,12 @@ pub(super) struct Site<'a> {
     pub(super) ancestors: BTreeSet<usize>,
     pub(super) descendants: BTreeSet<usize>,
     /// The sources that advance the store's clock. They include those of its readers, because a table must expire even
-    /// if
-    /// only the stream that joins it has records.
+    /// if only the stream that joins it has records.
     pub(super) sources: Vec<usize>,
 }
 
 /// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
-/// timer
-/// still sees a row that expires at the same time.
+/// timer still sees a row that expires at the same time.
 pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {

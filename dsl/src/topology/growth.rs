@@ -43,8 +43,7 @@ impl Growth {
         self.step() < self.old
     }
 
-    /// Returns the greatest common divisor of the counts. The old and new partition of a hash differ by a multiple of
-    /// it.
+    /// Returns the GCD of the partition counts. The old and new partition of a hash differ by a multiple of it.
     fn step(self) -> i32 {
         let (mut a, mut b) = (self.old, self.new);
         while self.rehashes && a > 0 {

@@ -2,10 +2,8 @@
 //!
 //! The runtime selects this for an upgraded application whose rows cannot move, because they are joined with a topic that
 //! another producer partitions by the same bytes. If there is a store or another repartition topic between the source
-//! and such
-//! a topic, the source record is gone when the key is written. The sub-topologies upstream then keep the input bytes in
-//! their
-//! stores and topics, also as earlier releases did, and their keys are not migrated.
+//! and such a topic, the source record is gone when the key is written. The sub-topologies upstream then keep the input
+//! bytes in their stores and topics, also as earlier releases did, and their keys are not migrated.
 use std::sync::Arc;
 
 use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};

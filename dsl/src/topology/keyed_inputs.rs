@@ -18,9 +18,8 @@ pub struct KeyedInputs {
     pub operator: String,
     pub topics: Vec<TopicRef>,
     pub changelog: Option<InternalTopic>,
-    /// Whether a mismatch is an error. It is not for `deduplicate`, or for the operators of Kafka Streams, which
-    /// accepts
-    /// any partition counts here.
+    /// Whether different partition counts are an error. False for `deduplicate`, and for the operators of Kafka
+    /// Streams, which accepts any partition counts here.
     pub is_required: bool,
 }
 

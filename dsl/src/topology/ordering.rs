@@ -37,8 +37,7 @@ pub struct Lane {
     /// Whether the sub-topology has time-triggered results, async calls or a custom processor.
     pub acts_on_time: bool,
     /// Whether each record updates only its own key, and only once. No operator of the lane also receives records of
-    /// another
-    /// lane, and the lane's only repartition topics are the subscription topics of foreign-key joins.
+    /// another lane, and the lane's only repartition topics are the subscription topics of foreign-key joins.
     pub is_separate: bool,
 }
 

@@ -124,8 +124,7 @@ pub(crate) fn no_serde(type_name: &str) -> String {
     format!("no serde for `{type_name}`: {advice}")
 }
 
-/// Strips module paths, because paths such as `alloc::vec::Vec` or `shop::main::Order` do not resolve in the user's
-/// code.
+/// Strips modules, because paths such as `alloc::vec::Vec` or `shop::main::Order` do not resolve in the user's code.
 fn without_modules(type_name: &str) -> String {
     let is_path = |c: char| c.is_alphanumeric() || matches!(c, '_' | ':' | '{' | '}');
     let parts = type_name.split_inclusive(|c| !is_path(c));

@@ -47,8 +47,7 @@ impl Topology {
 
 impl TaskGraph {
     /// Marks the graph as one that restores a table. `committed_time` is the latest timestamp that processing accepted,
-    /// or
-    /// negative if that is unknown.
+    /// or negative if that is unknown.
     #[doc(hidden)]
     pub fn restore_until(&self, committed_time: i64) {
         let latest = if committed_time < 0 { i64::MAX } else { committed_time };

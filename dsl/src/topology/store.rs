@@ -51,8 +51,7 @@ pub(crate) struct StoreBuilder {
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
     pub(crate) retracts: bool,
-    /// Whether the operator recovers from a changelog that is ahead of the output, so that changes can be logged
-    /// immediately.
+    /// Whether the operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
     pub(crate) repeats_output: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,

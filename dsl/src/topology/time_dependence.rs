@@ -25,8 +25,7 @@ pub struct InterleavingPlan {
 }
 
 impl Topology {
-    /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order in which
-    /// tasks run.
+    /// Returns a plan for each sub-topology that needs one. It is empty if no result depends on the order of tasks.
     #[doc(hidden)]
     pub fn interleaving(&self) -> Vec<InterleavingPlan> {
         let graph = Reachability::new(&self.inner);

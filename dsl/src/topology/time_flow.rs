@@ -255,8 +255,7 @@ fn schedule(
 
 impl TopologyWriter {
     /// Rejects `close_when_idle` for timed operators downstream of an unordered topic that the application writes. Such
-    /// a
-    /// topic can be empty while the tasks that write it lag.
+    /// a topic can be empty while the tasks that write it lag.
     pub(super) fn check_idle_time(&mut self) {
         if self.event_time.idle_delay().is_none() {
             return;

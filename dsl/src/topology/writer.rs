@@ -285,8 +285,7 @@ impl TopologyWriter {
         self.copartition_as(sources, sources);
     }
     /// Like [`copartition`](Self::copartition), for cases where Kafka Streams requires it of the sources in `asked`
-    /// instead.
-    /// Those appear in `Topology::asked_copartition_groups`.
+    /// instead. Those appear in `Topology::asked_copartition_groups`.
     pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], asked: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
             let replaced = |source| self.replaced_sources.get(source).unwrap_or(source).clone();
@@ -368,8 +367,7 @@ impl TopologyWriter {
             self.violation(&name, message);
         }
     }
-    /// Adds a store that is filled from a topic, which also serves as its changelog. Kafka Streams:
-    /// `addReadOnlyStateStore`.
+    /// Adds a store whose source topic also serves as its changelog. Kafka Streams: `addReadOnlyStateStore`.
     #[track_caller]
     pub(crate) fn add_read_only(
         &mut self,

@@ -43,8 +43,7 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts a shell that kills `pid` on EOF. Only this process can write to its pipe, so EOF means that it has
-    /// exited.
+    /// Starts a shell that kills `pid` on EOF. Only this process can write to the pipe, so EOF means it has exited.
     pub(crate) fn watch(pid: u32) -> io::Result<Self> {
         let shell = Command::new("sh")
             .arg("-c")

@@ -53,8 +53,8 @@ pub(crate) trait SharedCalls: Any + Send + Sync {
     fn metrics(&self) -> CallMetrics;
 }
 
-/// The executor and shared state of async operators. There is one per instance, so that concurrency limits apply
-/// across its threads and tasks.
+/// The executor and shared state of async operators. There is one per instance, so that concurrency limits apply across
+/// its threads and tasks.
 pub struct CallRuntime {
     spawn: Arc<dyn Spawn>,
     operators: Mutex<BTreeMap<Arc<str>, Arc<dyn SharedCalls>>>,

@@ -331,8 +331,8 @@ impl Named<'_> {
                         });
                     }
                     found.extend(verdicts.into_iter().map(|verdict| (sentence(name, was, is), verdict)));
-                    // Report only the first conflict: the remedy is the same, and a new tumbling size is also a new
-                    // advance.
+                    // Report only the first conflict. The remedy would be the same, and a new size of tumbling windows
+                    // is also a new advance.
                     if matches!(effect, Effect::Conflict) {
                         break;
                     }

@@ -127,8 +127,7 @@ impl Times {
         Self { flows, has_clock }
     }
 
-    /// Returns how long other tasks hold back the input of a node with a clock. `in_task` has its ancestors in its
-    /// task.
+    /// Returns how long other tasks hold back the input of a node with a clock. `in_task` has its local ancestors.
     fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
         let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
         let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);

@@ -50,8 +50,8 @@ impl QueueClient {
         self.call(&format!("create\t{queue}\t{partitions}\n")).map(drop)
     }
 
-    /// Sends messages and waits until the server has them. The system's Java class lists the formats; `""` is the
-    /// default.
+    /// Sends messages and waits until the server has them. The system's Java class lists the values of `format`; an
+    /// empty one selects the default.
     pub fn send(&mut self, queue: &str, format: &str, messages: &[QueueMessage]) -> Result<()> {
         let encode = |bytes: &Option<Vec<u8>>| bytes.as_ref().map_or("-".into(), |bytes| BASE64_STANDARD.encode(bytes));
         let mut request = format!("send\t{queue}\t{format}\t{}\n", messages.len());

@@ -100,8 +100,7 @@ impl QueueServer {
         self.ports[1]
     }
 
-    /// Returns the port on which ActiveMQ leaves messages unchanged. On the main port, it converts them to JMS and adds
-    /// IDs.
+    /// Returns the port on which ActiveMQ leaves messages unchanged. The main port converts them to JMS and adds IDs.
     pub fn unconverted_port(&self) -> u16 {
         self.ports[3]
     }
