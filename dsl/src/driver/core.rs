@@ -65,7 +65,7 @@ pub(super) struct Core {
     stores: Vec<StoreSpec>,
     pub(super) topology: Topology,
     /// Whether any topic may receive records, because of a dynamic sink or a dead-letter topic.
-    open_outputs: bool,
+    allows_any_output: bool,
     wall_clock_ms: Cell<i64>,
     max_task_idle_ms: i64,
     records_since_commit: Cell<u32>,
@@ -73,7 +73,7 @@ pub(super) struct Core {
     /// The delay of `close_when_idle`.
     idle_delay_ms: Option<i64>,
     /// Whether time is about to advance, in which case the driver does not wait for empty topics.
-    drains: Cell<bool>,
+    is_draining: Cell<bool>,
 }
 
 struct LentHeaders<'a>(&'a Headers);
@@ -161,7 +161,7 @@ impl Core {
                 heap: TimeHeap::default(),
             }),
             graph,
-            open_outputs: topology.has_dynamic_sinks() || dead_letters,
+            allows_any_output: topology.has_dynamic_sinks() || dead_letters,
             stores: stores.into_iter().map(|s| s.spec.clone()).collect(),
             feeds,
             wall_clock_ms: Cell::new(settings.wall_clock_ms),
@@ -172,7 +172,7 @@ impl Core {
                 .event_time()
                 .idle_delay()
                 .map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)),
-            drains: Cell::new(false),
+            is_draining: Cell::new(false),
         })
     }
 
@@ -189,7 +189,7 @@ impl Core {
 
     /// Returns the index of a topic in the capture.
     pub(super) fn output(&self, topic: &str) -> Result<usize> {
-        if self.open_outputs || self.capture.knows(topic) {
+        if self.allows_any_output || self.capture.knows(topic) {
             return Ok(self.capture.topic_index(topic));
         }
         let mut known = self.capture.topic_names();
@@ -241,7 +241,7 @@ impl Core {
 
     fn pipe_inner(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
-            self.process_at_once(source, record, None)?;
+            self.process_unqueued(source, record, None)?;
         } else {
             let mut queued = QueuedRecord::default();
             queued.set(&record);
@@ -280,7 +280,7 @@ impl Core {
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_at_once(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
+    fn process_unqueued(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
         let lent = LentHeaders(record.headers);
         let mut raw = RawRecord {
             topic: record.topic.map(AsRef::as_ref),
@@ -336,7 +336,7 @@ impl Core {
         let _busy = Busy::enter(&self.busy)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
         let finished = if time.is_some() { 0 } else { u32::MAX };
-        self.drains.set(true);
+        self.is_draining.set(true);
         if let Some((clock, time)) = self.clock.as_ref().zip(time) {
             clock.advance(time);
         }
@@ -349,14 +349,14 @@ impl Core {
                 self.follow_clock()
             })
         });
-        self.drains.set(false);
+        self.is_draining.set(false);
         result.inspect_err(|_| self.capture.abandon())
     }
 
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_at_once(source, Piped::of(&record), None);
+            return self.process_unqueued(source, Piped::of(&record), None);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -440,7 +440,7 @@ impl Core {
         if inputs.heap.is_empty() {
             return false;
         }
-        if self.max_task_idle_ms <= 0 || self.drains.get() {
+        if self.max_task_idle_ms <= 0 || self.is_draining.get() {
             return true;
         }
         let now = self.wall_clock_ms.get();
@@ -487,7 +487,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((feed, record)) = self.capture.only_looped()
         {
-            self.process_at_once(feed, Piped::of(&record), Some(record.stamp))?;
+            self.process_unqueued(feed, Piped::of(&record), Some(record.stamp))?;
             self.capture.done(record);
         }
         while let Some((feed, record)) = self.capture.next_looped() {

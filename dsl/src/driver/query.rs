@@ -5,7 +5,7 @@ use crate::{engine::BoxError, operators::Features, store::Queryable};
 impl TopologyTestDriver {
     /// Looks a key up as an interactive query does: in rolling features, a map or list store, or a table without windows.
     pub fn query<K: 'static, V: 'static>(&self, store: &Queryable<K, V>, key: &K) -> Result<Option<V>> {
-        self.look_up(store, key, None)
+        self.lookup(store, key, None)
     }
 
     /// Looks up rolling features or a versioned table as of a time, in milliseconds since the epoch.
@@ -15,7 +15,7 @@ impl TopologyTestDriver {
         key: &K,
         time_ms: i64,
     ) -> Result<Option<V>> {
-        self.look_up(store, key, Some(time_ms))
+        self.lookup(store, key, Some(time_ms))
     }
 
     /// Returns the rolling features that a record with this key and time would get, without processing it.
@@ -41,7 +41,7 @@ impl TopologyTestDriver {
         features.ok_or_else(|| wrong_type(name, "rolling"))
     }
 
-    fn look_up<K: 'static, V: 'static>(
+    fn lookup<K: 'static, V: 'static>(
         &self,
         store: &Queryable<K, V>,
         key: &K,

@@ -21,25 +21,29 @@ pub(super) struct Codec<K, V> {
 impl<K, V> Codec<K, V> {
     fn key_bytes(&self, key: &K) -> Result<Vec<u8>> {
         let mut out = Vec::new();
-        serde::write_key(&*self.key, key, &mut out).map_err(|e| self.unwritten("key", e))?;
+        serde::write_key(&*self.key, key, &mut out).map_err(|e| self.serialize_error("key", e))?;
         Ok(out)
     }
 
     fn value_bytes(&self, value: &V) -> Result<Option<Vec<u8>>> {
         let mut out = Vec::new();
-        let some = serde::write(&*self.value, value, &mut out).map_err(|e| self.unwritten("value", e))?;
+        let some = serde::write(&*self.value, value, &mut out).map_err(|e| self.serialize_error("value", e))?;
         Ok(some.then_some(out))
     }
 
     fn key(&self, bytes: &[u8]) -> Result<K> {
-        self.key.deserialize(bytes).map_err(|e| self.unread("key", e))
+        self.key
+            .deserialize(bytes)
+            .map_err(|e| self.deserialize_error("key", e))
     }
 
     fn value(&self, bytes: &[u8]) -> Result<V> {
-        self.value.deserialize(bytes).map_err(|e| self.unread("value", e))
+        self.value
+            .deserialize(bytes)
+            .map_err(|e| self.deserialize_error("value", e))
     }
 
-    fn unwritten(&self, part: &'static str, e: SerdeError) -> DriverError {
+    fn serialize_error(&self, part: &'static str, e: SerdeError) -> DriverError {
         DriverError::Serialize {
             name: self.store.clone(),
             part,
@@ -47,7 +51,7 @@ impl<K, V> Codec<K, V> {
         }
     }
 
-    fn unread(&self, part: &'static str, e: SerdeError) -> DriverError {
+    fn deserialize_error(&self, part: &'static str, e: SerdeError) -> DriverError {
         DriverError::Deserialize {
             name: self.store.clone(),
             part,

@@ -135,7 +135,7 @@ impl TaskContext {
     pub(crate) fn headers_may_change(&self) -> bool {
         self.headers_may_change.get()
     }
-    pub(crate) fn let_headers_change(&self) {
+    pub(crate) fn set_headers_may_change(&self) {
         self.headers_may_change.set(true);
     }
     pub(crate) fn keeps_decoded(&self) -> bool {

@@ -61,8 +61,8 @@ impl CurrentRecord {
         // Reuse the last record's buffers, unless a cached update still shares them.
         match source.as_mut().and_then(Rc::get_mut) {
             Some(kept) => {
-                keep(&mut kept.key, raw.key);
-                keep(&mut kept.value, raw.value);
+                copy_into(&mut kept.key, raw.key);
+                copy_into(&mut kept.value, raw.value);
             }
             None => {
                 let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
@@ -90,7 +90,7 @@ impl CurrentRecord {
         key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
     }
     /// Returns the key and value bytes for error handlers and dead letters.
-    pub(super) fn shown_bytes(&self) -> Option<Rc<SourceRecord>> {
+    pub(super) fn source_for_errors(&self) -> Option<Rc<SourceRecord>> {
         self.source
             .borrow()
             .clone()
@@ -106,7 +106,7 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    fn is_bare(&self) -> bool {
+    fn has_only_position(&self) -> bool {
         self.headers.is_empty() && self.record.source.borrow().is_none()
     }
 }
@@ -123,12 +123,12 @@ impl UpdateContext for Update<'_> {
     }
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let record = self.record;
-        let is_there = self.is_bare() && Rc::ptr_eq(&record.topic.borrow(), topic);
+        let is_there = self.has_only_position() && Rc::ptr_eq(&record.topic.borrow(), topic);
         is_there.then(|| (record.partition.get(), record.offset.get()))
     }
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         let record = self.record;
-        self.is_bare().then(|| {
+        self.has_only_position().then(|| {
             (
                 record.topic.borrow().clone(),
                 record.partition.get(),
@@ -144,7 +144,7 @@ impl TaskContext {
         Some(self.record.topic.borrow().clone()).filter(|t| !t.is_empty())
     }
     /// Adds the current input record to an error that has none.
-    pub(crate) fn note_input(&self, error: &mut ProcessError) {
+    pub(crate) fn attach_input(&self, error: &mut ProcessError) {
         let topic = self.record.topic.borrow();
         if error.input.is_none() && !topic.is_empty() {
             error.input = Some(Input {
@@ -265,7 +265,7 @@ impl TaskContext {
     }
 }
 
-fn keep(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
+fn copy_into(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
     match bytes {
         None => *slot = None,
         Some(bytes) => {

@@ -6,7 +6,7 @@ use super::{Collector, CollectorError, OutgoingRecord};
 /// The header that lists the parts of the source record that a dead letter omits.
 const OMITTED: &str = "millstream.payload.omitted";
 /// The prefixes of the headers that describe the failure, as opposed to those of the source record.
-const OWN_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
+const FAILURE_HEADER_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
 /// The length to which header values are truncated. The longest valid topic name still fits.
 const SHORT_HEADER_BYTES: usize = 249;
 
@@ -42,7 +42,7 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
 fn shortened(all: &Headers) -> Headers {
     let kept = Headers::new();
     all.for_each(|name, value| {
-        if OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        if FAILURE_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             let start = value.map(|value| String::from_utf8_lossy(value.get(..SHORT_HEADER_BYTES).unwrap_or(value)));
             kept.remove(name);
             kept.add(name, start.as_deref().map(str::as_bytes));

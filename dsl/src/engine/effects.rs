@@ -16,7 +16,7 @@ use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessRe
 const REPLAY_HEADER: &str = "millstream.replay";
 
 /// A dead letter that has not been written yet.
-pub(super) struct Letter {
+pub(super) struct DeadLetter {
     pub(super) topic: Arc<str>,
     /// The operator that failed.
     pub(super) node: Arc<str>,
@@ -27,7 +27,7 @@ pub(super) struct Letter {
     pub(super) headers: Headers,
 }
 
-impl Letter {
+impl DeadLetter {
     fn send_as(self, verdict: &str, collector: &dyn Collector) -> ProcessResult {
         self.headers.add(REPLAY_HEADER, Some(verdict.as_bytes()));
         self.send(collector)
@@ -56,7 +56,7 @@ pub(crate) struct Effects {
     /// False in a punctuation, and for updates that leave a cache or a buffer.
     pub(super) in_source_record: Cell<bool>,
     seen: Cell<bool>,
-    held: RefCell<Vec<Letter>>,
+    held: RefCell<Vec<DeadLetter>>,
 }
 
 impl Effects {
@@ -66,7 +66,7 @@ impl Effects {
     }
 
     /// Runs `work` without attributing its effects to the current source record.
-    pub(super) fn apart<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(super) fn untracked<T>(&self, work: impl FnOnce() -> T) -> T {
         let seen = self.seen.get();
         let result = work();
         self.seen.set(seen);
@@ -105,7 +105,7 @@ impl Effects {
     }
 
     /// Writes the dead letter as soon as the effects of its record are known.
-    pub(super) fn submit(&self, collector: &dyn Collector, letter: Letter) -> ProcessResult {
+    pub(super) fn submit(&self, collector: &dyn Collector, letter: DeadLetter) -> ProcessResult {
         if !self.enabled.get() {
             letter.send(collector)
         } else if self.in_source_record.get() {

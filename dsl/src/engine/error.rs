@@ -20,7 +20,7 @@ pub struct ProcessError {
     /// The cause.
     #[source]
     pub source: Option<BoxError>,
-    pub(crate) asked: Asked,
+    pub(crate) handler_state: HandlerState,
     pub(crate) input: Option<Input>,
 }
 
@@ -34,15 +34,15 @@ pub(crate) struct Input {
 
 /// Tracks whether the handlers have seen an error, so that they see each one exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Asked {
+pub(crate) enum HandlerState {
     /// Not yet handled. The operator in which it occurred calls the handlers.
-    NotYet,
+    Unhandled,
     /// Raised in a sink, and not yet seen by the processing handler. The upstream operator abandons the record.
     InSink,
     /// Propagated out of that upstream operator, whose caller calls the handler.
-    InFrontOfSink,
+    UpstreamOfSink,
     /// Already handled, or no handler applies. The task stops.
-    Yes,
+    Handled,
     /// Not a failure: the record must be retried later.
     Deferred,
 }
@@ -87,7 +87,7 @@ impl ProcessError {
             node: node.clone(),
             message: message.into(),
             source: None,
-            asked: Asked::NotYet,
+            handler_state: HandlerState::Unhandled,
             input: None,
         })
     }
@@ -99,7 +99,7 @@ impl ProcessError {
             node: node.clone(),
             message: source.to_string(),
             source: Some(source),
-            asked: Asked::NotYet,
+            handler_state: HandlerState::Unhandled,
             input: None,
         })
     }
@@ -111,7 +111,7 @@ impl ProcessError {
     }
     /// Marks the error as raised in a sink, so that it counts as an error of the upstream operator.
     pub(crate) fn in_sink(mut self: Box<Self>) -> Box<Self> {
-        self.asked = Asked::InSink;
+        self.handler_state = HandlerState::InSink;
         self
     }
     /// Creates an error from a caught panic.

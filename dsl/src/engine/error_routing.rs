@@ -6,8 +6,8 @@ use millstream_state::{Headers, RecordContext, StateError};
 use super::{
     DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, ProcessError, ProcessErrorKind, ProcessResult,
     RawRecord, Response, TaskContext,
-    effects::Letter,
-    error::{Asked, with_causes},
+    effects::DeadLetter,
+    error::{HandlerState, with_causes},
 };
 use crate::serde::SerdeError;
 
@@ -52,12 +52,12 @@ impl TaskContext {
     pub(crate) fn failed_at(&self, record: &RecordContext, mut error: Box<ProcessError>) -> Box<ProcessError> {
         let node = error.node.clone();
         let handled = self.with_context(record, || {
-            self.note_input(&mut error);
+            self.attach_input(&mut error);
             self.operator_failed(error, record.timestamp, &record.headers)
         });
         let skipped = || ProcessError::new(ProcessErrorKind::Store, &node, "a cached update cannot be skipped");
         let mut error = handled.err().unwrap_or_else(skipped);
-        error.asked = Asked::Yes;
+        error.handler_state = HandlerState::Handled;
         error
     }
 
@@ -73,11 +73,11 @@ impl TaskContext {
         timestamp: i64,
         headers: &Headers,
     ) -> ProcessResult {
-        if error.asked == Asked::NotYet && is_rejected_update(&error) {
-            (error.kind, error.asked) = (ProcessErrorKind::Production, Asked::Yes);
+        if error.handler_state == HandlerState::Unhandled && is_rejected_update(&error) {
+            (error.kind, error.handler_state) = (ProcessErrorKind::Production, HandlerState::Handled);
             return self.production_failed(error, timestamp, headers);
         }
-        if error.asked != Asked::NotYet || error.kind == ProcessErrorKind::Store {
+        if error.handler_state != HandlerState::Unhandled || error.kind == ProcessErrorKind::Store {
             return Err(error);
         }
         self.processing_failed(error, timestamp, headers)
@@ -86,12 +86,12 @@ impl TaskContext {
     /// next.
     #[cold]
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        error.asked = Asked::Yes;
+        error.handler_state = HandlerState::Handled;
         let handlers = self.errors.handlers.clone();
         if self.in_global.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
             return Err(error);
         }
-        self.decide(DropReason::Processing, error, timestamp, headers, |context, error| {
+        self.call_handler(DropReason::Processing, error, timestamp, headers, |context, error| {
             handlers.processing.on_processing_error(context, error)
         })
     }
@@ -109,7 +109,7 @@ impl TaskContext {
             ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
             _ => DropReason::Deserialization,
         };
-        let decided = self.decide(reason, error, raw.timestamp, headers, |context, error| {
+        let decided = self.call_handler(reason, error, raw.timestamp, headers, |context, error| {
             handlers.deserialization.on_deserialization_error(context, error)
         });
         self.record.release_source();
@@ -119,7 +119,7 @@ impl TaskContext {
     #[cold]
     pub fn production_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         let handlers = self.errors.handlers.clone();
-        self.decide(DropReason::Production, error, timestamp, headers, |context, error| {
+        self.call_handler(DropReason::Production, error, timestamp, headers, |context, error| {
             handlers.production.on_production_error(context, error)
         })
     }
@@ -134,19 +134,19 @@ impl TaskContext {
     }
 
     /// Calls the source's own handler or else `default_handler`, sends the dead letter and applies the response.
-    fn decide(
+    fn call_handler(
         &self,
         reason: DropReason,
         error: Box<ProcessError>,
         timestamp: i64,
         headers: &Headers,
-        ask: impl FnOnce(&ErrorContext<'_>, &ProcessError) -> Response,
+        default_handler: impl FnOnce(&ErrorContext<'_>, &ProcessError) -> Response,
     ) -> ProcessResult {
         if is_serde_unavailable(&error) {
             return Err(error);
         }
         let topic = self.topic();
-        let source = self.record.shown_bytes().unwrap_or_default();
+        let source = self.record.source_for_errors().unwrap_or_default();
         let context = ErrorContext {
             task_id: self.task_id(),
             node: &error.node,
@@ -160,7 +160,7 @@ impl TaskContext {
         };
         let response = match self.source_handler() {
             Some(handler) => handler.on_error(&context, &error),
-            None => ask(&context, &error),
+            None => default_handler(&context, &error),
         };
         self.send_dead_letter(&context, &error)?;
         match response {
@@ -188,10 +188,10 @@ impl TaskContext {
         headers.add("__streams.errors.topic", context.topic.map(str::as_bytes));
         text("__streams.errors.partition", &context.partition.to_string());
         text("__streams.errors.offset", &context.offset.to_string());
-        let letter = Letter {
+        let letter = DeadLetter {
             topic: topic.clone(),
             node: error.node.clone(),
-            source: self.record.shown_bytes(),
+            source: self.record.source_for_errors(),
             is_source_record: context.topic.is_some() && self.record.has_source(),
             timestamp: context.timestamp,
             headers,

@@ -16,12 +16,12 @@ use super::{
 pub struct SourceIndex(pub u32);
 
 /// A source topic's entry point into the graph, and its full name.
-pub(crate) struct Entry {
+pub(crate) struct SourceEntry {
     pub(crate) port: Rc<dyn SourcePort>,
     pub(crate) topic: Rc<str>,
     pub(crate) global: bool,
 }
-impl Entry {
+impl SourceEntry {
     /// Returns the record with its topic set. The caller supplies the topic only for sources that read several.
     fn with_topic<'a>(&'a self, record: &RawRecord<'a>) -> RawRecord<'a> {
         RawRecord {
@@ -36,7 +36,7 @@ pub struct TaskGraph {
     pub(crate) context: Rc<TaskContext>,
     pub(crate) source_topics: Vec<TopicRef>,
     pub(crate) sink_topics: Vec<TopicRef>,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<SourceEntry>,
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
     pub(crate) backfill: super::backfill::Backfill,
@@ -60,7 +60,7 @@ impl TaskGraph {
         self.entries.get(source.0 as usize).is_some_and(|e| e.global)
     }
     #[inline]
-    fn entry(&self, source: SourceIndex) -> Result<&Entry, Box<ProcessError>> {
+    fn entry(&self, source: SourceIndex) -> Result<&SourceEntry, Box<ProcessError>> {
         self.entries.get(source.0 as usize).ok_or_else(|| no_source(source))
     }
     /// Returns the timestamp from the source's extractor. If it is negative, `process` skips the record and counts it
@@ -95,7 +95,7 @@ impl TaskGraph {
     /// `timestamp` is the result of `extract_timestamp`.
     pub fn process(&self, source: SourceIndex, record: RawRecord<'_>, timestamp: i64) -> ProcessResult {
         let entry = self.entry(source)?;
-        self.switch_to(source)?;
+        self.switch_source(source)?;
         let by_pattern = record.topic.map(Rc::from);
         self.enter(entry, by_pattern, &entry.with_topic(&record), timestamp)
     }
@@ -109,7 +109,7 @@ impl TaskGraph {
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
-        self.switch_to(source)?;
+        self.switch_source(source)?;
         let by_pattern = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
         let timestamp = entry.port.extract_timestamp(&self.context, record, partition_time)?;
@@ -119,7 +119,7 @@ impl TaskGraph {
     #[inline]
     fn enter(
         &self,
-        entry: &Entry,
+        entry: &SourceEntry,
         by_pattern: Option<Rc<str>>,
         record: &RawRecord<'_>,
         timestamp: i64,

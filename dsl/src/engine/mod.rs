@@ -52,7 +52,7 @@ pub use crate::topology::{StoreDefinition, Subtopology, Topology};
 #[doc(inline)]
 pub use calls::CallMetrics;
 pub use dropped::{DropReason, DroppedRecords};
-pub(crate) use error::Asked;
+pub(crate) use error::HandlerState;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};
 #[doc(hidden)]
 pub use grace::ExpiredResults;

@@ -180,7 +180,7 @@ impl TaskGraph {
             holder.exchange()?;
             while self.can_release(index) {
                 // For the caches upstream of a table join, each async operator counts as a separate source.
-                self.switch_to(SourceIndex(u32::MAX - index as u32))?;
+                self.switch_source(SourceIndex(u32::MAX - index as u32))?;
                 let (feed, stamp) = (Feed::Results(index), holder.oldest_stamp().unwrap_or_default().0);
                 let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());
                 if !self.run_first(feed, stamp, &mut || has_time() && is_free())? {

@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 use millstream_state::Headers;
 
-use super::{Change, ProcessError, ProcessResult, Record, TaskContext, Upcoming, error::Asked};
+use super::{Change, ProcessError, ProcessResult, Record, TaskContext, Upcoming, error::HandlerState};
 
 /// Receives the records of a stream.
 pub trait Receiver<K, V> {
@@ -88,18 +88,18 @@ pub(crate) fn settle(
     timestamp: i64,
     headers: &Headers,
 ) -> ProcessResult {
-    cx.note_input(&mut error);
-    match error.asked {
-        Asked::NotYet | Asked::Yes => {
-            error.asked = Asked::Yes;
+    cx.attach_input(&mut error);
+    match error.handler_state {
+        HandlerState::Unhandled | HandlerState::Handled => {
+            error.handler_state = HandlerState::Handled;
             Err(error)
         }
-        Asked::Deferred => Err(error),
-        Asked::InSink => {
-            error.asked = Asked::InFrontOfSink;
+        HandlerState::Deferred => Err(error),
+        HandlerState::InSink => {
+            error.handler_state = HandlerState::UpstreamOfSink;
             Err(error)
         }
-        Asked::InFrontOfSink => cx.processing_failed(error, timestamp, headers),
+        HandlerState::UpstreamOfSink => cx.processing_failed(error, timestamp, headers),
     }
 }
 

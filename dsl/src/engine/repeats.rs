@@ -9,7 +9,7 @@ use std::{
 };
 
 /// How long a new warning is delayed to collect the same warning from other tasks.
-const GATHERING: Duration = Duration::from_secs(2);
+const COLLECTION_DELAY: Duration = Duration::from_secs(2);
 /// The interval at which a warning is logged while its cause lasts.
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -64,7 +64,7 @@ impl Repeats {
     /// Logs the warnings that are due. `Duration::MAX` logs all.
     pub fn log_due(&self, now: Duration) {
         self.lock().retain(|message, pending| {
-            if now < *pending.due.get_or_insert(now.saturating_add(GATHERING)) {
+            if now < *pending.due.get_or_insert(now.saturating_add(COLLECTION_DELAY)) {
                 return true;
             }
             let count = std::mem::take(&mut pending.count);

@@ -13,8 +13,8 @@ use std::{
 use millstream_state::Headers;
 
 use super::{
-    Asked, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext, TaskGraph,
-    WrappedSource,
+    HandlerState, ProcessError, ProcessErrorKind, ProcessResult, RawRecord, SourcePort, SourceWrapper, TaskContext,
+    TaskGraph, WrappedSource,
 };
 
 /// The time up to which the versioned global tables of an instance have all versions.
@@ -105,7 +105,7 @@ impl SourceWrapper for Waiting {
         cx.versions.awaited.set(Some(timestamp));
         let message = "the record waits for a versioned global table";
         let mut deferral = ProcessError::new(ProcessErrorKind::Other, &"source".into(), message);
-        deferral.asked = Asked::Deferred;
+        deferral.handler_state = HandlerState::Deferred;
         Err(deferral)
     }
 }

@@ -252,7 +252,7 @@ impl<K: 'static, V: 'static> Connected<K, V> {
             return Err(self.error(ProcessErrorKind::Other, "the processor was called recursively"));
         };
         let result = cx.call(&self.name, || f(&mut processor)).map_err(ForwardError::new)?;
-        result.map_err(|error| sort(&self.name, error))
+        result.map_err(|error| classify_error(&self.name, error))
     }
 }
 
@@ -277,7 +277,7 @@ where
 {
     /// Hooks the processor into its task.
     pub(crate) fn start(processor: P, connected: Connected<K2, V2>, scope: &mut NodeScope<'_>) -> Self {
-        scope.context().let_headers_change();
+        scope.context().set_headers_may_change();
         let keeps_headers = connected.keeps_headers();
         let inner = Rc::new(Inner {
             processor: RefCell::new(processor),
@@ -360,7 +360,7 @@ where
     }
 }
 
-fn sort(name: &Arc<str>, error: BoxError) -> ForwardError {
+fn classify_error(name: &Arc<str>, error: BoxError) -> ForwardError {
     let error = match error.downcast::<ForwardError>() {
         Ok(error) => return *error,
         Err(error) => error,

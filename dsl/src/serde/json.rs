@@ -43,13 +43,13 @@ pub fn json<T: Serialize + DeserializeOwned>() -> JsonSerde<T> {
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        serde_json::to_writer(out, &Strict::<_, FINITE>(value)).map_err(|error| json_error::unwritten(&error))
+        serde_json::to_writer(out, &Strict::<_, FINITE>(value)).map_err(|error| json_error::serialize_error(&error))
     }
     fn is_json(&self) -> bool {
         true
     }
     fn serialize_key(&self, key: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        serde_json::to_writer(out, &Strict::<_, KEY>(key)).map_err(|error| json_error::unwritten(&error))
+        serde_json::to_writer(out, &Strict::<_, KEY>(key)).map_err(|error| json_error::serialize_error(&error))
     }
     fn serialize_at(&self, value: &T, at: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         if at.is_key {
@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
             Ok(text) => serde_json::from_str(text),
             Err(_) => serde_json::from_slice(text),
         };
-        value.map_err(|error| json_error::unread::<T>(text, &error))
+        value.map_err(|error| json_error::deserialize_error::<T>(text, &error))
     }
     /// Parses JSON, or a string without its quotes.
     fn parse_text(&self, text: &str) -> Result<T, SerdeError> {

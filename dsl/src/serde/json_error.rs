@@ -10,7 +10,7 @@ use super::{
 
 /// Prefixes of error messages in which the text after `, expected ` comes from the type, and the text before it may
 /// quote the value.
-const MISFITS: [(&str, &str); 5] = [
+const MISMATCH_PREFIXES: [(&str, &str); 5] = [
     ("invalid type: ", ""),
     ("invalid value: ", "another value, "),
     ("invalid length ", "another length, "),
@@ -36,7 +36,7 @@ const OTHER_KEY: &str = "\u{1}";
 
 /// Converts a serialization error.
 #[cold]
-pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
+pub(super) fn serialize_error(error: &serde_json::Error) -> SerdeError {
     let text = error.to_string();
     if [NOT_FINITE, NOT_ORDERED].contains(&text.as_str()) {
         return SerdeError::new(text);
@@ -49,7 +49,7 @@ pub(super) fn unwritten(error: &serde_json::Error) -> SerdeError {
 
 /// Converts an error from deserializing `text` as `T`.
 #[cold]
-pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> SerdeError {
+pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error) -> SerdeError {
     if text.is_empty() {
         return SerdeError::new("empty, where JSON is expected");
     }
@@ -62,20 +62,20 @@ pub(super) fn unread<T: DeserializeOwned>(text: &[u8], error: &serde_json::Error
                 .map(|name| format!(" in `{name}`"))
                 .unwrap_or_default();
             let message = error.to_string();
-            let misfit = misfit(message.rsplit_once(" at line ").map_or(&message, |(text, _)| text))
+            let mismatch = mismatch(message.rsplit_once(" at line ").map_or(&message, |(text, _)| text))
                 .map(|what| format!(": {what}"))
                 .unwrap_or_default();
-            format!("JSON does not match the type{field}{misfit}, {place}")
+            format!("JSON does not match the type{field}{mismatch}, {place}")
         }
     })
 }
 
 /// Returns the expected and the actual kind, or `None` if the message may contain payload.
-pub(super) fn misfit(text: &str) -> Option<String> {
+pub(super) fn mismatch(text: &str) -> Option<String> {
     if NAMED.iter().any(|named| text.starts_with(named)) {
         return Some(text.to_owned());
     }
-    let (prefix, what) = MISFITS.iter().find(|(prefix, _)| text.starts_with(prefix))?;
+    let (prefix, what) = MISMATCH_PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix))?;
     let (found, expected) = text.strip_prefix(prefix)?.rsplit_once(", expected ")?;
     let kind = KINDS.iter().find(|kind| found.starts_with(*kind));
     let what = match kind {
@@ -161,7 +161,7 @@ mod tests {
         Box,
     }
 
-    fn refused(text: &str) -> String {
+    fn error_text(text: &str) -> String {
         let read = json::<Parcel>().deserialize(text.as_bytes());
         read.err().map(|error| error.to_string()).unwrap_or_default()
     }
@@ -191,7 +191,7 @@ mod tests {
             ("secret", "no JSON, line 1"),
             (r#"{"town": "secr"#, "JSON that ends too early, line 1"),
         ] {
-            let error = refused(text);
+            let error = error_text(text);
             assert!(error.contains(said), "{text}: {error}");
             assert!(
                 !["secret", "999", "77", "9.50"].iter().any(|part| error.contains(part)),

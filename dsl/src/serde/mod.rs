@@ -56,7 +56,7 @@ pub struct SerdeError {
 enum Fault {
     Record,
     Program,
-    Surroundings,
+    Unavailable,
 }
 
 impl SerdeError {
@@ -119,7 +119,7 @@ impl SerdeError {
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
-            fault: Fault::Surroundings,
+            fault: Fault::Unavailable,
         }
     }
     /// Returns whether it was created by [`unavailable`](Self::unavailable).
@@ -131,7 +131,7 @@ impl SerdeError {
     /// assert!(!SerdeError::new("an order without a number").is_unavailable(), "the record is to blame");
     /// ```
     pub fn is_unavailable(&self) -> bool {
-        self.fault == Fault::Surroundings
+        self.fault == Fault::Unavailable
     }
 }
 

@@ -9,7 +9,7 @@ use serde::{
 
 use super::{
     Serde, SerdeContext, SerdeError, json,
-    json_error::misfit,
+    json_error::mismatch,
     strict::{KEY, Strict},
 };
 
@@ -50,7 +50,9 @@ fn unreadable(error: &Error) -> SerdeError {
     SerdeError::new(match error {
         Error::InvalidMarkerRead(_) | Error::InvalidDataRead(_) => "MessagePack that ends too early".to_owned(),
         Error::DepthLimitExceeded => format!("MessagePack with {MAX_DEPTH} or more levels"),
-        Error::Syntax(text) if let Some(what) = misfit(text) => format!("MessagePack does not match the type: {what}"),
+        Error::Syntax(text) if let Some(what) = mismatch(text) => {
+            format!("MessagePack does not match the type: {what}")
+        }
         _ => "MessagePack does not match the type".to_owned(),
     })
 }

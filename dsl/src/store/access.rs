@@ -120,7 +120,7 @@ pub(crate) type Row<T> = Result<T, StoreFailure>;
 
 /// The row contents that a handle requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keeps {
+pub(crate) enum RowContents {
     /// Only a value.
     Value,
     /// A value and its timestamp.
@@ -129,7 +129,7 @@ pub(crate) enum Keeps {
     Headers,
 }
 
-impl Keeps {
+impl RowContents {
     pub(crate) fn of<V, R: TimedRow<V>>() -> Self {
         if R::HAS_HEADERS { Self::Headers } else { Self::Timestamp }
     }
@@ -210,11 +210,13 @@ impl NodeScope<'_> {
 
 impl StoreAccess {
     /// Checks that the rows contain what a handle requires, and describes any mismatch.
-    pub(crate) fn check(&self, keeps: Keeps) -> Result<(), String> {
-        match keeps {
-            Keeps::Headers if !self.keeps_headers => Err("its rows keep no headers".to_owned()),
-            Keeps::Value | Keeps::Timestamp if self.keeps_headers => Err("its rows keep headers".to_owned()),
-            Keeps::Timestamp if !self.timestamped => Err("its rows have no timestamps".to_owned()),
+    pub(crate) fn check(&self, contents: RowContents) -> Result<(), String> {
+        match contents {
+            RowContents::Headers if !self.keeps_headers => Err("its rows keep no headers".to_owned()),
+            RowContents::Value | RowContents::Timestamp if self.keeps_headers => {
+                Err("its rows keep headers".to_owned())
+            }
+            RowContents::Timestamp if !self.timestamped => Err("its rows have no timestamps".to_owned()),
             _ => Ok(()),
         }
     }
@@ -278,11 +280,11 @@ impl<K, V, S> Typed<K, V, S> {
         self.context.current_time()
     }
     /// Counts a write that was too late for the store as dropped, as Kafka Streams does. Returns `accepted`.
-    pub(crate) fn count_late(&self, taken: bool) -> bool {
-        if !taken {
+    pub(crate) fn count_late(&self, accepted: bool) -> bool {
+        if !accepted {
             self.context.drop_record(&self.name, DropReason::Late);
         }
-        taken
+        accepted
     }
     /// Rejects a negative time, because Kafka Streams allows no windows or records before the epoch.
     pub(crate) fn check_time(&self, time: i64) -> Result<(), StoreFailure> {

@@ -5,7 +5,7 @@ use millstream_state::Headers;
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
-    access::{Keeps, Typed},
+    access::{RowContents, Typed},
 };
 use crate::engine::{TaskContext, deadlines::Expiry};
 
@@ -118,8 +118,8 @@ pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K,
 struct Rows<K, V>(Typed<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
-    fn open(access: &StoreAccess, keeps: Keeps) -> Result<Self, String> {
-        access.check(keeps)?;
+    fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
+        access.check(contents)?;
         let ttl = access
             .context
             .expiry(&access.name)
@@ -132,12 +132,12 @@ impl<K: 'static, V: 'static> Rows<K, V> {
 
 impl<K: 'static, V: 'static> Handle for KeyValueStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Rows::open(access, Keeps::Value).map(Self)
+        Rows::open(access, RowContents::Value).map(Self)
     }
 }
 impl<K: 'static, V: 'static, R: TimedRow<V>> Handle for TimestampedKeyValueStore<K, V, R> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Rows::open(access, Keeps::of::<V, R>()).map(|rows| Self(rows, PhantomData))
+        Rows::open(access, RowContents::of::<V, R>()).map(|rows| Self(rows, PhantomData))
     }
 }
 

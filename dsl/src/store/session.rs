@@ -5,7 +5,7 @@ use crate::window::Window;
 
 use super::{
     AggregationWithHeaders, Handle, StoreAccess, StoreFailure,
-    access::{Keeps, Row, Typed},
+    access::{Row, RowContents, Typed},
 };
 
 /// A store of aggregates by key and session. Kafka Streams: `SessionStore`.
@@ -86,8 +86,8 @@ pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
 struct Sessions<K, V>(Typed<K, V, millstream_state::SessionStore>);
 
 impl<K: 'static, V: 'static> Sessions<K, V> {
-    fn open(access: &StoreAccess, keeps: Keeps) -> Result<Self, String> {
-        access.check(keeps)?;
+    fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
+        access.check(contents)?;
         access
             .typed(access.context.state().session(&access.name), "session")
             .map(Self)
@@ -96,12 +96,12 @@ impl<K: 'static, V: 'static> Sessions<K, V> {
 
 impl<K: 'static, V: 'static> Handle for SessionStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Sessions::open(access, Keeps::Value).map(Self)
+        Sessions::open(access, RowContents::Value).map(Self)
     }
 }
 impl<K: 'static, V: 'static> Handle for SessionStoreWithHeaders<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Sessions::open(access, Keeps::Headers).map(Self)
+        Sessions::open(access, RowContents::Headers).map(Self)
     }
 }
 
@@ -115,10 +115,10 @@ impl<K, V> Sessions<K, V> {
     ) -> Result<bool, StoreFailure> {
         self.0.check_time(session.start)?;
         let context = self.0.context();
-        let taken = self.0.with_row(key, value, headers, |key, value| {
+        let accepted = self.0.with_row(key, value, headers, |key, value| {
             self.0.raw.put(key, session.start, session.end, value, &context)
         })?;
-        Ok(self.0.count_late(taken))
+        Ok(self.0.count_late(accepted))
     }
     fn get<T>(&self, key: &K, session: Window, shape: fn(V, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self.0.read(key, |key, out| {

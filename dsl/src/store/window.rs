@@ -5,7 +5,7 @@ use millstream_state::{Headers, WindowRow};
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
-    access::{Keeps, Typed},
+    access::{RowContents, Typed},
 };
 
 type Raw = millstream_state::WindowStore;
@@ -137,8 +137,8 @@ pub type TimestampedWindowStoreWithHeaders<K, V> = TimestampedWindowStore<K, V, 
 struct Windows<K, V>(Typed<K, V, Raw>);
 
 impl<K: 'static, V: 'static> Windows<K, V> {
-    fn open(access: &StoreAccess, keeps: Keeps) -> Result<Self, String> {
-        access.check(keeps)?;
+    fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
+        access.check(contents)?;
         access
             .typed(access.context.state().window(&access.name), "window")
             .map(Self)
@@ -147,12 +147,12 @@ impl<K: 'static, V: 'static> Windows<K, V> {
 
 impl<K: 'static, V: 'static> Handle for WindowStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Windows::open(access, Keeps::Value).map(Self)
+        Windows::open(access, RowContents::Value).map(Self)
     }
 }
 impl<K: 'static, V: 'static, R: TimedRow<V>> Handle for TimestampedWindowStore<K, V, R> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Windows::open(access, Keeps::of::<V, R>()).map(|windows| Self(windows, PhantomData))
+        Windows::open(access, RowContents::of::<V, R>()).map(|windows| Self(windows, PhantomData))
     }
 }
 
@@ -166,10 +166,10 @@ impl<K, V> Windows<K, V> {
         headers: Option<&Headers>,
     ) -> Result<bool, StoreFailure> {
         let context = self.0.context();
-        let taken = self.0.with_row(key, value, headers, |key, value| {
+        let accepted = self.0.with_row(key, value, headers, |key, value| {
             self.0.raw.put(key, value, start, timestamp, &context)
         })?;
-        Ok(self.0.count_late(taken))
+        Ok(self.0.count_late(accepted))
     }
     fn delete(&self, key: &K, start: i64) -> Result<bool, StoreFailure> {
         self.put(key, None, start, self.0.time(), None)

@@ -5,8 +5,8 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        AnyPort, Asked, BoxError, CollectorError, DropReason, NodeFactory, NodeScope, OutgoingRecord, ProcessError,
-        ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
+        AnyPort, BoxError, CollectorError, DropReason, HandlerState, NodeFactory, NodeScope, OutgoingRecord,
+        ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
     serde::{SerdeContext, SerdeError, SharedSerde, TopicSerdes, read_at, write_at, write_key},
@@ -337,7 +337,7 @@ impl<K, V> Sink<K, V> {
         let (error, is_rejection) = error.into_parts();
         let mut error = ProcessError::caused(ProcessErrorKind::Production, &self.name, error);
         error.message = format!("record for topic {topic}: {}", error.message);
-        error.asked = Asked::Yes;
+        error.handler_state = HandlerState::Handled;
         if is_rejection {
             return cx.production_failed(error, record.timestamp, record.headers);
         }

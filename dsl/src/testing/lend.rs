@@ -15,9 +15,9 @@ use crate::{
     topology::{Topology, TopologyBuilder},
 };
 
-type Lent = Result<(), BoxError>;
-type Steps = Result<Runner, Box<dyn Error>>;
-type WithStore<S> = dyn Fn(&S) -> Lent + Send + Sync;
+type CallbackResult = Result<(), BoxError>;
+type RunResult = Result<Runner, Box<dyn Error>>;
+type WithStore<S> = dyn Fn(&S) -> CallbackResult + Send + Sync;
 
 struct UsesStore<S> {
     name: Arc<str>,
@@ -25,11 +25,15 @@ struct UsesStore<S> {
     f: Arc<WithStore<S>>,
 }
 impl<S: Handle> FixedKeyProcessor<String, i64, i64> for UsesStore<S> {
-    fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> Lent {
+    fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> CallbackResult {
         self.store = Some(ctx.store(&self.name)?);
         Ok(())
     }
-    fn process(&mut self, _: &FixedKeyContext<'_, '_, String, i64>, _: FixedKeyRecord<'_, String, i64>) -> Lent {
+    fn process(
+        &mut self,
+        _: &FixedKeyContext<'_, '_, String, i64>,
+        _: FixedKeyRecord<'_, String, i64>,
+    ) -> CallbackResult {
         (self.f)(self.store.as_ref().ok_or("not started")?)
     }
 }
@@ -37,7 +41,7 @@ impl<S: Handle> FixedKeyProcessor<String, i64, i64> for UsesStore<S> {
 /// Calls `f` with a store handle, inside a processor that receives one record with the timestamp 1000.
 pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     store: Store<K, V>,
-    f: impl Fn(&S) -> Lent + Send + Sync + 'static,
+    f: impl Fn(&S) -> CallbackResult + Send + Sync + 'static,
 ) -> Result<(), Box<dyn Error>> {
     let (name, f): (_, Arc<WithStore<S>>) = (store.name().clone(), Arc::new(f));
     let uses = move || UsesStore {
@@ -57,17 +61,21 @@ struct Calls<F>(Arc<F>);
 
 impl<F> Processor<String, i64, String, i64> for Calls<F>
 where
-    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent,
+    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> CallbackResult,
 {
-    fn process(&mut self, ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Lent {
+    fn process(&mut self, ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> CallbackResult {
         (self.0)(ctx, record)
     }
 }
 impl<F> FixedKeyProcessor<String, i64, i64> for Calls<F>
 where
-    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent,
+    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> CallbackResult,
 {
-    fn process(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>, record: FixedKeyRecord<'_, String, i64>) -> Lent {
+    fn process(
+        &mut self,
+        ctx: &FixedKeyContext<'_, '_, String, i64>,
+        record: FixedKeyRecord<'_, String, i64>,
+    ) -> CallbackResult {
         (self.0)(ctx, record)
     }
 }
@@ -90,7 +98,7 @@ fn counts() -> Store<String, i64> {
 }
 
 /// Pipes two records with the key `a`: 1 at the time 1000, and 2 at 2000.
-fn two_records(topology: &Topology) -> Steps {
+fn two_records(topology: &Topology) -> RunResult {
     let runner = Runner::new(topology)?;
     for (n, time) in [(1i64, 1_000), (2, 2_000)] {
         runner.pipe_at("in", "a".to_owned(), n, time)?;
@@ -100,9 +108,9 @@ fn two_records(topology: &Topology) -> Steps {
 
 /// Runs `f` as the processor `step` on two records with the key `a`: 1 at the time 1000, and 2 at 2000. The processor
 /// reads the topic `in`, and has the store `counts` and the sinks `sink` (topic `out`) and `other` (topic `others`).
-pub fn with_context<F>(f: F) -> Steps
+pub fn with_context<F>(f: F) -> RunResult
 where
-    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent + Send + Sync + 'static,
+    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> CallbackResult + Send + Sync + 'static,
 {
     let f = Arc::new(f);
     let mut builder = TopologyBuilder::new();
@@ -116,9 +124,12 @@ where
 
 /// Like [`with_context`], for a fixed-key processor. Its children are the filter `small`, which writes to `out`, and
 /// the filter `large`, which writes to `others`. Both pass every record.
-pub fn with_values<F>(f: F) -> Steps
+pub fn with_values<F>(f: F) -> RunResult
 where
-    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent + Send + Sync + 'static,
+    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> CallbackResult
+        + Send
+        + Sync
+        + 'static,
 {
     let f = Arc::new(f);
     let builder = StreamsBuilder::new();
@@ -131,7 +142,7 @@ where
 }
 
 /// Like [`with_context`], for a value transformer of a table, whose results go to the topic `out`.
-pub fn with_transformer<F>(f: F) -> Steps
+pub fn with_transformer<F>(f: F) -> RunResult
 where
     F: Fn(&TransformContext<'_>, &String, Option<&i64>) -> Result<Option<i64>, BoxError> + Send + Sync + 'static,
 {

@@ -237,13 +237,13 @@ impl Runner {
         value: Option<&[u8]>,
         timestamp: i64,
     ) -> Result<(), Box<ProcessError>> {
-        self.one(topic, key, value, timestamp)?;
+        self.process_one(topic, key, value, timestamp)?;
         loop {
             let next = self.capture.written.borrow().get(self.looped.get()).cloned();
             let Some(record) = next else { return Ok(()) };
             self.looped.set(self.looped.get() + 1);
             if self.loops.contains(&record.topic) {
-                self.one(
+                self.process_one(
                     &record.topic,
                     record.key.as_deref(),
                     record.value.as_deref(),
@@ -252,7 +252,7 @@ impl Runner {
             }
         }
     }
-    fn one(
+    fn process_one(
         &self,
         topic: &str,
         key: Option<&[u8]>,

@@ -3,7 +3,7 @@
 //! Downstream of a new repartition topic, the operator's task is new too, so each upstream task also commits that time.
 use std::collections::BTreeSet;
 
-use super::{Subtopology, TopicRef, Topology, TopologyData, holding::beyond, node::Role};
+use super::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
 
 /// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
@@ -18,7 +18,7 @@ impl TopologyData {
             .iter()
             .enumerate()
             .filter(|(_, node)| node.parents.is_empty());
-        let upstream = sources.filter(|(n, _)| beyond(&self.nodes, *n).contains(&index));
+        let upstream = sources.filter(|(n, _)| reachable_from(&self.nodes, *n).contains(&index));
         upstream.flat_map(|(_, node)| node.source_topics()).collect()
     }
 }

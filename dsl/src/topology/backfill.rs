@@ -40,7 +40,7 @@ struct Planner<'a> {
     /// The planned targets, and whether they forward their results.
     planned: BTreeMap<usize, bool>,
     /// Maps each table whose earlier rows are in no store to the table that causes this.
-    lacking: BTreeMap<usize, usize>,
+    missing_rows: BTreeMap<usize, usize>,
     obstacles: Vec<ProcessError>,
 }
 
@@ -98,14 +98,14 @@ impl Planner<'_> {
         }
     }
 
-    fn object(&mut self, index: usize, reason: &str) {
+    fn add_obstacle(&mut self, index: usize, reason: &str) {
         let name = self.name(index);
         let message = format!("{name} cannot start from the existing rows of its table: {reason}");
         self.obstacles
             .push(*ProcessError::new(ProcessErrorKind::Other, &name, message));
     }
 
-    fn object_to_lack(&mut self, index: usize, cause: usize) {
+    fn add_missing_rows_obstacle(&mut self, index: usize, cause: usize) {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
             TableRole::Holding { .. } => {
@@ -116,15 +116,15 @@ impl Planner<'_> {
                 `table_with`, which is restored from there, or else {REBUILD}"
             ),
         };
-        self.object(index, &format!("{reason}; {ACCEPT}"));
+        self.add_obstacle(index, &format!("{reason}; {ACCEPT}"));
     }
 
     /// Records that a table is missing rows because of `cause`, and rejects a join that looks them up.
-    fn lacks(&mut self, index: usize, cause: usize) {
-        self.lacking.insert(index, cause);
+    fn record_missing_rows(&mut self, index: usize, cause: usize) {
+        self.missing_rows.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
         if let Some(reader) = users(&self.data.nodes, &rows.store).find(|n| *n > index) {
-            self.object_to_lack(reader, cause);
+            self.add_missing_rows_obstacle(reader, cause);
         }
     }
 
@@ -141,18 +141,18 @@ impl Planner<'_> {
             .into_iter()
             .flat_map(|n| nodes[n].source_topics());
         if !is_kept && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
-            self.lacks(index, index);
+            self.record_missing_rows(index, index);
         }
     }
 
     /// Returns the paths to a node from the tables that have rows. Sets `missing_cause` if a table is missing rows.
-    fn paths(&self, index: usize, lack: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
+    fn paths(&self, index: usize, missing_cause: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
         let (mut paths, mut stores) = (Vec::new(), BTreeSet::new());
         for parent in self.data.nodes[index].parents.iter().copied() {
-            *lack = lack.or(self.lacking.get(&parent).copied());
+            *missing_cause = missing_cause.or(self.missing_rows.get(&parent).copied());
             match (&self.parts[parent].role, &self.parts[parent].rows) {
                 (TableRole::Final, _) | (TableRole::Source, None) => {}
-                (_, None) => paths.extend(self.paths(parent, lack)?),
+                (_, None) => paths.extend(self.paths(parent, missing_cause)?),
                 // The parts of a cogroup share their store.
                 (_, Some(rows)) if !stores.insert(&rows.store) => {}
                 (_, Some(rows)) => {
@@ -189,11 +189,11 @@ impl Planner<'_> {
         let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
             return Ok(None);
         };
-        let mut lack = None;
-        let paths = self.paths(index, &mut lack)?;
-        match lack {
-            Some(cause) if *role == TableRole::Derived => self.lacks(index, cause),
-            Some(cause) => self.object_to_lack(index, cause),
+        let mut missing_cause = None;
+        let paths = self.paths(index, &mut missing_cause)?;
+        match missing_cause {
+            Some(cause) if *role == TableRole::Derived => self.record_missing_rows(index, cause),
+            Some(cause) => self.add_missing_rows_obstacle(index, cause),
             None => {}
         }
         if paths.is_empty() {
@@ -201,11 +201,11 @@ impl Planner<'_> {
         }
         if marks.len() > 1 {
             let reason = "it shares its repartition topic with an existing aggregation, which would count them twice";
-            self.object(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
+            self.add_obstacle(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
             return Ok(None);
         }
         if *role == TableRole::Other && !self.is_exactly_once {
-            self.object(
+            self.add_obstacle(
                 index,
                 "under at-least-once processing a failure would add rows twice; run this version with \
                 ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
@@ -256,14 +256,14 @@ impl Topology {
             known: marks.take(Mark::Filled),
             targets: targets(&self.inner, parts),
             planned: BTreeMap::new(),
-            lacking: BTreeMap::new(),
+            missing_rows: BTreeMap::new(),
             obstacles: Vec::new(),
         };
         for (index, part) in parts.iter().enumerate() {
             match &part.role {
                 TableRole::Source => planner.check_source(index),
                 TableRole::Holding { buffer, is_empty } if !is_empty || planner.is_filled(buffer) => {
-                    planner.lacks(index, index)
+                    planner.record_missing_rows(index, index)
                 }
                 _ => {}
             }

@@ -5,8 +5,8 @@ use millstream_state::StoreKind;
 
 use super::{
     Subtopology, TopicRef, TopologyWriter,
-    deadlines::sites,
-    holding::beyond,
+    deadlines::deadline_stores,
+    holding::reachable_from,
     node::{Node, Role, users},
     ordering::OrderPlan,
     time_flow::{Flow, Flows, parts, timing},
@@ -40,11 +40,11 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
             found.extend(&flows[index].windows);
         }
     }
-    let sites = sites(nodes, &writer.stores);
-    let by_event_time = sites
+    let deadline_stores = deadline_stores(nodes, &writer.stores);
+    let by_event_time = deadline_stores
         .iter()
-        .filter(|site| site.store.ttl.is_none_or(|ttl| !ttl.by_clock));
-    found.extend(by_event_time.map(|site| site.owner));
+        .filter(|timed_store| timed_store.store.ttl.is_none_or(|ttl| !ttl.by_clock));
+    found.extend(by_event_time.map(|timed_store| timed_store.owner));
     found
 }
 
@@ -71,7 +71,7 @@ fn detached(
         if !(reads_own_output || is_in_cycle || node.role == Role::Processor(None)) {
             continue;
         }
-        let mut affected = beyond(nodes, index);
+        let mut affected = reachable_from(nodes, index);
         affected.extend(is_in_cycle.then_some(index));
         // The order plan warns about the other two causes.
         if let Some(target) = affected

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     engine::{
         TaskContext,
-        deadlines::{DeadlinesGuard, Expiry, Run},
+        deadlines::{DeadlinesGuard, Expiry, ExpiryState},
         factory::Hooks,
         time::Clock,
     },
@@ -96,7 +96,7 @@ impl TopologyWriter {
 }
 
 /// The position in the topology of a store with timers or a TTL. All numbers are node indices.
-pub(super) struct Site<'a> {
+pub(super) struct DeadlineStore<'a> {
     pub(super) store: &'a StoreBuilder,
     /// The first node that uses the store.
     pub(super) owner: usize,
@@ -109,7 +109,7 @@ pub(super) struct Site<'a> {
 
 /// Returns the stores with timers or a TTL, in topology order. An operator's timers come before its TTLs, so that a
 /// timer still sees a row that expires at the same time.
-pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<'a>> {
+pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<DeadlineStore<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
         let own = timed().filter(|store| nodes[n].stores.contains(&store.spec.name));
@@ -117,10 +117,10 @@ pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<
             .chain(nodes[n].parents.clone())
             .collect()
     };
-    let site = |store: &'a StoreBuilder| {
+    let timed_store = |store: &'a StoreBuilder| {
         let owner = owner(nodes, &store.spec.name)?;
         let feeding = reachable(owner, inputs).into_iter();
-        Some(Site {
+        Some(DeadlineStore {
             store,
             owner,
             ancestors: ancestors(nodes, owner),
@@ -130,9 +130,9 @@ pub(super) fn sites<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<Site<
                 .collect(),
         })
     };
-    let mut sites: Vec<Site<'a>> = timed().filter_map(site).collect();
-    sites.sort_by_key(|site| (site.owner, site.store.ttl.is_some()));
-    sites
+    let mut deadline_stores: Vec<DeadlineStore<'a>> = timed().filter_map(timed_store).collect();
+    deadline_stores.sort_by_key(|timed_store| (timed_store.owner, timed_store.store.ttl.is_some()));
+    deadline_stores
 }
 
 fn holds_records(node: &Node) -> bool {
@@ -142,28 +142,31 @@ fn holds_records(node: &Node) -> bool {
 /// Registers the stores of a task before its operators are created.
 pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>) -> DeadlinesGuard {
     let nodes = &data.nodes;
-    for site in sites(nodes, &data.stores)
+    for timed_store in deadline_stores(nodes, &data.stores)
         .iter()
-        .filter(|site| members.contains(&site.owner))
+        .filter(|timed_store| members.contains(&timed_store.owner))
     {
-        let Some(rows) = cx.state().key_value(&site.store.spec.name) else {
+        let Some(rows) = cx.state().key_value(&timed_store.store.spec.name) else {
             continue;
         };
-        let last_holder = site
+        let last_holder = timed_store
             .ancestors
             .iter()
             .map(|n| &nodes[*n])
             .rfind(|node| holds_records(node));
         let is_delayed = last_holder.is_some();
         let drivers = if is_delayed {
-            users(nodes, &site.store.spec.name).collect()
+            users(nodes, &timed_store.store.spec.name).collect()
         } else {
-            site.sources.clone()
+            timed_store.sources.clone()
         };
-        let (ttl, clock) = (site.store.ttl, Rc::<Clock>::default());
-        let follows_clock = data.clocks.get(&site.owner).is_some_and(|clock| clock.lane.is_some());
+        let (ttl, clock) = (timed_store.store.ttl, Rc::<Clock>::default());
+        let follows_clock = data
+            .clocks
+            .get(&timed_store.owner)
+            .is_some_and(|clock| clock.lane.is_some());
         let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_clock);
-        let mut upstream = site
+        let mut upstream = timed_store
             .ancestors
             .iter()
             .map(|n| &nodes[*n])
@@ -174,25 +177,25 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
         for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_clock]) {
             cx.deadlines.add(Expiry {
                 rows: rows.clone(),
-                node: nodes[site.owner].name.clone(),
-                timer_keys: site.store.timer_keys.clone(),
+                node: nodes[timed_store.owner].name.clone(),
+                timer_keys: timed_store.store.timer_keys.clone(),
                 after_ms: ttl.map_or(0, |ttl| ttl.ms),
                 by_wall_clock,
                 clock: clock.clone(),
                 driven_by: names(&drivers, has_gates),
-                passed_by: names(&site.sources, waits_only_for_calls),
+                fallback_sources: names(&timed_store.sources, waits_only_for_calls),
                 is_delayed,
                 released_by: last_holder
                     .filter(|node| has_gates && holding(node).is_some())
                     .map(|node| node.name.clone()),
-                run: Run::default(),
+                run: ExpiryState::default(),
             });
         }
     }
     DeadlinesGuard(cx.clone())
 }
 
-impl Site<'_> {
+impl DeadlineStore<'_> {
     /// Connects the store to its caches and async operators, and returns its operator for the time hook. Returns `None`
     /// if the task has no such store.
     pub(super) fn connect(&self, cx: &TaskContext, hooks: &[Hooks]) -> Option<Rc<Expiry>> {

@@ -38,7 +38,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
         input_key_holders: Vec::new(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
-            asked_copartitions: asked_copartitions(&writer),
+            java_copartitions: java_copartitions(&writer),
             order_plan,
             history: writer.history.clone(),
             request_exits: writer.request_exits.clone(),
@@ -157,7 +157,7 @@ fn copartition_groups(
 
 /// Returns the topics of each co-partitioning requirement of Kafka Streams, in the order it finds them. The topics of a
 /// pattern are not known yet.
-fn asked_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
+fn java_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
     let rules = writer.copartitioned.iter();
     let topics_of = |rule: &Copartition| {
         let sources: Vec<Arc<str>> = java_set_order(&rule.asked).into_iter().map(Arc::from).collect();
@@ -170,7 +170,7 @@ fn asked_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
 ///
 /// A topic in two groups moves to that group, and the rest of its old group stays. The result includes groups of a
 /// single topic.
-pub(super) fn asked_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec<Vec<TopicRef>> {
+pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &str) -> Vec<Vec<TopicRef>> {
     let mut all: Vec<TopicRef> = Vec::new();
     let mut group_of: Vec<usize> = Vec::new();
     let mut groups: Vec<Vec<usize>> = Vec::new();

@@ -5,7 +5,7 @@ use millstream_state::{StoreKind, StoreSpec};
 
 use super::{
     KeyRoute, StoreBuilder, Subtopology, TopicRef, Topology,
-    deadlines::sites,
+    deadlines::deadline_stores,
     keys::{AnySerde, AsStored, Content, KeyCodec},
     manifest::Kind,
     node::{Role, descendants, owner, users},
@@ -273,7 +273,7 @@ impl Topology {
 
     pub fn coupled_clocks(&self, part: &Subtopology) -> Vec<CoupledClock> {
         let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
-        let (sites, mut clocks) = (sites(nodes, stores), Vec::new());
+        let (deadline_stores, mut clocks) = (deadline_stores(nodes, stores), Vec::new());
         let stores_of = |n: usize| stores.iter().filter(move |s| nodes[n].stores.contains(&s.spec.name));
         let history_ms = |store: &StoreBuilder| match store.spec.kind {
             StoreKind::Versioned {
@@ -304,9 +304,9 @@ impl Topology {
                 let tolerance_ms = history_ms.map(|ms| ms.saturating_sub(own.span_ms.unwrap_or(0)).max(0));
                 add(&own.store, earlier_parts.to_string(), tolerance_ms);
             }
-            for site in sites.iter().filter(|site| site.owner == n) {
-                if site.store.timer_keys.is_some() || site.store.retracts {
-                    add(&site.store.spec.name, "deadlines".to_owned(), None);
+            for timed_store in deadline_stores.iter().filter(|timed_store| timed_store.owner == n) {
+                if timed_store.store.timer_keys.is_some() || timed_store.store.retracts {
+                    add(&timed_store.store.spec.name, "deadlines".to_owned(), None);
                 }
             }
         }

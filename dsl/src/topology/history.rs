@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     Builder, SinkTarget, TopicRef, Topology, TopologyWriter,
-    holding::{beyond, holding},
+    holding::{holding, reachable_from},
     node::{Node, NodeKind, descendants},
 };
 
@@ -96,7 +96,10 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         NodeKind::Sink { target, .. } => !matches!(target, SinkTarget::Internal(_)),
         _ => holding(node).is_some() || history.terminals.contains(&node.name),
     };
-    let mut skipping: BTreeSet<usize> = sources.iter().flat_map(|source| beyond(nodes, *source)).collect();
+    let mut skipping: BTreeSet<usize> = sources
+        .iter()
+        .flat_map(|source| reachable_from(nodes, *source))
+        .collect();
     let joins = skipping
         .iter()
         .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
@@ -140,7 +143,7 @@ fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
             "opt in with Async::with_history(), or make the call after the store",
         ),
     };
-    let starved = beyond(nodes, first).into_iter().chain([first]);
+    let starved = reachable_from(nodes, first).into_iter().chain([first]);
     let starved = starved.filter(|n| has_state(&nodes[*n])).min()?;
     Some(format!(
         "{} skips history, so {} starts without it; {remedy}",

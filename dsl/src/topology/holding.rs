@@ -23,7 +23,7 @@ fn holders(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
 }
 
 /// Returns the nodes downstream, also through repartition topics.
-pub(super) fn beyond(nodes: &[Node], index: usize) -> BTreeSet<usize> {
+pub(super) fn reachable_from(nodes: &[Node], index: usize) -> BTreeSet<usize> {
     let reads = |node: &Node, topic: &TopicRef| node.source_topics().contains(topic);
     reachable(index, |n| match internal_sink(&nodes[n]) {
         Some(topic) => (0..nodes.len()).filter(|other| reads(&nodes[*other], &topic)).collect(),
@@ -94,7 +94,7 @@ impl TopologyWriter {
     fn reordering(&self, index: usize, holding: Holding) -> Option<String> {
         let nodes = &self.nodes;
         if !holding.keeps_order
-            && let Some(target) = beyond(nodes, index).into_iter().find(|n| self.needs_order(*n))
+            && let Some(target) = reachable_from(nodes, index).into_iter().find(|n| self.needs_order(*n))
         {
             return Some(format!(
                 "CallOrder::Key lets keys overtake each other, so records can be late at {}; use CallOrder::Input",
@@ -137,7 +137,7 @@ impl TopologyWriter {
             ));
         }
         let is_at_risk = |n: &usize| !self.event_time.ordered && !below.contains(n) && self.needs_order(*n);
-        let target = beyond(nodes, index).into_iter().find(is_at_risk)?;
+        let target = reachable_from(nodes, index).into_iter().find(is_at_risk)?;
         Some(format!(
             "a slow call of {name} delays one partition, so its results can be late at {} after the repartition; use \
              EventTime::ordered()",

@@ -8,7 +8,7 @@ use crate::engine::{
     TaskEnvironment, TaskGraph, TopicRef,
     backfill::Backfill,
     factory::{Hooks, ReachableStore},
-    graph::Entry,
+    graph::SourceEntry,
     history::SkipHistory,
 };
 
@@ -201,9 +201,13 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     context
 }
 
-fn entry(topic: &TopicRef, ports: &[(TopicRef, Rc<dyn SourcePort>, bool)], application_id: &str) -> Option<Entry> {
+fn entry(
+    topic: &TopicRef,
+    ports: &[(TopicRef, Rc<dyn SourcePort>, bool)],
+    application_id: &str,
+) -> Option<SourceEntry> {
     let (_, port, global) = ports.iter().find(|(t, ..)| t == topic)?;
-    Some(Entry {
+    Some(SourceEntry {
         port: port.clone(),
         topic: topic.full_name(application_id).into(),
         global: *global,

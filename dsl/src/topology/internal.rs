@@ -154,20 +154,20 @@ impl Builder {
     /// Records a violated rule for `build` to report.
     #[track_caller]
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.violates(ViolationKind::Topology, name, message.into());
+        self.record_violation(ViolationKind::Topology, name, message.into());
     }
     /// Records an invalid option value for `build` to report.
     #[track_caller]
     pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.violates(ViolationKind::Argument, name, message.into());
+        self.record_violation(ViolationKind::Argument, name, message.into());
     }
     /// Records an option that does not apply to its target, for `build` to report.
     #[track_caller]
     pub(crate) fn illegal_state(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.violates(ViolationKind::State, name, message.into());
+        self.record_violation(ViolationKind::State, name, message.into());
     }
     #[track_caller]
-    fn violates(&mut self, kind: ViolationKind, name: &Arc<str>, message: String) {
+    fn record_violation(&mut self, kind: ViolationKind, name: &Arc<str>, message: String) {
         let violation = Violation {
             kind,
             name: name.clone(),

@@ -117,7 +117,7 @@ pub(crate) struct TopologyData {
     /// Group id and nodes of each global table.
     pub(crate) globals: Vec<(u32, Vec<usize>)>,
     /// The topics of each co-partitioning requirement, as Kafka Streams would state it.
-    pub(crate) asked_copartitions: Vec<Vec<TopicRef>>,
+    pub(crate) java_copartitions: Vec<Vec<TopicRef>>,
     pub(crate) keyed_inputs: Vec<KeyedInputs>,
     pub(crate) global_stores: Vec<StoreDefinition>,
     pub(crate) stores: Vec<StoreBuilder>,
@@ -201,7 +201,7 @@ impl Topology {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn asked_copartition_groups(&self, application_id: &str) -> Vec<Vec<TopicRef>> {
-        let mut groups = group::asked_groups(&self.inner.asked_copartitions, application_id);
+        let mut groups = group::java_copartition_groups(&self.inner.java_copartitions, application_id);
         groups.retain(|group| group.len() > 1);
         groups
     }
@@ -211,7 +211,7 @@ impl Topology {
     /// `turned` reverses the insertion order, which matters where names share a hash bucket.
     #[doc(hidden)]
     pub fn told_copartition_groups(&self, application_id: &str, sources: &[&str], turned: bool) -> Vec<Vec<String>> {
-        let groups = group::asked_groups(&self.inner.asked_copartitions, application_id);
+        let groups = group::java_copartition_groups(&self.inner.java_copartitions, application_id);
         let names = |group: Vec<TopicRef>| group.iter().map(|t| t.full_name(application_id)).collect();
         let mut groups: Vec<Vec<String>> = groups.into_iter().map(names).collect();
         groups.retain(|group| group.iter().all(|name| sources.contains(&name.as_str())));

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     StoreBuilder, Topology, TopologyWriter,
-    holding::{beyond, holding},
+    holding::{holding, reachable_from},
     manifest::Kind,
     node::{Node, Role, internal_sink, owner},
     time_flow::{parts, timing},
@@ -78,9 +78,9 @@ impl TopologyWriter {
         let (Some(&from), Some(&to)) = (self.by_name.get(from), self.by_name.get(to)) else {
             return BTreeSet::new();
         };
-        let after = beyond(&self.nodes, from).into_iter().chain([from]);
+        let after = reachable_from(&self.nodes, from).into_iter().chain([from]);
         after
-            .filter(|n| *n == to || beyond(&self.nodes, *n).contains(&to))
+            .filter(|n| *n == to || reachable_from(&self.nodes, *n).contains(&to))
             .collect()
     }
 

@@ -88,7 +88,9 @@ impl TopologyWriter {
     /// Returns a route of these co-partitioned sources, if each has one.
     pub(crate) fn common_route<'a>(&self, sources: impl IntoIterator<Item = &'a Arc<str>>) -> Option<AnySerde> {
         let mut real = Vec::new();
-        sources.into_iter().for_each(|source| self.add_real(source, &mut real));
+        sources
+            .into_iter()
+            .for_each(|source| self.add_actual_sources(source, &mut real));
         let route = |source| {
             self.hashed_sources
                 .get(self.replaced_sources.get(source).unwrap_or(source))

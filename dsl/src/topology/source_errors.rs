@@ -7,7 +7,7 @@ use super::{
 };
 use crate::engine::{ErrorsByTopic, SourceErrors};
 
-fn own(node: &Node) -> Option<&SourceErrors> {
+fn own_errors(node: &Node) -> Option<&SourceErrors> {
     match &node.kind {
         NodeKind::Source { factory, .. } => factory.errors(),
         _ => None,
@@ -24,12 +24,12 @@ fn origin(nodes: &[Node], index: usize) -> Option<&Node> {
 /// Returns the settings for the source topics among `members`.
 pub(super) fn by_topic(nodes: &[Node], members: &[usize], application_id: &str) -> ErrorsByTopic {
     let mut found = ErrorsByTopic::default();
-    if !nodes.iter().any(|node| own(node).is_some()) {
+    if !nodes.iter().any(|node| own_errors(node).is_some()) {
         return found;
     }
     for index in members {
         for topic in nodes[*index].source_topics() {
-            let errors = origin(nodes, *index).and_then(own);
+            let errors = origin(nodes, *index).and_then(own_errors);
             found.add(&topic, application_id, errors.cloned().unwrap_or_default());
         }
     }
@@ -42,7 +42,7 @@ impl Topology {
     pub fn dead_letter_topics(&self) -> Vec<(Arc<str>, Arc<str>)> {
         let mut found = Vec::new();
         for node in &self.inner.nodes {
-            if let Some(letters) = own(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
+            if let Some(letters) = own_errors(node).and_then(|errors| errors.dead_letter_topic.as_ref()) {
                 found.extend(
                     node.source_topics()
                         .iter()

@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 
 use super::{
     Subtopology, TopicRef, Topology, TopologyData, TopologyWriter,
-    deadlines::{Site, sites},
-    holding::beyond,
+    deadlines::{DeadlineStore, deadline_stores},
+    holding::reachable_from,
     node::{Node, NodeKind, Role, descendants, internal_sink},
 };
 use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, schedule::Scheduled, time::TimedNode};
@@ -151,8 +151,8 @@ pub(super) fn timed_nodes(
     sources: &[TopicRef],
     sinks: &[TopicRef],
 ) -> Vec<TimedNode> {
-    let sites = sites(&data.nodes, &data.stores);
-    if sites.is_empty() && hooks.iter().all(|hooks| hooks.timed.is_none()) {
+    let deadline_stores = deadline_stores(&data.nodes, &data.stores);
+    if deadline_stores.is_empty() && hooks.iter().all(|hooks| hooks.timed.is_none()) {
         return Vec::new();
     }
     let (nodes, flows) = (&data.nodes, Flows::of(&data.nodes));
@@ -172,7 +172,7 @@ pub(super) fn timed_nodes(
         operator
             .clock()
             .feeds_time
-            .set(own.holds && feeds_time(nodes, &sites, index));
+            .set(own.holds && feeds_time(nodes, &deadline_stores, index));
         Some(TimedNode {
             scheduled: schedule(data, cx, hooks, (index, 0)),
             follows_idle_time: data.event_time.idle_delay().is_none()
@@ -188,29 +188,34 @@ pub(super) fn timed_nodes(
             caches: hooks[..index].iter().map(|hooks| hooks.caches.len()).sum(),
         })
     };
-    let with_deadlines = |site: &Site<'_>| {
-        let by_event_time = site.store.ttl.is_none_or(|ttl| !ttl.by_clock);
+    let with_deadlines = |timed_store: &DeadlineStore<'_>| {
+        let by_event_time = timed_store.store.ttl.is_none_or(|ttl| !ttl.by_clock);
         Some(TimedNode {
-            operator: site.connect(cx, hooks)?,
-            scheduled: schedule(data, cx, hooks, (site.owner, usize::from(site.store.ttl.is_some())))
-                .filter(|_| by_event_time),
+            operator: timed_store.connect(cx, hooks)?,
+            scheduled: schedule(
+                data,
+                cx,
+                hooks,
+                (timed_store.owner, usize::from(timed_store.store.ttl.is_some())),
+            )
+            .filter(|_| by_event_time),
             follows_idle_time: true,
-            node: site.owner,
-            id: format!("{}/deadlines", site.store.spec.name),
+            node: timed_store.owner,
+            id: format!("{}/deadlines", timed_store.store.spec.name),
             span_ms: 0,
-            lag_ms: flows[site.owner].lag_ms,
-            stage: site.sources.iter().map(|n| flows[*n].stage).max()?,
-            sources: places(&mut site.sources.iter().copied(), sources),
-            sinks: places(&mut site.descendants.iter().copied(), sinks),
-            caches: hooks[..site.owner].iter().map(|hooks| hooks.caches.len()).sum(),
+            lag_ms: flows[timed_store.owner].lag_ms,
+            stage: timed_store.sources.iter().map(|n| flows[*n].stage).max()?,
+            sources: places(&mut timed_store.sources.iter().copied(), sources),
+            sinks: places(&mut timed_store.descendants.iter().copied(), sinks),
+            caches: hooks[..timed_store.owner].iter().map(|hooks| hooks.caches.len()).sum(),
         })
     };
     let mut all = Vec::new();
     for (index, flow) in flows.iter().enumerate() {
         all.extend(
-            sites
+            deadline_stores
                 .iter()
-                .filter(|site| site.owner == index)
+                .filter(|timed_store| timed_store.owner == index)
                 .filter_map(with_deadlines),
         );
         all.extend(timed((index, flow)));
@@ -227,10 +232,13 @@ fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
 }
 
 /// Whether another clock or a repartition topic is downstream in the same task.
-fn feeds_time(nodes: &[Node], sites: &[Site<'_>], index: usize) -> bool {
+fn feeds_time(nodes: &[Node], deadline_stores: &[DeadlineStore<'_>], index: usize) -> bool {
     let downstream = descendants(nodes, index);
     let is_timed = |n: &usize| timing(&nodes[*n]).is_some() || internal_sink(&nodes[*n]).is_some();
-    downstream.iter().any(is_timed) || sites.iter().any(|site| downstream.contains(&site.owner))
+    downstream.iter().any(is_timed)
+        || deadline_stores
+            .iter()
+            .any(|timed_store| downstream.contains(&timed_store.owner))
 }
 
 /// Returns the scheduling state of a node, if it follows its lane's clock. `part` orders its timers before its TTL.
@@ -243,7 +251,7 @@ fn schedule(
     let (nodes, lane) = (&data.nodes, data.clocks.get(&index)?.lane?);
     let is_own = |n: &usize| parts(nodes, index).any(|part| part == *n);
     let holders = || (0..hooks.len()).filter(|n| hooks[*n].holder.is_some()).enumerate();
-    let calls = holders().filter(|(_, holder)| beyond(nodes, *holder).iter().any(is_own));
+    let calls = holders().filter(|(_, holder)| reachable_from(nodes, *holder).iter().any(is_own));
     let in_task = holders().filter(|(_, holder)| descendants(nodes, *holder).iter().any(is_own));
     Some(Scheduled::new(
         lane,
@@ -295,8 +303,8 @@ impl Topology {
             .iter()
             .filter_map(|n| self.inner.nodes.get(*n))
             .any(|node| timing(node).is_some())
-            || sites(&self.inner.nodes, &self.inner.stores)
+            || deadline_stores(&self.inner.nodes, &self.inner.stores)
                 .iter()
-                .any(|site| subtopology.nodes.contains(&site.owner))
+                .any(|timed_store| subtopology.nodes.contains(&timed_store.owner))
     }
 }

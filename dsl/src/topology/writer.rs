@@ -66,15 +66,15 @@ impl TopologyWriter {
     /// Records a violated rule.
     #[track_caller]
     pub(crate) fn violation(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.violates(ViolationKind::Topology, name, message.into());
+        self.record_violation(ViolationKind::Topology, name, message.into());
     }
     /// Records an invalid option value.
     #[track_caller]
     pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
-        self.violates(ViolationKind::Argument, name, message.into());
+        self.record_violation(ViolationKind::Argument, name, message.into());
     }
     #[track_caller]
-    fn violates(&mut self, kind: ViolationKind, name: &Arc<str>, message: String) {
+    fn record_violation(&mut self, kind: ViolationKind, name: &Arc<str>, message: String) {
         let site = CallSite::caller().or(self.site).or(self.sites.get(name).copied());
         self.violations.push(site.report(kind, name, message));
     }
@@ -104,7 +104,7 @@ impl TopologyWriter {
         factory: Arc<dyn SourceFactory>,
     ) {
         for topic in topics.refs() {
-            self.check_unread(name, topic.name());
+            self.check_not_yet_read(name, topic.name());
             self.record_site(topic.name());
         }
         self.add_node(
@@ -119,7 +119,7 @@ impl TopologyWriter {
         );
     }
     #[track_caller]
-    fn check_unread(&mut self, name: &Arc<str>, topic: &Arc<str>) {
+    fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
         let mut read = self.nodes.iter().flat_map(Node::source_topics);
         if read.any(|read| read.name() == topic) {
             self.violation(name, format!("topic {topic} is already read by another source"));
@@ -185,7 +185,7 @@ impl TopologyWriter {
     /// Adds a store and connects it to `processors`. The same builder value may add a store more than once.
     #[track_caller]
     pub(crate) fn add_store(&mut self, mut store: StoreBuilder, processors: &[Arc<str>]) {
-        self.settle_backend(&mut store);
+        self.apply_default_backend(&mut store);
         let of_deletions = store.spec.logged_headers == LoggedHeaders::OfDeletions;
         // Kafka Streams has no header-aware in-memory stores.
         let aware = self.config.store_format == StoreFormat::Headers && store.spec.backend == StoreBackend::Persistent;
@@ -215,7 +215,7 @@ impl TopologyWriter {
             self.connect(processor, &name);
         }
     }
-    fn settle_backend(&self, store: &mut StoreBuilder) {
+    fn apply_default_backend(&self, store: &mut StoreBuilder) {
         if store.default_backend {
             store.spec.backend = self.config.default_backend;
         }
@@ -249,9 +249,9 @@ impl TopologyWriter {
         source: (&Arc<str>, Arc<dyn SourceFactory>),
         processor: (&Arc<str>, Arc<dyn NodeFactory>),
     ) {
-        self.settle_backend(&mut store);
+        self.apply_default_backend(&mut store);
         let store_name = store.spec.name.clone();
-        self.check_unread(source.0, topic);
+        self.check_not_yet_read(source.0, topic);
         if self
             .stores
             .iter()
@@ -294,19 +294,21 @@ impl TopologyWriter {
             sources.dedup();
             sources
         };
-        let mut there = Vec::new();
-        sources.iter().for_each(|source| self.add_real(source, &mut there));
+        let mut actual = Vec::new();
+        sources
+            .iter()
+            .for_each(|source| self.add_actual_sources(source, &mut actual));
         let rule = Copartition {
-            sources: replaced(&there),
+            sources: replaced(&actual),
             asked: replaced(asked),
         };
         self.copartitioned.push(rule);
     }
     /// Appends the source, or the actual sources that it represents.
-    pub(super) fn add_real(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
+    pub(super) fn add_actual_sources(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
         match self.stand_ins.get(source) {
             None => out.push(source.clone()),
-            Some(sources) => sources.iter().for_each(|source| self.add_real(source, out)),
+            Some(sources) => sources.iter().for_each(|source| self.add_actual_sources(source, out)),
         }
     }
     /// Checks that the enforced partition counts of co-partitioned topics agree.

@@ -5,8 +5,8 @@ use std::{rc::Rc, sync::Arc};
 
 use super::{Expiry, Scope};
 use crate::engine::{
-    AnyPort, Around, Asked, Children, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record,
-    TaskContext, Upcoming, WrappedRecord, mutants::is_injected, time::TimedOperator,
+    AnyPort, Around, Children, HandlerState, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver,
+    Record, TaskContext, Upcoming, WrappedRecord, mutants::is_injected, time::TimedOperator,
 };
 
 /// The maximum number of rows handled inline for one record. The time hook handles the rest between commits.
@@ -16,7 +16,7 @@ impl ProcessError {
     /// Whether the record was not processed because timers must fire first. Retry it after the time hook has finished.
     #[doc(hidden)]
     pub fn is_deferral(&self) -> bool {
-        self.asked == Asked::Deferred
+        self.handler_state == HandlerState::Deferred
     }
 }
 
@@ -130,8 +130,8 @@ struct SourceGate<K, V> {
 
 impl<K, V> Receiver<K, V> for SourceGate<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
-        let marked = |mut error: Box<ProcessError>, asked| {
-            error.asked = asked;
+        let marked = |mut error: Box<ProcessError>, handler_state| {
+            error.handler_state = handler_state;
             error
         };
         if !is_injected("TimersAfterRecord") && !self.gate.open(cx, record.timestamp)? {
@@ -139,12 +139,12 @@ impl<K, V> Receiver<K, V> for SourceGate<K, V> {
                 return Ok(());
             }
             let error = ProcessError::new(ProcessErrorKind::Other, &self.source, "the record waits for due timers");
-            return Err(marked(error, Asked::Deferred));
+            return Err(marked(error, HandlerState::Deferred));
         }
         // The gate is not an operator, so it must not pass the error of a sink to the processing handler.
         self.children
             .forward(cx, record)
-            .map_err(|error| marked(error, Asked::Yes))?;
+            .map_err(|error| marked(error, HandlerState::Handled))?;
         if !self.delayed.0.is_empty() {
             self.delayed.note_source_time(cx, record.timestamp);
         }
@@ -164,7 +164,7 @@ impl NodeScope<'_> {
     /// Returns the children of a source, wrapped in a gate if it advances timers or a TTL.
     pub(crate) fn source_children<K: 'static, V: 'static>(&self) -> Result<Children<K, V>, Box<ProcessError>> {
         let children = self.children()?;
-        let delayed = Gate::select(self.context, |expiry| expiry.passed_by.contains(self.name));
+        let delayed = Gate::select(self.context, |expiry| expiry.fallback_sources.contains(self.name));
         Ok(match (Gate::of(self.context, self.name), delayed) {
             (None, None) => children,
             (gate, delayed) => Children::One(Rc::new(SourceGate {

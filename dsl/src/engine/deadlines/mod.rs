@@ -35,17 +35,17 @@ pub(crate) struct Expiry {
     /// The nodes whose records advance the clock: the sources, or the store's own operators if it `is_delayed`.
     pub(crate) driven_by: Vec<Arc<str>>,
     /// The sources whose time advances the clock while the async operators upstream hold no records.
-    pub(crate) passed_by: Vec<Arc<str>>,
+    pub(crate) fallback_sources: Vec<Arc<str>>,
     /// Whether an upstream operator holds records back, so that the time of the sources would overtake them.
     pub(crate) is_delayed: bool,
     /// The last async operator that holds those records. Like a source, it can make a record wait for the time hook.
     pub(crate) released_by: Option<Arc<str>>,
-    pub(crate) run: Run,
+    pub(crate) run: ExpiryState,
 }
 
 /// The mutable part of an [`Expiry`].
 #[derive(Default)]
-pub(crate) struct Run {
+pub(crate) struct ExpiryState {
     /// The record caches upstream, and those that feed table joins.
     pub(crate) caches: RefCell<Vec<TableCache>>,
     /// The async operators that block firing while they are full.
@@ -53,7 +53,7 @@ pub(crate) struct Run {
     handler: RefCell<Option<Handler>>,
     /// Shared with [`Deadlines`].
     firing_at: Rc<Cell<Option<i64>>>,
-    /// The highest timestamp of the sources in `passed_by`.
+    /// The highest timestamp of the sources in `fallback_sources`.
     source_time: Cell<Option<i64>>,
     is_busy: Cell<bool>,
     key: Cell<Vec<u8>>,
@@ -88,14 +88,14 @@ impl Expiry {
         }
     }
 
-    fn is_second_timeline(&self) -> bool {
+    fn is_wall_clock_timer(&self) -> bool {
         self.by_wall_clock && self.timer_keys.is_some()
     }
 
     /// Returns a lower bound for the next due time.
     #[inline]
     fn next(&self) -> Option<i64> {
-        let earliest = self.rows.earliest_time(self.is_second_timeline());
+        let earliest = self.rows.earliest_time(self.is_wall_clock_timer());
         Some(earliest.saturating_add(self.after_ms)).filter(|due| *due < i64::MAX)
     }
 
@@ -117,7 +117,7 @@ impl Expiry {
         let mut key = self.run.key.take();
         if self
             .rows
-            .earliest_row(self.is_second_timeline(), &mut key)
+            .earliest_row(self.is_wall_clock_timer(), &mut key)
             .map_err(failed)?
         {
             // A wall-clock timestamp would close the windows downstream while event time lags.
@@ -165,7 +165,7 @@ impl TimedOperator for Expiry {
         }
         // Another store that this operator writes may have been advanced further.
         let outer = self.run.firing_at.replace(Some(self.clock.now()));
-        let result = cx.effects.apart(|| {
+        let result = cx.effects.untracked(|| {
             while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
                 self.step(cx, due)?;
                 if !has_time() {
@@ -186,7 +186,7 @@ impl TimedOperator for Expiry {
     fn resume(&self, source_time: i64) {
         self.run
             .source_time
-            .set(Some(source_time).filter(|_| !self.passed_by.is_empty()));
+            .set(Some(source_time).filter(|_| !self.fallback_sources.is_empty()));
     }
 }
 
@@ -287,7 +287,7 @@ impl TaskContext {
         let is_due = self.first_due(&all, scope).is_some();
         let (outer, was_interrupted) = (self.deadlines.firing_at.get(), self.time.interrupted.replace(false));
         let fire = || self.punctuating(|| self.fire_in_order(&all, scope, has_time));
-        let result = if is_due { self.effects.apart(fire) } else { Ok(()) };
+        let result = if is_due { self.effects.untracked(fire) } else { Ok(()) };
         self.deadlines.firing_at.set(outer);
         let is_unfinished = scope == Scope::EventTime
             && result.is_ok()
@@ -375,7 +375,7 @@ impl TaskGraph {
     pub fn has_wall_clock_timers(&self) -> bool {
         let all = self.context.deadlines.all.borrow();
         let mut by_clock = all.iter().filter(|expiry| expiry.by_wall_clock);
-        by_clock.any(|expiry| expiry.rows.has_times(expiry.is_second_timeline()).unwrap_or(true))
+        by_clock.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
     }
 
     /// Resumes wall-clock timers once the input so far has passed all async operators. Call it until they have resumed.

@@ -96,7 +96,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         match (old.stores.get(name), old.retired.get(name)) {
             (Some(before), _) => add(name, own.altered(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
-                add(name, vec![own.returned()]);
+                add(name, vec![own.readded()]);
                 add(name, own.altered(&retired.store, new.ordered));
             }
             (None, _) => add(name, vec![own.added(old)]),
@@ -282,7 +282,7 @@ impl Named<'_> {
         }
     }
 
-    fn returned(&self) -> (String, Verdict) {
+    fn readded(&self) -> (String, Verdict) {
         let risk = match self.kind().and_then(Kind::pending_work) {
             Some(_) => Risk::PendingRows,
             None => Risk::Rows,

@@ -7,8 +7,8 @@ use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     clocks::is_window_suppression,
-    deadlines::sites,
-    holding::beyond,
+    deadlines::deadline_stores,
+    holding::reachable_from,
     node::{Node, Role, ancestors, descendants, is_internal, owner, parents, reachable, users},
     time_flow::{Flow, Flows, parts, timing},
 };
@@ -120,8 +120,8 @@ struct Times {
 impl Times {
     fn of(data: &TopologyData) -> Self {
         let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
-        for site in sites(&data.nodes, &data.stores) {
-            has_clock[site.owner] = true;
+        for timed_store in deadline_stores(&data.nodes, &data.stores) {
+            has_clock[timed_store.owner] = true;
         }
         let flows = Flows::of(&data.nodes);
         Self { flows, has_clock }
@@ -145,7 +145,9 @@ impl Times {
     }
 
     fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {
-        let (own, others): (Vec<_>, Vec<_>) = beyond(nodes, index).into_iter().partition(|n| part.nodes.contains(n));
+        let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
+            .into_iter()
+            .partition(|n| part.nodes.contains(n));
         let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
         own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
     }
