@@ -64,7 +64,7 @@ fn has(arguments: &[&str], name: &str) -> bool {
 }
 
 pub(crate) fn run(options: &Options) -> Result {
-    let (store, arguments) = chosen(options.store, &options.arguments)?;
+    let (store, arguments) = split_store_option(options.store, &options.arguments)?;
     if let Some(file) = arguments.first().filter(|first| !first.starts_with('-')) {
         if (options.app, store) != (App::Fraud, Store::Memory) {
             return Err(format!(
@@ -111,7 +111,7 @@ fn feature_for(file: &str, has_compiler: impl Fn() -> bool) -> &'static str {
 
 /// Returns the store and the remaining arguments. Removes `--store` from the example's arguments, because the example
 /// itself does not accept that option.
-fn chosen(mut store: Store, arguments: &[String]) -> Result<(Store, Vec<&str>)> {
+fn split_store_option(mut store: Store, arguments: &[String]) -> Result<(Store, Vec<&str>)> {
     let mut rest = Vec::new();
     let mut left = arguments.iter().map(String::as_str);
     while let Some(argument) = left.next() {
@@ -139,7 +139,7 @@ mod tests {
 
     fn of(arguments: &str) -> Result<(Store, String)> {
         let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
-        chosen(Store::Memory, &arguments).map(|(store, rest)| (store, rest.join(" ")))
+        split_store_option(Store::Memory, &arguments).map(|(store, rest)| (store, rest.join(" ")))
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::{connectors, paths};
 /// The package of the default demo.
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
 /// The maximum number of crates in the demo, including the workspace's own. Each one delays a new user's first run.
-const MOST: usize = 132;
+const MAX_CRATES: usize = 132;
 /// The packages that are checked first. Schemas are excluded: their parsers take a minute to compile and are the same
 /// in the full build.
 const PACKAGES: [&str; 15] = [
@@ -124,9 +124,9 @@ fn findings(tree: &str) -> Vec<String> {
             format!("Cargo.toml: a build without default features must not compile C, but it has `{name}`")
         })
         .collect();
-    if crates.len() > MOST {
+    if crates.len() > MAX_CRATES {
         findings.push(format!(
-            "Cargo.toml: the demo compiles {} crates; {MOST} at most, so that a new user does not wait",
+            "Cargo.toml: the demo compiles {} crates; {MAX_CRATES} at most, so that a new user does not wait",
             crates.len()
         ));
     }
@@ -148,13 +148,13 @@ mod tests {
     #[test]
     fn too_many_crates_and_those_that_compile_c_are_found() {
         let lines = |count: usize| -> String { (0..count).map(|n| format!("crate-{n} v1.0.0\n")).collect() };
-        assert_eq!(findings(&lines(MOST)), Vec::<String>::new());
+        assert_eq!(findings(&lines(MAX_CRATES)), Vec::<String>::new());
         assert_eq!(
-            findings(&(lines(5).repeat(MOST))),
+            findings(&(lines(5).repeat(MAX_CRATES))),
             Vec::<String>::new(),
             "a crate counts once"
         );
-        assert_eq!(findings(&lines(MOST + 1)).len(), 1);
+        assert_eq!(findings(&lines(MAX_CRATES + 1)).len(), 1);
         assert_eq!(findings("zstd-sys v2.0.0\ncc v1.2.0 (*)\n").len(), 1);
     }
 }

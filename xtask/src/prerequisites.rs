@@ -45,7 +45,7 @@ pub(crate) enum Need {
 }
 
 impl Need {
-    fn is_there(self) -> bool {
+    fn is_installed(self) -> bool {
         match self {
             Self::Compiler => ["c++", "g++", "clang++"].iter().any(|p| succeeds(p, &["--version"])),
             Self::Make => succeeds("make", &["--version"]),
@@ -124,7 +124,7 @@ const BROWSERS: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 
 /// Installs the missing prerequisites, or fails with the command to run.
 pub(crate) fn ensure(needs: &[Need]) -> Result {
-    let missing = |needs: &[Need]| needs.iter().copied().filter(|n| !n.is_there()).collect::<Vec<_>>();
+    let missing = |needs: &[Need]| needs.iter().copied().filter(|n| !n.is_installed()).collect::<Vec<_>>();
     let before = missing(needs);
     if before.is_empty() {
         return Ok(());

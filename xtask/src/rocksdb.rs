@@ -40,10 +40,10 @@ pub(crate) fn find(command: &mut Command) {
 /// Returns the library directory, if available. The first call installs the library.
 pub(crate) fn ready() -> Option<&'static Path> {
     static READY: OnceLock<Option<PathBuf>> = OnceLock::new();
-    READY.get_or_init(look).as_deref()
+    READY.get_or_init(find_or_install).as_deref()
 }
 
-fn look() -> Option<PathBuf> {
+fn find_or_install() -> Option<PathBuf> {
     let set = |name| env::var_os(name).filter(|value| !value.is_empty());
     if let Some(dir) = set(LIBRARY) {
         return Some(dir.into());
@@ -82,12 +82,12 @@ fn install(release: &str, home: &Path) -> Option<()> {
         .status();
     let is_whole = installed.is_ok_and(|status| status.success()) && part.join("lib/librocksdb.so").exists();
     // A concurrent run may have installed the same files first.
-    let is_there = is_whole && (fs::rename(&part, home).is_ok() || home.is_dir());
+    let is_installed = is_whole && (fs::rename(&part, home).is_ok() || home.is_dir());
     let _ = fs::remove_dir_all(&part);
-    if !is_there {
+    if !is_installed {
         println!("conda-forge has not given RocksDB {release}: it will be compiled");
     }
-    is_there.then_some(())
+    is_installed.then_some(())
 }
 
 /// Returns the RocksDB release in the lock file, such as `11.8.1` for `librocksdb-sys 0.19.0+11.8.1`.

@@ -194,9 +194,9 @@ pub(crate) fn captured(command: &mut Command) -> Result<String> {
     if out.status.success() {
         return Ok(String::from_utf8_lossy(&out.stdout).into_owned());
     }
-    let said = [out.stdout, out.stderr].concat();
-    let said = String::from_utf8_lossy(&said);
-    Err(format!("`{}` ended with {}:\n{said}", text(command), out.status))
+    let printed = [out.stdout, out.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    Err(format!("`{}` ended with {}:\n{printed}", text(command), out.status))
 }
 
 /// Returns whether a command exists and succeeds, discarding its output.

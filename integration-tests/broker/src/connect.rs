@@ -97,7 +97,7 @@ impl ConnectWorker {
             java.arg(path);
         }
         let child = java.current_dir(&dir).stdin(Stdio::null()).spawn().context(what)?;
-        let _server = Server::attend("Kafka Connect", child, port, Duration::from_secs(180))?;
+        let _server = Server::watch_until_ready("Kafka Connect", child, port, Duration::from_secs(180))?;
         Ok(Self { _server, _dir: dir })
     }
 }

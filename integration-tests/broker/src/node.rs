@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::error::{Context, HarnessError, Result};
-use super::ports::until_open;
+use super::ports::wait_until_open;
 use super::process::{Signal, Watchdog, send_signal};
 
 /// Appends to the process's standard output, which goes to the broker's log file.
@@ -123,7 +123,7 @@ impl NodeSpec {
 
     /// Waits until the broker accepts connections.
     pub(crate) fn wait_for_port(&self, child: &mut Child) -> Result<()> {
-        until_open(self.port, Some(child), START_LIMIT).map_err(|reason| self.failure(reason))
+        wait_until_open(self.port, Some(child), START_LIMIT).map_err(|reason| self.failure(reason))
     }
 
     pub(crate) fn failure(&self, reason: String) -> HarnessError {

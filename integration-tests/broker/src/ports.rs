@@ -48,7 +48,11 @@ pub(crate) fn is_free(port: u16) -> bool {
 ///
 /// # Errors
 /// Returns a description of the failure if the server exits or the wait times out.
-pub(crate) fn until_open(port: u16, server: Option<&mut Child>, limit: Duration) -> std::result::Result<(), String> {
+pub(crate) fn wait_until_open(
+    port: u16,
+    server: Option<&mut Child>,
+    limit: Duration,
+) -> std::result::Result<(), String> {
     let (address, start) = (SocketAddr::from((Ipv4Addr::LOCALHOST, port)), Instant::now());
     let mut server = server;
     while TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_err() {
@@ -80,12 +84,12 @@ mod tests {
     fn wait_fails_when_the_server_exits() {
         let port = free_ports(1).unwrap()[0];
         let mut ended = std::process::Command::new("false").spawn().unwrap();
-        let why = until_open(port, Some(&mut ended), Duration::from_secs(60)).unwrap_err();
+        let why = wait_until_open(port, Some(&mut ended), Duration::from_secs(60)).unwrap_err();
         assert!(why.contains("it ended with"), "{why}");
-        let why = until_open(port, None, Duration::ZERO).unwrap_err();
+        let why = wait_until_open(port, None, Duration::ZERO).unwrap_err();
         assert!(why.contains("did not answer"), "{why}");
         let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
-        until_open(port, None, Duration::from_secs(60)).unwrap();
+        wait_until_open(port, None, Duration::from_secs(60)).unwrap();
     }
 
     #[test]

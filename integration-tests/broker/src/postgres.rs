@@ -63,7 +63,7 @@ impl PostgresServer {
             .args(SETTINGS)
             .spawn();
         let child = child.context(|| "starting PostgreSQL".to_owned())?;
-        self.server = Some(Server::attend("PostgreSQL", child, self.port, START_LIMIT)?);
+        self.server = Some(Server::watch_until_ready("PostgreSQL", child, self.port, START_LIMIT)?);
         // The port opens before recovery ends.
         let start = Instant::now();
         while self.sql("").is_err() && start.elapsed() < START_LIMIT {

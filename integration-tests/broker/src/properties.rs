@@ -99,7 +99,7 @@ pub(crate) fn for_loopback(
         all.insert("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{}", own.client));
     }
     if let Some(port) = zookeeper {
-        keep_with(port, index, own, &mut all);
+        use_zookeeper(port, index, own, &mut all);
     }
     let more: Vec<&Listener> = config.listeners.iter().filter(|l| l.broker == index).collect();
     if !more.is_empty() {
@@ -117,7 +117,7 @@ pub(crate) fn log_dirs(data: &Path, disks: usize) -> Vec<PathBuf> {
 }
 
 /// Adds the settings for ZooKeeper mode, which has no KRaft controllers.
-fn keep_with(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
+fn use_zookeeper(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
     all.retain(|name, _| !matches!(&**name, "process.roles" | "node.id") && !name.starts_with("controller."));
     for (name, value) in [
         ("broker.id", (index + 1).to_string()),

@@ -52,7 +52,12 @@ impl RabbitServer {
         };
         // Erlang would start its port mapper as a daemon that outlives the test.
         let mapper = server.command("epmd").spawn().context(what)?;
-        server.port_mapper = Some(Server::attend("epmd", mapper, server.mapper_port, START_LIMIT)?);
+        server.port_mapper = Some(Server::watch_until_ready(
+            "epmd",
+            mapper,
+            server.mapper_port,
+            START_LIMIT,
+        )?);
         server.restart().map(|()| server)
     }
 
@@ -74,7 +79,7 @@ impl RabbitServer {
             .stdout(Stdio::null())
             .spawn()
             .context(|| "starting RabbitMQ".to_owned())?;
-        self.server = Some(Server::attend("RabbitMQ", child, self.port, START_LIMIT)?);
+        self.server = Some(Server::watch_until_ready("RabbitMQ", child, self.port, START_LIMIT)?);
         Ok(())
     }
 

@@ -52,7 +52,7 @@ impl Realm {
         run(tool("kdb5_util", dir.path()).args(["create", "-s", "-P", "only for tests"]))?;
         let mut server = tool("krb5kdc", dir.path());
         let server = server.arg("-n").spawn().map_err(|error| missing("krb5kdc", &error))?;
-        let _server = Server::attend("the Kerberos server", server, port, START_LIMIT)?;
+        let _server = Server::watch_until_ready("the Kerberos server", server, port, START_LIMIT)?;
         Ok(Self { _server, dir })
     }
 

@@ -53,7 +53,7 @@ impl RedisServer {
             .stdout(Stdio::null())
             .spawn();
         let child = child.context(|| "starting Redis".to_owned())?;
-        self.server = Some(Server::attend("Redis", child, self.port, START_LIMIT)?);
+        self.server = Some(Server::watch_until_ready("Redis", child, self.port, START_LIMIT)?);
         // The port opens before the data is loaded.
         let start = Instant::now();
         while self.cli("DBSIZE").is_err() && start.elapsed() < START_LIMIT {

@@ -41,7 +41,7 @@ impl RegistryServer {
             .map_err(|error| {
                 HarnessError::Missing(format!("a JDK is needed for the schema registry: java: {error}"))
             })?;
-        let _server = Server::attend("the schema registry", child, port, START_LIMIT)?;
+        let _server = Server::watch_until_ready("the schema registry", child, port, START_LIMIT)?;
         Ok(Self { _server, port })
     }
 

@@ -3,7 +3,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use super::error::{Context, HarnessError, Result};
-use super::ports::until_open;
+use super::ports::wait_until_open;
 use super::process::Watchdog;
 
 /// A server process that stops when this value is dropped or the test process exits.
@@ -17,10 +17,10 @@ impl Server {
     ///
     /// # Errors
     /// Fails if the server exits or does not accept connections in time.
-    pub(crate) fn attend(name: &'static str, child: Child, port: u16, limit: Duration) -> Result<Self> {
+    pub(crate) fn watch_until_ready(name: &'static str, child: Child, port: u16, limit: Duration) -> Result<Self> {
         let _watchdog = Watchdog::watch(child.id()).context(|| format!("starting the watchdog of {name}"))?;
         let mut server = Self { child, _watchdog };
-        match until_open(port, Some(&mut server.child), limit) {
+        match wait_until_open(port, Some(&mut server.child), limit) {
             Ok(()) => Ok(server),
             Err(reason) => Err(HarnessError::Server { server: name, reason }),
         }

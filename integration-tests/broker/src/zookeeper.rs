@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::error::{Context, HarnessError, Result};
-use super::ports::until_open;
+use super::ports::wait_until_open;
 use super::server::Server;
 
 const NAME: &str = "ZooKeeper";
@@ -41,11 +41,11 @@ impl ZooKeeperSpec {
     /// Starts a ZooKeeper that stops with the test.
     pub(crate) fn start(&self) -> Result<Server> {
         let child = self.command()?.spawn().context(|| "starting ZooKeeper".to_owned())?;
-        Server::attend(NAME, child, self.port, START_LIMIT)
+        Server::watch_until_ready(NAME, child, self.port, START_LIMIT)
     }
 
     /// Waits until a detached ZooKeeper accepts connections.
     pub(crate) fn wait_for_port(&self) -> Result<()> {
-        until_open(self.port, None, START_LIMIT).map_err(|reason| HarnessError::Server { server: NAME, reason })
+        wait_until_open(self.port, None, START_LIMIT).map_err(|reason| HarnessError::Server { server: NAME, reason })
     }
 }

@@ -10,7 +10,7 @@ use millstream_dsl::{
 };
 
 use crate::{
-    serdes::{Refused, SerdeKind},
+    serdes::{CodecError, SerdeKind},
     value::Dyn,
 };
 
@@ -102,8 +102,8 @@ impl<T> LikeSerde<T> {
 impl<T: Like> Serde<T> for LikeSerde<T> {
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.kind.encode(&value.to_dyn(), out).map_err(|e| match e {
-            Refused::WrongType => SerdeError::wrong_type(e.to_string()),
-            Refused::Bytes(_) => SerdeError::new(e.to_string()),
+            CodecError::WrongType => SerdeError::wrong_type(e.to_string()),
+            CodecError::Bytes(_) => SerdeError::new(e.to_string()),
         })
     }
 

@@ -25,7 +25,7 @@ pub(crate) fn run(case: &Json) -> Result<Json, String> {
     let built = match steps::build(case, &recorder) {
         Ok(built) => built,
         Err(BuildFailure::Unsupported(why)) => return Err(why),
-        Err(BuildFailure::Refused { category, message }) => {
+        Err(BuildFailure::Rejected { category, message }) => {
             out.insert(
                 "error".into(),
                 json!({"phase": "build", "category": category, "message": message}),

@@ -17,7 +17,7 @@ pub(crate) enum SerdeKind {
 
 /// A serialization or deserialization error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refused {
+pub(crate) enum CodecError {
     /// The bytes or the text are malformed.
     #[error("{0}")]
     Bytes(&'static str),
@@ -59,9 +59,9 @@ impl SerdeKind {
     }
 
     /// Appends the bytes of a value that is not null.
-    pub(crate) fn encode(&self, value: &Dyn, out: &mut Vec<u8>) -> Result<(), Refused> {
+    pub(crate) fn encode(&self, value: &Dyn, out: &mut Vec<u8>) -> Result<(), CodecError> {
         match (self, value) {
-            (Self::Picky, Dyn::Text(s)) if s == "poison" => return Err(Refused::Bytes("poison")),
+            (Self::Picky, Dyn::Text(s)) if s == "poison" => return Err(CodecError::Bytes("poison")),
             (Self::Text | Self::Picky, Dyn::Text(s)) => out.extend_from_slice(s.as_bytes()),
             (Self::Long, Dyn::Long(n)) => out.extend_from_slice(&n.to_be_bytes()),
             (Self::Int, Dyn::Int(n)) => out.extend_from_slice(&n.to_be_bytes()),
@@ -76,15 +76,15 @@ impl SerdeKind {
                 out.extend_from_slice(&end.to_be_bytes());
                 out.extend_from_slice(&start.to_be_bytes());
             }
-            _ => return Err(Refused::WrongType),
+            _ => return Err(CodecError::WrongType),
         }
         Ok(())
     }
 
-    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Dyn, Refused> {
+    pub(crate) fn decode(&self, bytes: &[u8]) -> Result<Dyn, CodecError> {
         match self {
             Self::Text => Ok(Dyn::Text(String::from_utf8_lossy(bytes).into_owned())),
-            Self::Picky if bytes == b"poison" => Err(Refused::Bytes("poison")),
+            Self::Picky if bytes == b"poison" => Err(CodecError::Bytes("poison")),
             Self::Picky => Self::Text.decode(bytes),
             Self::Long => fixed(bytes).map(|b| Dyn::Long(i64::from_be_bytes(b))),
             Self::Int => fixed(bytes).map(|b| Dyn::Int(i32::from_be_bytes(b))),
@@ -112,13 +112,13 @@ impl SerdeKind {
     }
 }
 
-fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Refused> {
-    bytes.try_into().map_err(|_| Refused::Bytes("wrong number of bytes"))
+fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], CodecError> {
+    bytes.try_into().map_err(|_| CodecError::Bytes("wrong number of bytes"))
 }
 
-fn split_time(bytes: &[u8]) -> Result<(&[u8], i64), Refused> {
+fn split_time(bytes: &[u8]) -> Result<(&[u8], i64), CodecError> {
     let (rest, time) = bytes
         .split_last_chunk::<8>()
-        .ok_or(Refused::Bytes("too short for a windowed key"))?;
+        .ok_or(CodecError::Bytes("too short for a windowed key"))?;
     Ok((rest, i64::from_be_bytes(*time)))
 }

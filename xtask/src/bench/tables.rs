@@ -11,7 +11,7 @@ pub(crate) struct Row {
     pub(crate) rates: Vec<Vec<f64>>,
 }
 
-type Figure = fn(&[f64]) -> Option<f64>;
+type Statistic = fn(&[f64]) -> Option<f64>;
 
 /// Formats the best and median rates of stateless and stateful operators.
 pub(crate) fn all(rows: &[Row]) -> String {
@@ -40,7 +40,7 @@ fn stateless(rows: &[&Row]) -> String {
     text
 }
 
-fn stateful(rows: &[&Row], value: Figure) -> String {
+fn stateful(rows: &[&Row], value: Statistic) -> String {
     let keys: BTreeSet<u64> = rows.iter().map(|row| row.id.keys).collect();
     let mut text = "| |".to_owned();
     for keys in &keys {

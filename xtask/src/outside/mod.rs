@@ -14,20 +14,20 @@ const PAGE: &str = "docs/getting-started.md";
 /// The path of the clone in the tutorial.
 const CLONE: &str = "../millstream";
 /// A line that the README's program prints.
-const OF_README: &str = "3 no";
+const README_OUTPUT: &str = "3 no";
 const CLI: &str = "millstream-cli";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 pub(crate) fn check() -> Result {
     let folder = std::env::temp_dir().join(format!("millstream-newcomer-{}", std::process::id()));
     fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    let done = newcomer(&folder);
+    let done = check_in(&folder);
     // Any remaining files are harmless, and the system removes them.
     let _ = fs::remove_dir_all(&folder);
     done
 }
 
-fn newcomer(folder: &Path) -> Result {
+fn check_in(folder: &Path) -> Result {
     let (project, last) = follow(folder)?;
     let manifest = project.join("Cargo.toml");
     let from_path = read(&manifest)?;
@@ -37,10 +37,10 @@ fn newcomer(folder: &Path) -> Result {
     let main = project.join("src/main.rs");
     let of_page = read(&main)?;
     write(&main, &program)?;
-    let said = output(cargo(&project).args(["run", "--quiet"]))?;
-    if !said.lines().any(|line| line == OF_README) {
+    let printed = output(cargo(&project).args(["run", "--quiet"]))?;
+    if !printed.lines().any(|line| line == README_OUTPUT) {
         return Err(format!(
-            "the program of README.md printed no line `{OF_README}`:\n{said}"
+            "the program of README.md printed no line `{README_OUTPUT}`:\n{printed}"
         ));
     }
     write(&main, &of_page)?;
@@ -154,12 +154,12 @@ fn cargo(place: &Path) -> Command {
 }
 
 fn expect(command: &mut Command, lines: &[String]) -> Result {
-    let said = output(command)?;
-    if lines.is_empty() || said.lines().eq(lines) {
+    let printed = output(command)?;
+    if lines.is_empty() || printed.lines().eq(lines) {
         return Ok(());
     }
     Err(format!(
-        "`{}` printed\n{said}instead of\n{}",
+        "`{}` printed\n{printed}instead of\n{}",
         run::text(command),
         lines.join("\n")
     ))

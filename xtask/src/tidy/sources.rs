@@ -13,7 +13,7 @@ const CORES: [&str; 3] = [
     "client/kafka/src/producer/transaction",
     "core/src",
 ];
-const MOST_LINES: usize = 1000;
+const MAX_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
 /// The names of clocks, randomness and I/O, which sans-I/O code must not use.
@@ -67,8 +67,8 @@ fn check_file(file: &File) -> Vec<Finding> {
         say(0, "a file must start with a `//!` comment that states its job");
     }
     let lines = file.text.lines().count();
-    if lines > MOST_LINES {
-        say(lines - 1, &format!("{lines} lines; {MOST_LINES} at most"));
+    if lines > MAX_LINES {
+        say(lines - 1, &format!("{lines} lines; {MAX_LINES} at most"));
     }
     findings
 }

@@ -73,7 +73,7 @@ impl QueueServer {
             .stdin(Stdio::null())
             .stdout(log.try_clone().context(what)?)
             .stderr(log);
-        let server = Server::attend(name, java.spawn().context(what)?, self.port(), START_LIMIT);
+        let server = Server::watch_until_ready(name, java.spawn().context(what)?, self.port(), START_LIMIT);
         self.server = Some(server.map_err(|error| self.failure(&error.to_string()))?);
         let start = Instant::now();
         while !ready.exists() {

@@ -9,7 +9,7 @@ use millstream_dsl::{
 };
 
 use super::{
-    BuildFailure, Catalogue, StoreSerdes, refused, sources::consumed, stock::Stock, stores::store, topic_serde,
+    BuildFailure, Catalogue, StoreSerdes, rejected, sources::consumed, stock::Stock, stores::store, topic_serde,
     unsupported,
 };
 use crate::{
@@ -82,7 +82,7 @@ pub(crate) fn build(case: &Json, catalogue: &mut Catalogue) -> Result<Topology, 
     for step in case["topology"].as_array().into_iter().flatten() {
         add(case, &mut builder, Args(step), catalogue)?;
     }
-    builder.build().map_err(|e| refused(&e))
+    builder.build().map_err(|e| rejected(&e))
 }
 
 fn add(case: &Json, builder: &mut TopologyBuilder, a: Args<'_>, catalogue: &mut Catalogue) -> Result<(), BuildFailure> {

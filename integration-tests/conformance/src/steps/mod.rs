@@ -39,7 +39,7 @@ pub(crate) enum BuildFailure {
     /// The runner or the DSL does not know a step: the case fails.
     Unsupported(String),
     /// The DSL rejects the topology, which a case may expect.
-    Refused { category: &'static str, message: String },
+    Rejected { category: &'static str, message: String },
 }
 
 impl From<String> for BuildFailure {
@@ -114,7 +114,7 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, Buil
     for step in case["topology"].as_array().into_iter().flatten() {
         maker.step(Args(step))?;
     }
-    let topology = maker.builder.build().map_err(|e| refused(&e))?;
+    let topology = maker.builder.build().map_err(|e| rejected(&e))?;
     maker.catalogue.resolve(&topology);
     Ok(Built {
         topology,
@@ -123,14 +123,14 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> Result<Built, Buil
 }
 
 /// Maps a DSL build error to the error category of the case format.
-fn refused(error: &BuildError) -> BuildFailure {
+fn rejected(error: &BuildError) -> BuildFailure {
     // Java reports only the first violation.
     let category = match error.violations.first().map(|v| v.kind) {
         Some(ViolationKind::Argument) => "invalid-argument",
         Some(ViolationKind::State) => "illegal-state",
         _ => "invalid-topology",
     };
-    BuildFailure::Refused {
+    BuildFailure::Rejected {
         category,
         message: error.to_string(),
     }

@@ -11,7 +11,7 @@ use millstream_state::Headers;
 use serde_json::Value as Json;
 
 use super::{
-    stock_stores::{Kept, put_session, put_timestamped, put_window, stored},
+    stock_stores::{StoreRow, put_session, put_timestamped, put_window, stored},
     stores::millis,
 };
 use crate::{
@@ -67,19 +67,19 @@ pub(crate) struct Stock<K, V> {
 }
 
 /// The record as dynamic values.
-struct Seen<'a> {
+struct DynRecord<'a> {
     key: Dyn,
     value: Dyn,
     timestamp: i64,
     headers: &'a Headers,
 }
 
-impl Seen<'_> {
+impl DynRecord<'_> {
     fn forward(&self, ctx: &Context<'_>, key: &Dyn, value: &Dyn, timestamp: i64) -> Done {
         send(ctx, None, (key, value), timestamp, self.headers)
     }
 
-    fn again(&self, ctx: &Context<'_>) -> Done {
+    fn forward_unchanged(&self, ctx: &Context<'_>) -> Done {
         // Forward the same record with different types.
         let value = nullable(self.value.clone());
         let same = Record::new(&self.key, &value, self.timestamp, self.headers).sharing_headers();
@@ -172,7 +172,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         Ok(())
     }
 
-    fn stateful(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn stateful(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let key_value = || ctx.store::<KeyValueStore<Dyn, Dyn>>(self.store());
         match self.kind() {
             "count" => {
@@ -185,7 +185,7 @@ impl<K: Like, V: Like> Stock<K, V> {
                 let store = key_value()?;
                 if store.get(&r.key)?.unwrap_or(Dyn::Null) != r.value {
                     store.put(&r.key, &r.value)?;
-                    r.again(ctx)?;
+                    r.forward_unchanged(ctx)?;
                 }
                 Ok(())
             }
@@ -194,7 +194,7 @@ impl<K: Like, V: Like> Stock<K, V> {
                 r.with_text(ctx, old.unwrap_or(Dyn::Null).text())
             }
             "store-put-timestamped" => {
-                let row = Kept {
+                let row = StoreRow {
                     key: &r.key,
                     value: r.present(),
                     timestamp: r.timestamp + self.args().long_or("delta", 0),
@@ -213,7 +213,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         }
     }
 
-    fn scan(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn scan(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let store = ctx.store::<KeyValueStore<Dyn, Dyn>>(self.store())?;
         let bound = |field: &str| self.args().text(field).map(Dyn::of_text);
         let (lo, hi) = (bound("lo"), bound("hi"));
@@ -233,7 +233,7 @@ impl<K: Like, V: Like> Stock<K, V> {
     }
 
     /// Returns the headers to store: those of the record, plus one if the step specifies it.
-    fn kept_headers(&self, r: &Seen<'_>) -> Headers {
+    fn kept_headers(&self, r: &DynRecord<'_>) -> Headers {
         let headers = r.headers.clone();
         if let Some(name) = self.args().text("header") {
             headers.add(name, self.args().text("header_value").map(str::as_bytes));
@@ -241,9 +241,9 @@ impl<K: Like, V: Like> Stock<K, V> {
         headers
     }
 
-    fn windowed(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn windowed(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let value = r.present();
-        let row = Kept {
+        let row = StoreRow {
             key: &r.key,
             value,
             timestamp: r.timestamp + self.args().long_or("delta", 0),
@@ -261,7 +261,7 @@ impl<K: Like, V: Like> Stock<K, V> {
         r.with_text(ctx, parts.join(" "))
     }
 
-    fn versioned(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn versioned(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let store = ctx.store::<VersionedKeyValueStore<Dyn, Dyn>>(self.store())?;
         let text = if self.kind() == "versioned-put" {
             match store.put(&r.key, r.present(), r.timestamp)? {
@@ -279,13 +279,13 @@ impl<K: Like, V: Like> Stock<K, V> {
         r.with_text(ctx, text)
     }
 
-    fn headers(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn headers(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         let name = self.args().text_or("header", "");
         let value = self.args().text_or("header_value", "").as_bytes();
         match self.kind() {
             "add-header" => {
                 r.headers.add(name, Some(value));
-                r.again(ctx)
+                r.forward_unchanged(ctx)
             }
             "copy-then-add-header" => {
                 let copy = r.headers.clone();
@@ -294,14 +294,14 @@ impl<K: Like, V: Like> Stock<K, V> {
             }
             "remove-header" => {
                 r.headers.remove(name);
-                r.again(ctx)
+                r.forward_unchanged(ctx)
             }
             "drop-headers" => send(ctx, None, (&r.key, &r.value), r.timestamp, &Headers::new()),
             _ => r.with_text(ctx, header_text(r.headers, name)),
         }
     }
 
-    fn route(&self, ctx: &Context<'_>, r: &Seen<'_>) -> Done {
+    fn route(&self, ctx: &Context<'_>, r: &DynRecord<'_>) -> Done {
         for (prefix, child) in self
             .args()
             .get("routes")
@@ -327,15 +327,15 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
     }
 
     fn process(&mut self, ctx: &Context<'_>, r: Record<'_, K, V>) -> Done {
-        let seen = Seen {
+        let seen = DynRecord {
             key: r.key.to_dyn(),
             value: r.value.to_dyn(),
             timestamp: r.timestamp,
             headers: r.headers,
         };
         match self.kind() {
-            "forward" | "tick" => seen.again(ctx),
-            "duplicate" => (0..self.args().long_or("times", 2)).try_for_each(|_| seen.again(ctx)),
+            "forward" | "tick" => seen.forward_unchanged(ctx),
+            "duplicate" => (0..self.args().long_or("times", 2)).try_for_each(|_| seen.forward_unchanged(ctx)),
             "route" => self.route(ctx, &seen),
             "metadata" => seen.with_text(ctx, format!("{}/{}", place(ctx.record_metadata()), r.timestamp)),
             "times" => seen.with_text(
@@ -357,7 +357,7 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
             },
             "commit" => {
                 ctx.commit();
-                seen.again(ctx)
+                seen.forward_unchanged(ctx)
             }
             "schedule-on-record" => {
                 if self.timer.is_none() {
@@ -369,7 +369,7 @@ impl<K: Like, V: Like> Processor<K, V, Dyn, Nullable> for Stock<K, V> {
             "fail-if" if self.args().text("text") == Some(&seen.value.text()) => {
                 Err(FunctionFailed("fail-if".into()).into())
             }
-            "fail-if" => seen.again(ctx),
+            "fail-if" => seen.forward_unchanged(ctx),
             "add-header" | "copy-then-add-header" | "remove-header" | "drop-headers" | "read-header" => {
                 self.headers(ctx, &seen)
             }

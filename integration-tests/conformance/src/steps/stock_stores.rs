@@ -13,7 +13,7 @@ use super::stock::{Context, Done};
 use crate::value::Dyn;
 
 /// A row to write. Each store type keeps only the fields that it supports.
-pub(super) struct Kept<'a> {
+pub(super) struct StoreRow<'a> {
     pub(super) key: &'a Dyn,
     /// `None` deletes the row.
     pub(super) value: Option<&'a Dyn>,
@@ -51,7 +51,7 @@ pub(super) fn stored(ctx: &Context<'_>, store: &str, key: &Dyn) -> Result<String
 }
 
 /// Implements `store-put-timestamped`: writes or deletes the row.
-pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &Kept<'_>) -> Done {
+pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &StoreRow<'_>) -> Done {
     if let Ok(store) = ctx.store::<TimestampedKeyValueStoreWithHeaders<Dyn, Dyn>>(store) {
         match row.value {
             Some(value) => store.put(row.key, value, row.timestamp, row.headers)?,
@@ -71,7 +71,7 @@ pub(super) fn put_timestamped(ctx: &Context<'_>, store: &str, row: &Kept<'_>) ->
 pub(super) fn put_window(
     ctx: &Context<'_>,
     store: &str,
-    row: &Kept<'_>,
+    row: &StoreRow<'_>,
     start: i64,
     (from, to): (i64, i64),
 ) -> Result<Vec<String>, BoxError> {
@@ -111,7 +111,7 @@ pub(super) fn put_window(
 pub(super) fn put_session(
     ctx: &Context<'_>,
     store: &str,
-    row: &Kept<'_>,
+    row: &StoreRow<'_>,
     session: Window,
 ) -> Result<Vec<String>, BoxError> {
     let shown = |w: Window, value: &Dyn, headers: &str| format!("{}/{}={}{headers}", w.start, w.end, value.text());

@@ -125,10 +125,10 @@ pub(crate) fn join_global<K: Key, V: Value>(
     a: Args<'_>,
 ) -> Option<Result<Outcome, BuildFailure>> {
     let table = other.as_any().downcast_ref::<GlobalKTable<Dyn, Dyn>>()?;
-    Some(join_all_rows(stream, table, a))
+    Some(join_global_table(stream, table, a))
 }
 
-fn join_all_rows<K: Key, V: Value>(
+fn join_global_table<K: Key, V: Value>(
     stream: &KStream<K, V>,
     table: &GlobalKTable<Dyn, Dyn>,
     a: Args<'_>,
@@ -153,14 +153,14 @@ pub(crate) fn join<K: Key, V: Value>(
 ) -> Option<Result<Outcome, BuildFailure>> {
     let other = other.as_any();
     if let Some(table) = other.downcast_ref::<KTable<K, Dyn>>() {
-        return Some(join_rows(stream, table, a));
+        return Some(join_stream_table(stream, table, a));
     }
     other
         .downcast_ref::<KTable<K, i64>>()
-        .map(|table| join_rows(stream, table, a))
+        .map(|table| join_stream_table(stream, table, a))
 }
 
-fn join_rows<K: Key, V: Value, R: Row>(
+fn join_stream_table<K: Key, V: Value, R: Row>(
     stream: &KStream<K, V>,
     table: &KTable<K, R>,
     a: Args<'_>,

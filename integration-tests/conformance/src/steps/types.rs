@@ -27,13 +27,13 @@ pub(crate) trait Key: Like {
 
 impl Key for Dyn {
     fn windowed_by<V: Value>(grouped: &KGroupedStream<Self, V>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-        windows::cut!(grouped, a)
+        windows::apply_windows!(grouped, a)
     }
     fn cogrouped_windowed_by(grouped: &CogroupedKStream<Self, Dyn>, a: Args<'_>) -> Result<Outcome, BuildFailure> {
-        windows::cut!(grouped, a)
+        windows::apply_windows!(grouped, a)
     }
     fn until_window_closes(_: BufferConfig<Strict>) -> Result<Suppressed<Self>, BuildFailure> {
-        Err(BuildFailure::Refused {
+        Err(BuildFailure::Rejected {
             // The type system rejects this topology; a DSL test verifies that.
             category: "invalid-topology",
             message: "windows close only for windowed keys".into(),

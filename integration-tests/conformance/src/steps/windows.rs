@@ -5,7 +5,7 @@ use super::{BuildFailure, stores::millis};
 use crate::arguments::Args;
 
 /// The windows of a step.
-pub(crate) enum Cut {
+pub(crate) enum WindowKind {
     Time(TimeWindows),
     Unlimited(UnlimitedWindows),
     Sliding(SlidingWindows),
@@ -13,19 +13,19 @@ pub(crate) enum Cut {
 }
 
 /// Applies any kind of window to a grouped stream.
-macro_rules! cut {
+macro_rules! apply_windows {
     ($grouped:expr, $args:expr) => {
         match super::windows::parse($args)? {
-            super::windows::Cut::Time(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::Cut::Unlimited(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::Cut::Sliding(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
-            super::windows::Cut::Session(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Time(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Unlimited(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Sliding(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
+            super::windows::WindowKind::Session(windows) => Ok(Outcome::one($grouped.windowed_by(windows))),
         }
     };
 }
-pub(crate) use cut;
+pub(crate) use apply_windows;
 
-pub(crate) fn parse(a: Args<'_>) -> Result<Cut, BuildFailure> {
+pub(crate) fn parse(a: Args<'_>) -> Result<WindowKind, BuildFailure> {
     a.only(&[
         "id",
         "op",
@@ -37,7 +37,7 @@ pub(crate) fn parse(a: Args<'_>) -> Result<Cut, BuildFailure> {
         "start_ms",
     ])?;
     if a.long_or("grace_ms", 0) < 0 {
-        return Err(BuildFailure::Refused {
+        return Err(BuildFailure::Rejected {
             category: "invalid-argument",
             message: "a Duration cannot be negative".into(),
         });
@@ -52,11 +52,11 @@ pub(crate) fn parse(a: Args<'_>) -> Result<Cut, BuildFailure> {
             if a.has("grace_ms") {
                 windows = windows.grace(span("grace_ms"));
             }
-            Cut::Time(windows)
+            WindowKind::Time(windows)
         }
-        "unlimited" => Cut::Unlimited(UnlimitedWindows::of().start_on(a.long_or("start_ms", 0))),
-        "sliding" => Cut::Sliding(SlidingWindows::of(span("size_ms")).grace(span("grace_ms"))),
-        "session" => Cut::Session(SessionWindows::of(span("size_ms")).grace(span("grace_ms"))),
+        "unlimited" => WindowKind::Unlimited(UnlimitedWindows::of().start_on(a.long_or("start_ms", 0))),
+        "sliding" => WindowKind::Sliding(SlidingWindows::of(span("size_ms")).grace(span("grace_ms"))),
+        "session" => WindowKind::Session(SessionWindows::of(span("size_ms")).grace(span("grace_ms"))),
         other => return Err(BuildFailure::Unsupported(format!("windowedBy {other}"))),
     })
 }
