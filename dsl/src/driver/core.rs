@@ -65,15 +65,15 @@ pub(super) struct Core {
     stores: Vec<StoreSpec>,
     pub(super) topology: Topology,
     /// Whether any topic may receive records, because of a dynamic sink or a dead-letter topic.
-    open_outputs: bool,
+    allows_any_output: bool,
     wall_clock_ms: Cell<i64>,
     max_task_idle_ms: i64,
     records_since_commit: Cell<u32>,
     busy: Cell<bool>,
     /// The delay of `close_when_idle`.
     idle_delay_ms: Option<i64>,
-    /// Time is about to advance, so no topic is waited for.
-    drains: Cell<bool>,
+    /// Whether time is about to advance, in which case the driver does not wait for empty topics.
+    is_draining: Cell<bool>,
 }
 
 struct LentHeaders<'a>(&'a Headers);
@@ -126,7 +126,7 @@ impl Core {
         let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
         let capture = Rc::new(Capture::new(&sinks, &changelogs));
         let database = settings.state.open_task(TASK_ID, &specs)?;
-        // As an instance with one task and the default `state_memory_bytes`.
+        // These are the options of an instance with one task and the default `state_memory_bytes`.
         let options = TaskOptions {
             cache_bytes: settings.cache_bytes,
             row_cache_bytes: row_cache_bytes(STATE_MEMORY_BYTES),
@@ -161,7 +161,7 @@ impl Core {
                 heap: TimeHeap::default(),
             }),
             graph,
-            open_outputs: topology.has_dynamic_sinks() || dead_letters,
+            allows_any_output: topology.has_dynamic_sinks() || dead_letters,
             stores: stores.into_iter().map(|s| s.spec.clone()).collect(),
             feeds,
             wall_clock_ms: Cell::new(settings.wall_clock_ms),
@@ -172,7 +172,7 @@ impl Core {
                 .event_time()
                 .idle_delay()
                 .map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)),
-            drains: Cell::new(false),
+            is_draining: Cell::new(false),
         })
     }
 
@@ -189,7 +189,7 @@ impl Core {
 
     /// Returns the index of a topic in the capture.
     pub(super) fn output(&self, topic: &str) -> Result<usize> {
-        if self.open_outputs || self.capture.knows(topic) {
+        if self.allows_any_output || self.capture.knows(topic) {
             return Ok(self.capture.topic_index(topic));
         }
         let mut known = self.capture.topic_names();
@@ -241,7 +241,7 @@ impl Core {
 
     fn pipe_inner(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
-            self.process_at_once(source, record, None)?;
+            self.process_unqueued(source, record, None)?;
         } else {
             let mut queued = QueuedRecord::default();
             queued.set(&record);
@@ -261,7 +261,7 @@ impl Core {
         Ok(())
     }
 
-    /// `stamp` is that of a record which the topology has written. A piped record advances the clock instead.
+    /// Processes one record. A looped-back record has a `stamp`; a piped one advances the clock instead.
     fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
         if let Some(clock) = &self.clock
             && let Some(lane) = clock.lane(source)
@@ -280,7 +280,7 @@ impl Core {
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_at_once(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
+    fn process_unqueued(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
         let lent = LentHeaders(record.headers);
         let mut raw = RawRecord {
             topic: record.topic.map(AsRef::as_ref),
@@ -330,17 +330,18 @@ impl Core {
         Some(self.wall_clock_ms.get().saturating_sub(delay))
     }
 
-    /// Advances stream time, or closes all windows if there is no `time`. Each stage first gets the results of those before it.
+    /// Advances stream time, or closes all windows if `time` is `None`. Each stage first receives the results of
+    /// earlier ones.
     pub(super) fn advance_time(&self, time: Option<i64>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let times = vec![time.unwrap_or(-1); self.graph.sources().len()];
         let finished = if time.is_some() { 0 } else { u32::MAX };
-        self.drains.set(true);
+        self.is_draining.set(true);
         if let Some((clock, time)) = self.clock.as_ref().zip(time) {
             clock.advance(time);
         }
         let result = self.follow_clock().and_then(|()| {
-            // Time passes an async operator only after the results that it has made due upstream.
+            // One extra pass per async operator: time passes it only after the results that became due upstream.
             let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
                 self.graph.advance_stages(stages, &times, finished, &mut || true)?;
@@ -348,14 +349,14 @@ impl Core {
                 self.follow_clock()
             })
         });
-        self.drains.set(false);
+        self.is_draining.set(false);
         result.inspect_err(|_| self.capture.abandon())
     }
 
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_at_once(source, Piped::of(&record), None);
+            return self.process_unqueued(source, Piped::of(&record), None);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -433,13 +434,13 @@ impl Core {
         Some((source, record, timestamp))
     }
 
-    /// Whether the head with the smallest time may be processed, or a topic without data has to be waited for.
+    /// Whether the earliest head record may be processed, rather than waiting for an empty topic.
     fn ready(&self) -> bool {
         let inputs = &mut *self.inputs.borrow_mut();
         if inputs.heap.is_empty() {
             return false;
         }
-        if self.max_task_idle_ms <= 0 || self.drains.get() {
+        if self.max_task_idle_ms <= 0 || self.is_draining.get() {
             return true;
         }
         let now = self.wall_clock_ms.get();
@@ -486,7 +487,7 @@ impl Core {
         while self.needs_no_queue()
             && let Some((feed, record)) = self.capture.only_looped()
         {
-            self.process_at_once(feed, Piped::of(&record), Some(record.stamp))?;
+            self.process_unqueued(feed, Piped::of(&record), Some(record.stamp))?;
             self.capture.done(record);
         }
         while let Some((feed, record)) = self.capture.next_looped() {

@@ -17,7 +17,7 @@ pub(super) struct CurrentRecord {
     time: Cell<i64>,
     /// The headers of that record, kept only where a record cache needs them.
     headers: RefCell<Headers>,
-    /// The size of the last input record.
+    /// The value size of the last input record.
     value_bytes: Cell<usize>,
     keeps_source: bool,
     /// The serialized record, if it is kept. Cached updates share it.
@@ -44,7 +44,7 @@ impl CurrentRecord {
         }
     }
 
-    /// The record context that stores keep beside an update. Allocates only when there are headers.
+    /// Returns the record context that stores keep with an update. Allocates only when there are headers.
     fn context(&self, timestamp: i64, headers: &Headers) -> RecordContext {
         RecordContext {
             topic: self.topic.borrow().clone(),
@@ -61,8 +61,8 @@ impl CurrentRecord {
         // Reuse the last record's buffers, unless a cached update still shares them.
         match source.as_mut().and_then(Rc::get_mut) {
             Some(kept) => {
-                keep(&mut kept.key, raw.key);
-                keep(&mut kept.value, raw.value);
+                copy_into(&mut kept.key, raw.key);
+                copy_into(&mut kept.value, raw.value);
             }
             None => {
                 let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
@@ -89,8 +89,8 @@ impl CurrentRecord {
         let key = self.keeps_source.then(|| key.to_vec());
         key.is_some().then(|| Rc::new(SourceRecord { key, value: None }))
     }
-    /// The bytes that handlers and dead letters show.
-    pub(super) fn shown_bytes(&self) -> Option<Rc<SourceRecord>> {
+    /// Returns the key and value bytes for error handlers and dead letters.
+    pub(super) fn source_for_errors(&self) -> Option<Rc<SourceRecord>> {
         self.source
             .borrow()
             .clone()
@@ -106,7 +106,7 @@ struct Update<'a> {
 }
 
 impl Update<'_> {
-    fn is_bare(&self) -> bool {
+    fn has_only_position(&self) -> bool {
         self.headers.is_empty() && self.record.source.borrow().is_none()
     }
 }
@@ -123,12 +123,12 @@ impl UpdateContext for Update<'_> {
     }
     fn place_in(&self, topic: &Rc<str>) -> Option<(i32, i64)> {
         let record = self.record;
-        let is_there = self.is_bare() && Rc::ptr_eq(&record.topic.borrow(), topic);
+        let is_there = self.has_only_position() && Rc::ptr_eq(&record.topic.borrow(), topic);
         is_there.then(|| (record.partition.get(), record.offset.get()))
     }
     fn origin(&self) -> Option<(Rc<str>, i32, i64)> {
         let record = self.record;
-        self.is_bare().then(|| {
+        self.has_only_position().then(|| {
             (
                 record.topic.borrow().clone(),
                 record.partition.get(),
@@ -144,7 +144,7 @@ impl TaskContext {
         Some(self.record.topic.borrow().clone()).filter(|t| !t.is_empty())
     }
     /// Adds the current input record to an error that has none.
-    pub(crate) fn note_input(&self, error: &mut ProcessError) {
+    pub(crate) fn attach_input(&self, error: &mut ProcessError) {
         let topic = self.record.topic.borrow();
         if error.input.is_none() && !topic.is_empty() {
             error.input = Some(Input {
@@ -177,7 +177,7 @@ impl TaskContext {
         }
     }
 
-    /// Runs a processor at the time of its record; updates of its stores are logged with that time.
+    /// Runs `f` with the timestamp of a processor's record, so that its store updates are logged with that timestamp.
     pub(crate) fn at<T>(&self, timestamp: i64, headers: Option<&Headers>, f: impl FnOnce() -> T) -> T {
         let outer_time = self.record.time.replace(timestamp);
         let outer_headers = headers.map(|headers| self.record.headers.replace(headers.clone()));
@@ -232,7 +232,7 @@ impl TaskContext {
         self.record.buffered_key.replace(outer);
         result
     }
-    /// Runs `f` for a result that time has made due. It has its own key and the task's partition, but no topic or offset.
+    /// Runs `f` for a time-triggered result. It has its own key and the task's partition, but no topic or offset.
     pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
         let place = (self.record.no_topic.clone(), self.task_partition(), -1);
         self.scoped(place, self.record.key_only(key), f)
@@ -265,7 +265,7 @@ impl TaskContext {
     }
 }
 
-fn keep(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
+fn copy_into(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
     match bytes {
         None => *slot = None,
         Some(bytes) => {

@@ -1,16 +1,16 @@
-//! Writes a dead letter, and omits parts of it if the topic does not accept the whole.
+//! Writes a dead letter, and omits parts of it if the complete record is rejected.
 use millstream_state::Headers;
 
 use super::{Collector, CollectorError, OutgoingRecord};
 
-/// Lists the parts of the source record that a dead letter lacks.
+/// The header that lists the parts of the source record that a dead letter omits.
 const OMITTED: &str = "millstream.payload.omitted";
-/// Headers that describe the failure, and not the source record, begin with one of these.
-const OWN_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
-/// The longest topic name fits.
+/// The prefixes of the headers that describe the failure, as opposed to those of the source record.
+const FAILURE_HEADER_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
+/// The length to which header values are truncated. The longest valid topic name still fits.
 const SHORT_HEADER_BYTES: usize = 249;
 
-/// Every form of the letter has the topic, partition and offset of its source record.
+/// Sends a dead letter. Even a truncated one has the topic, partition and offset of its source record.
 pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(), CollectorError> {
     let send = |key, value, headers: &Headers| {
         collector.send(OutgoingRecord {
@@ -38,11 +38,11 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
     result
 }
 
-/// Keeps the beginning of the headers that describe the failure.
+/// Returns only the headers that describe the failure, with truncated values.
 fn shortened(all: &Headers) -> Headers {
     let kept = Headers::new();
     all.for_each(|name, value| {
-        if OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        if FAILURE_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             let start = value.map(|value| String::from_utf8_lossy(value.get(..SHORT_HEADER_BYTES).unwrap_or(value)));
             kept.remove(name);
             kept.add(name, start.as_deref().map(str::as_bytes));

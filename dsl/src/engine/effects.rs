@@ -1,7 +1,7 @@
 //! Records in each dead letter whether its source record can be replayed without repeating work.
 //!
-//! A record that fails in one branch may still reach a store or a sink in a later one. Its letters are therefore held
-//! until it has passed through the whole sub-topology.
+//! A record that fails in one branch may still reach a store or a sink in a later one. Its dead letters are therefore
+//! held until it has passed through the whole sub-topology.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -12,11 +12,11 @@ use millstream_state::{Headers, SourceRecord};
 
 use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic, dead_letter};
 
-/// Read by `millstream dead-letters replay`.
+/// The header that tells `millstream dead-letters replay` whether a replay is safe.
 const REPLAY_HEADER: &str = "millstream.replay";
 
 /// A dead letter that has not been written yet.
-pub(super) struct Letter {
+pub(super) struct DeadLetter {
     pub(super) topic: Arc<str>,
     /// The operator that failed.
     pub(super) node: Arc<str>,
@@ -27,7 +27,7 @@ pub(super) struct Letter {
     pub(super) headers: Headers,
 }
 
-impl Letter {
+impl DeadLetter {
     fn send_as(self, verdict: &str, collector: &dyn Collector) -> ProcessResult {
         self.headers.add(REPLAY_HEADER, Some(verdict.as_bytes()));
         self.send(collector)
@@ -56,7 +56,7 @@ pub(crate) struct Effects {
     /// False in a punctuation, and for updates that leave a cache or a buffer.
     pub(super) in_source_record: Cell<bool>,
     seen: Cell<bool>,
-    held: RefCell<Vec<Letter>>,
+    held: RefCell<Vec<DeadLetter>>,
 }
 
 impl Effects {
@@ -65,8 +65,8 @@ impl Effects {
         self.seen.set(true);
     }
 
-    /// Runs work whose effects are not those of the current source record.
-    pub(super) fn apart<T>(&self, work: impl FnOnce() -> T) -> T {
+    /// Runs `work` without attributing its effects to the current source record.
+    pub(super) fn untracked<T>(&self, work: impl FnOnce() -> T) -> T {
         let seen = self.seen.get();
         let result = work();
         self.seen.set(seen);
@@ -104,15 +104,15 @@ impl Effects {
         result.and(sent)
     }
 
-    /// Writes the letter as soon as the effects of its record are known.
-    pub(super) fn submit(&self, collector: &dyn Collector, letter: Letter) -> ProcessResult {
+    /// Writes the dead letter as soon as the effects of its record are known.
+    pub(super) fn submit(&self, collector: &dyn Collector, letter: DeadLetter) -> ProcessResult {
         if !self.enabled.get() {
             letter.send(collector)
         } else if self.in_source_record.get() {
             self.held.borrow_mut().push(letter);
             Ok(())
         } else if letter.is_source_record {
-            // It comes out of a store, so it has been written to one.
+            // The record comes from a cache or a buffer, so it has already been written to a store.
             letter.send_as("had-effects", collector)
         } else {
             letter.send_as("no-source-record", collector)

@@ -1,4 +1,4 @@
-//! A user's processor as an operator.
+//! Runs a custom processor as an operator.
 use std::{
     any::Any,
     cell::{Cell, RefCell},
@@ -252,7 +252,7 @@ impl<K: 'static, V: 'static> Connected<K, V> {
             return Err(self.error(ProcessErrorKind::Other, "the processor was called recursively"));
         };
         let result = cx.call(&self.name, || f(&mut processor)).map_err(ForwardError::new)?;
-        result.map_err(|error| sort(&self.name, error))
+        result.map_err(|error| classify_error(&self.name, error))
     }
 }
 
@@ -264,7 +264,7 @@ struct Inner<K, V, K2, V2, P> {
     types: PhantomData<fn(K, V)>,
 }
 
-/// A user's processor as an operator.
+/// The operator that runs a custom processor.
 pub(crate) struct ProcessorNode<K, V, K2, V2, P>(Rc<Inner<K, V, K2, V2, P>>);
 
 impl<K, V, K2, V2, P> ProcessorNode<K, V, K2, V2, P>
@@ -277,7 +277,7 @@ where
 {
     /// Hooks the processor into its task.
     pub(crate) fn start(processor: P, connected: Connected<K2, V2>, scope: &mut NodeScope<'_>) -> Self {
-        scope.context().let_headers_change();
+        scope.context().set_headers_may_change();
         let keeps_headers = connected.keeps_headers();
         let inner = Rc::new(Inner {
             processor: RefCell::new(processor),
@@ -303,7 +303,7 @@ where
     }
 }
 
-/// A node that runs a processor made by `supplier`.
+/// Returns the factory of a node that runs a processor created by `supplier`.
 pub(crate) fn process_node<K, V, K2, V2, P>(supplier: impl Fn() -> P + Send + Sync + 'static) -> Arc<dyn NodeFactory>
 where
     K: 'static,
@@ -360,7 +360,7 @@ where
     }
 }
 
-fn sort(name: &Arc<str>, error: BoxError) -> ForwardError {
+fn classify_error(name: &Arc<str>, error: BoxError) -> ForwardError {
     let error = match error.downcast::<ForwardError>() {
         Ok(error) => return *error,
         Err(error) => error,

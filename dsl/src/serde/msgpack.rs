@@ -9,11 +9,11 @@ use serde::{
 
 use super::{
     Serde, SerdeContext, SerdeError, json,
-    json_error::misfit,
+    json_error::mismatch,
     strict::{KEY, Strict},
 };
 
-/// As for JSON. Deeper input could overflow the stack.
+/// The nesting limit, which is the same as for JSON. Deeper input could overflow the stack.
 const MAX_DEPTH: usize = 128;
 
 /// Creates a MessagePack serde, which needs the feature `msgpack`. It is faster than [`json`] for values with many numbers.
@@ -38,19 +38,21 @@ pub fn msgpack<T: Serialize + DeserializeOwned>() -> impl Serde<T> + Clone {
 
 struct MessagePack<T>(PhantomData<fn(T) -> T>);
 
-/// Types such as `Uuid` get their readable form, because serde expects that one in flattened and untagged fields.
+/// Writes types such as `Uuid` in their readable form, which serde expects in flattened and untagged fields.
 fn write(value: &impl Serialize, out: &mut Vec<u8>, problem: &str) -> Result<(), SerdeError> {
     let mut serializer = Serializer::new(out).with_struct_map().with_human_readable();
     value.serialize(&mut serializer).map_err(|_| SerdeError::new(problem))
 }
 
-/// The text of the error may quote the payload.
+/// Converts a deserialization error without copying its text, which may quote the payload.
 #[cold]
 fn unreadable(error: &Error) -> SerdeError {
     SerdeError::new(match error {
         Error::InvalidMarkerRead(_) | Error::InvalidDataRead(_) => "MessagePack that ends too early".to_owned(),
         Error::DepthLimitExceeded => format!("MessagePack with {MAX_DEPTH} or more levels"),
-        Error::Syntax(text) if let Some(what) = misfit(text) => format!("MessagePack does not match the type: {what}"),
+        Error::Syntax(text) if let Some(what) = mismatch(text) => {
+            format!("MessagePack does not match the type: {what}")
+        }
         _ => "MessagePack does not match the type".to_owned(),
     })
 }
@@ -78,7 +80,8 @@ impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
             input.set_max_depth(MAX_DEPTH);
             input
         };
-        // The library counts the levels of a recursive enum only if it reads them as maps. A short value has few.
+        // The library enforces the depth limit for a recursive enum only if it reads it as maps, so do that first.
+        // Short input cannot be nested deeply enough to matter.
         if bytes.len() > 4 * MAX_DEPTH {
             IgnoredAny::deserialize(&mut open()).map_err(|error| unreadable(&error))?;
         }

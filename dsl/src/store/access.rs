@@ -120,16 +120,16 @@ pub(crate) type Row<T> = Result<T, StoreFailure>;
 
 /// The row contents that a handle requires.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Keeps {
+pub(crate) enum RowContents {
     /// Only a value.
     Value,
     /// A value and its timestamp.
     Timestamp,
-    /// Headers, too.
+    /// A value and its headers.
     Headers,
 }
 
-impl Keeps {
+impl RowContents {
     pub(crate) fn of<V, R: TimedRow<V>>() -> Self {
         if R::HAS_HEADERS { Self::Headers } else { Self::Timestamp }
     }
@@ -185,7 +185,7 @@ impl StoreFailure {
     pub(crate) fn kind(&self) -> ProcessErrorKind {
         match self {
             Self::Serialize { .. } => ProcessErrorKind::Serialization,
-            // An unavailable schema registry says nothing about the row.
+            // An unavailable schema registry does not mean that the row is corrupt.
             Self::Deserialize { error, .. } if error.is_unavailable() => ProcessErrorKind::Deserialization,
             Self::NullKey { .. } => ProcessErrorKind::NullKey,
             Self::NegativeTime { .. } => ProcessErrorKind::InvalidArgument,
@@ -210,11 +210,13 @@ impl NodeScope<'_> {
 
 impl StoreAccess {
     /// Checks that the rows contain what a handle requires, and describes any mismatch.
-    pub(crate) fn check(&self, keeps: Keeps) -> Result<(), String> {
-        match keeps {
-            Keeps::Headers if !self.keeps_headers => Err("its rows keep no headers".to_owned()),
-            Keeps::Value | Keeps::Timestamp if self.keeps_headers => Err("its rows keep headers".to_owned()),
-            Keeps::Timestamp if !self.timestamped => Err("its rows have no timestamps".to_owned()),
+    pub(crate) fn check(&self, contents: RowContents) -> Result<(), String> {
+        match contents {
+            RowContents::Headers if !self.keeps_headers => Err("its rows keep no headers".to_owned()),
+            RowContents::Value | RowContents::Timestamp if self.keeps_headers => {
+                Err("its rows keep headers".to_owned())
+            }
+            RowContents::Timestamp if !self.timestamped => Err("its rows have no timestamps".to_owned()),
             _ => Ok(()),
         }
     }
@@ -277,14 +279,14 @@ impl<K, V, S> Typed<K, V, S> {
     pub(crate) fn time(&self) -> i64 {
         self.context.current_time()
     }
-    /// Counts a write that is too late for the store as a dropped record, as Kafka Streams does.
-    pub(crate) fn count_late(&self, taken: bool) -> bool {
-        if !taken {
+    /// Counts a write that was too late for the store as dropped, as Kafka Streams does. Returns `accepted`.
+    pub(crate) fn count_late(&self, accepted: bool) -> bool {
+        if !accepted {
             self.context.drop_record(&self.name, DropReason::Late);
         }
-        taken
+        accepted
     }
-    /// Kafka Streams has no windows and no records before the epoch.
+    /// Rejects a negative time, because Kafka Streams allows no windows or records before the epoch.
     pub(crate) fn check_time(&self, time: i64) -> Result<(), StoreFailure> {
         if time >= 0 {
             return Ok(());

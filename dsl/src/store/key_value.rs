@@ -5,7 +5,7 @@ use millstream_state::Headers;
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
-    access::{Keeps, Typed},
+    access::{RowContents, Typed},
 };
 use crate::engine::{TaskContext, deadlines::Expiry};
 
@@ -118,8 +118,8 @@ pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K,
 struct Rows<K, V>(Typed<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
-    fn open(access: &StoreAccess, keeps: Keeps) -> Result<Self, String> {
-        access.check(keeps)?;
+    fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
+        access.check(contents)?;
         let ttl = access
             .context
             .expiry(&access.name)
@@ -132,12 +132,12 @@ impl<K: 'static, V: 'static> Rows<K, V> {
 
 impl<K: 'static, V: 'static> Handle for KeyValueStore<K, V> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Rows::open(access, Keeps::Value).map(Self)
+        Rows::open(access, RowContents::Value).map(Self)
     }
 }
 impl<K: 'static, V: 'static, R: TimedRow<V>> Handle for TimestampedKeyValueStore<K, V, R> {
     fn open(access: &StoreAccess) -> Result<Self, String> {
-        Rows::open(access, Keeps::of::<V, R>()).map(|rows| Self(rows, PhantomData))
+        Rows::open(access, RowContents::of::<V, R>()).map(|rows| Self(rows, PhantomData))
     }
 }
 
@@ -159,7 +159,7 @@ impl<K, V> Rows<K, V> {
             self.0.raw.put(key, value, timestamp, &context)
         })
     }
-    /// The timestamp of a write without one. An out-of-order record does not shorten the life of a row.
+    /// Returns the timestamp for a write that specifies none. An out-of-order record does not shorten the TTL of a row.
     fn time_for(&self, key: &K) -> Result<i64, StoreFailure> {
         let Some((ttl, cx)) = &self.1 else {
             return Ok(self.0.time());

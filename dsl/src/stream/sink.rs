@@ -5,8 +5,8 @@ use millstream_state::Headers;
 
 use crate::{
     engine::{
-        AnyPort, Asked, BoxError, CollectorError, DropReason, NodeFactory, NodeScope, OutgoingRecord, ProcessError,
-        ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
+        AnyPort, BoxError, CollectorError, DropReason, HandlerState, NodeFactory, NodeScope, OutgoingRecord,
+        ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, SinkIndex, SinkTopic, TaskContext, port,
     },
     processor::RecordMetadata,
     serde::{SerdeContext, SerdeError, SharedSerde, TopicSerdes, read_at, write_at, write_key},
@@ -96,7 +96,7 @@ pub(crate) fn topic_of_pair<K: 'static, V: 'static>(
     Arc::new(move |record: &Outgoing<'_, K, V>| Ok(topic(record.key, record.value)))
 }
 
-/// How a sink writes.
+/// The settings of a sink.
 pub(crate) struct SinkOptions<K, V> {
     /// Serde of the key.
     pub(crate) key: SharedSerde<K>,
@@ -106,7 +106,7 @@ pub(crate) struct SinkOptions<K, V> {
     pub(crate) reuse_key_bytes: bool,
     /// The topic's name, for the partitioner.
     pub(crate) topic: Arc<str>,
-    /// Chooses the topic of each record; None: the fixed topic.
+    /// Chooses the topic of each record. `None` if the topic is fixed.
     pub(crate) topic_fn: Option<TopicFn<K, V>>,
     /// Chooses partitions.
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
@@ -136,7 +136,7 @@ struct Sink<K, V> {
     value_buffer: RefCell<Vec<u8>>,
 }
 
-/// A sink with these options.
+/// Returns the factory of a sink with these options.
 pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -> Arc<dyn NodeFactory> {
     Arc::new(options)
 }
@@ -274,7 +274,7 @@ impl<K, V> Sink<K, V> {
         if cause.is_some_and(SerdeError::is_wrong_type) {
             return Err(error.in_sink());
         }
-        // A dead letter that cannot be sent is another error, which stops the task.
+        // If the dead letter cannot be sent, that is a separate error, which stops the task.
         cx.production_failed(error.in_sink(), record.timestamp, record.headers)
     }
 
@@ -337,7 +337,7 @@ impl<K, V> Sink<K, V> {
         let (error, is_rejection) = error.into_parts();
         let mut error = ProcessError::caused(ProcessErrorKind::Production, &self.name, error);
         error.message = format!("record for topic {topic}: {}", error.message);
-        error.asked = Asked::Yes;
+        error.handler_state = HandlerState::Handled;
         if is_rejection {
             return cx.production_failed(error, record.timestamp, record.headers);
         }

@@ -15,9 +15,9 @@ use crate::{
     topology::{Topology, TopologyBuilder},
 };
 
-type Lent = Result<(), BoxError>;
-type Steps = Result<Runner, Box<dyn Error>>;
-type WithStore<S> = dyn Fn(&S) -> Lent + Send + Sync;
+type CallbackResult = Result<(), BoxError>;
+type RunResult = Result<Runner, Box<dyn Error>>;
+type WithStore<S> = dyn Fn(&S) -> CallbackResult + Send + Sync;
 
 struct UsesStore<S> {
     name: Arc<str>,
@@ -25,19 +25,23 @@ struct UsesStore<S> {
     f: Arc<WithStore<S>>,
 }
 impl<S: Handle> FixedKeyProcessor<String, i64, i64> for UsesStore<S> {
-    fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> Lent {
+    fn init(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>) -> CallbackResult {
         self.store = Some(ctx.store(&self.name)?);
         Ok(())
     }
-    fn process(&mut self, _: &FixedKeyContext<'_, '_, String, i64>, _: FixedKeyRecord<'_, String, i64>) -> Lent {
+    fn process(
+        &mut self,
+        _: &FixedKeyContext<'_, '_, String, i64>,
+        _: FixedKeyRecord<'_, String, i64>,
+    ) -> CallbackResult {
         (self.f)(self.store.as_ref().ok_or("not started")?)
     }
 }
 
-/// Lends the handle of a store to `f`, in a processor that is given a record of time 1000: for examples of handles.
+/// Calls `f` with a store handle, inside a processor that receives one record with the timestamp 1000.
 pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     store: Store<K, V>,
-    f: impl Fn(&S) -> Lent + Send + Sync + 'static,
+    f: impl Fn(&S) -> CallbackResult + Send + Sync + 'static,
 ) -> Result<(), Box<dyn Error>> {
     let (name, f): (_, Arc<WithStore<S>>) = (store.name().clone(), Arc::new(f));
     let uses = move || UsesStore {
@@ -52,22 +56,26 @@ pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
     Ok(runner.pipe_at("in", "a".to_owned(), 1i64, 1_000)?)
 }
 
-/// Calls a function wherever a processor of any kind is given a record.
+/// A processor of any kind that calls a function for each record.
 struct Calls<F>(Arc<F>);
 
 impl<F> Processor<String, i64, String, i64> for Calls<F>
 where
-    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent,
+    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> CallbackResult,
 {
-    fn process(&mut self, ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> Lent {
+    fn process(&mut self, ctx: &ProcessorContext<'_, String, i64>, record: Record<'_, String, i64>) -> CallbackResult {
         (self.0)(ctx, record)
     }
 }
 impl<F> FixedKeyProcessor<String, i64, i64> for Calls<F>
 where
-    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent,
+    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> CallbackResult,
 {
-    fn process(&mut self, ctx: &FixedKeyContext<'_, '_, String, i64>, record: FixedKeyRecord<'_, String, i64>) -> Lent {
+    fn process(
+        &mut self,
+        ctx: &FixedKeyContext<'_, '_, String, i64>,
+        record: FixedKeyRecord<'_, String, i64>,
+    ) -> CallbackResult {
         (self.0)(ctx, record)
     }
 }
@@ -89,8 +97,8 @@ fn counts() -> Store<String, i64> {
     Store::key_value("counts")
 }
 
-/// Two records, both of the key `a`: 1 at the time 1000, and 2 at 2000.
-fn two_records(topology: &Topology) -> Steps {
+/// Pipes two records with the key `a`: 1 at the time 1000, and 2 at 2000.
+fn two_records(topology: &Topology) -> RunResult {
     let runner = Runner::new(topology)?;
     for (n, time) in [(1i64, 1_000), (2, 2_000)] {
         runner.pipe_at("in", "a".to_owned(), n, time)?;
@@ -98,11 +106,11 @@ fn two_records(topology: &Topology) -> Steps {
     Ok(runner)
 }
 
-/// The processor `step` between the topic `in` and the sinks `sink` (topic `out`) and `other` (topic `others`), with the
-/// store `counts`, after two records of the key `a`: 1 at the time 1000, and 2 at 2000.
-pub fn with_context<F>(f: F) -> Steps
+/// Runs `f` as the processor `step` on two records with the key `a`: 1 at the time 1000, and 2 at 2000. The processor
+/// reads the topic `in`, and has the store `counts` and the sinks `sink` (topic `out`) and `other` (topic `others`).
+pub fn with_context<F>(f: F) -> RunResult
 where
-    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> Lent + Send + Sync + 'static,
+    F: Fn(&ProcessorContext<'_, String, i64>, Record<'_, String, i64>) -> CallbackResult + Send + Sync + 'static,
 {
     let f = Arc::new(f);
     let mut builder = TopologyBuilder::new();
@@ -114,11 +122,14 @@ where
     two_records(&builder.build()?)
 }
 
-/// As [`with_context`], for a processor of values whose children are the filter `small`, with the sink `out`, and the
-/// filter `large`, with the sink `others`. Both let everything pass.
-pub fn with_values<F>(f: F) -> Steps
+/// Like [`with_context`], for a fixed-key processor. Its children are the filter `small`, which writes to `out`, and
+/// the filter `large`, which writes to `others`. Both pass every record.
+pub fn with_values<F>(f: F) -> RunResult
 where
-    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> Lent + Send + Sync + 'static,
+    F: Fn(&FixedKeyContext<'_, '_, String, i64>, FixedKeyRecord<'_, String, i64>) -> CallbackResult
+        + Send
+        + Sync
+        + 'static,
 {
     let f = Arc::new(f);
     let builder = StreamsBuilder::new();
@@ -130,8 +141,8 @@ where
     two_records(&builder.build()?)
 }
 
-/// As [`with_context`], for a transformer of the values of a table, whose results go to the topic `out`.
-pub fn with_transformer<F>(f: F) -> Steps
+/// Like [`with_context`], for a value transformer of a table, whose results go to the topic `out`.
+pub fn with_transformer<F>(f: F) -> RunResult
 where
     F: Fn(&TransformContext<'_>, &String, Option<&i64>) -> Result<Option<i64>, BoxError> + Send + Sync + 'static,
 {

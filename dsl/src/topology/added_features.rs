@@ -1,13 +1,13 @@
-//! Finds the time up to which an application had processed input without a `rolling` operator.
+//! Finds the time up to which an application had processed input before a `rolling` operator was added.
 //!
-//! Behind a new repartition topic the operator's own task is new, so each task upstream commits that time too.
+//! Downstream of a new repartition topic, the operator's task is new too, so each upstream task also commits that time.
 use std::collections::BTreeSet;
 
-use super::{Subtopology, TopicRef, Topology, TopologyData, holding::beyond, node::Role};
+use super::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};
 use crate::engine::{TaskGraph, marks::Mark};
 
-/// Takes a source topic and the name of a mark. Returns the highest value of the mark among the topic's committed offsets, where
-/// the partition time stands in for a missing mark.
+/// A lookup by source topic and mark name. It returns the highest value of the mark among the topic's committed
+/// offsets, using the partition time where the mark is missing.
 type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
 
 impl TopologyData {
@@ -18,7 +18,7 @@ impl TopologyData {
             .iter()
             .enumerate()
             .filter(|(_, node)| node.parents.is_empty());
-        let upstream = sources.filter(|(n, _)| beyond(&self.nodes, *n).contains(&index));
+        let upstream = sources.filter(|(n, _)| reachable_from(&self.nodes, *n).contains(&index));
         upstream.flat_map(|(_, node)| node.source_topics()).collect()
     }
 }
@@ -37,7 +37,7 @@ impl TaskGraph {
 }
 
 impl Topology {
-    /// Marks that time in a task that was just opened.
+    /// Sets the `AddedAt` mark of each `rolling` operator in a task that was just opened.
     #[doc(hidden)]
     pub fn mark_added_features(&self, subtopology: &Subtopology, graph: &TaskGraph, committed: Committed<'_>) {
         let marks = &graph.context.marks;

@@ -17,7 +17,7 @@ pub trait Assemble: Any + Send + Sync {
         as_of: Option<i64>,
     ) -> Result<Option<(i64, Vec<u8>)>, AssembleError>;
 
-    /// Serializes a key with a record that has not arrived, for [`preview`](Self::preview) on any instance.
+    /// Serializes a key and a hypothetical record, so that any instance can [`preview`](Self::preview) them.
     fn preview_request(&self, _key: &[u8], _record: &dyn Any) -> Result<Vec<u8>, AssembleError> {
         Err(AssembleError::NO_PREVIEW)
     }
@@ -53,7 +53,7 @@ impl AssembleError {
 }
 
 impl Topology {
-    /// Returns `None` for a store with one row per key.
+    /// Returns the assembler of a store, or `None` if the store has one row per key.
     #[doc(hidden)]
     pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
         let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);

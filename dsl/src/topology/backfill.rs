@@ -1,7 +1,8 @@
 //! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
 //!
-//! A task commits a mark for each operator that consumes or stores a table, so one without a mark is new. Offsets without any mark
-//! come from an earlier version, Kafka Streams or a tool. Their operators count as filled, since adding a row twice is worse.
+//! A task commits a mark for each operator that consumes or stores a table, so an operator without a mark is new.
+//! Offsets without any mark come from an earlier version, Kafka Streams or a tool. Their operators count as filled,
+//! because adding a row twice is worse than missing it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -30,7 +31,7 @@ struct Planner<'a> {
     graph: &'a TaskGraph,
     parts: &'a [TablePart],
     replayed: &'a [Arc<str>],
-    /// In a [dry run](super::dry_run), the stores that have rows. Those of the graph are then empty.
+    /// In a [dry run](super::dry_run), the stores that have rows. The graph's own stores are empty in a dry run.
     filled: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
     known: BTreeMap<String, i64>,
@@ -38,12 +39,12 @@ struct Planner<'a> {
     targets: BTreeMap<usize, Vec<String>>,
     /// The planned targets, and whether they forward their results.
     planned: BTreeMap<usize, bool>,
-    /// Tables whose earlier rows are in no store, each with the table that is the cause.
-    lacking: BTreeMap<usize, usize>,
+    /// Maps each table whose earlier rows are in no store to the table that causes this.
+    missing_rows: BTreeMap<usize, usize>,
     obstacles: Vec<ProcessError>,
 }
 
-/// Returns the stores of the aggregations that read a sink's topic. They identify it, because a topic can be renamed.
+/// Returns the stores of the aggregations that read a sink's topic. They identify the sink across topic renames.
 fn aggregates(data: &TopologyData, sink: usize) -> Vec<String> {
     let topic = internal_sink(&data.nodes[sink]);
     let reads = |node: &&Node| topic.as_ref().is_some_and(|topic| node.source_topics().contains(topic));
@@ -79,7 +80,7 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
 }
 
 impl Planner<'_> {
-    /// Returns `None` for something new.
+    /// Returns the committed back-fill progress of an operator, or `None` if the operator is new.
     fn mark(&self, id: &str, is_new: bool) -> Option<i64> {
         let known = self.known.get(&Mark::Filled.name(id)).copied();
         known.or((self.known.is_empty() && !is_new).then_some(DONE))
@@ -97,14 +98,14 @@ impl Planner<'_> {
         }
     }
 
-    fn object(&mut self, index: usize, reason: &str) {
+    fn add_obstacle(&mut self, index: usize, reason: &str) {
         let name = self.name(index);
         let message = format!("{name} cannot start from the existing rows of its table: {reason}");
         self.obstacles
             .push(*ProcessError::new(ProcessErrorKind::Other, &name, message));
     }
 
-    fn object_to_lack(&mut self, index: usize, cause: usize) {
+    fn add_missing_rows_obstacle(&mut self, index: usize, cause: usize) {
         let table = self.name(cause);
         let reason = match self.parts[cause].role {
             TableRole::Holding { .. } => {
@@ -115,15 +116,15 @@ impl Planner<'_> {
                 `table_with`, which is restored from there, or else {REBUILD}"
             ),
         };
-        self.object(index, &format!("{reason}; {ACCEPT}"));
+        self.add_obstacle(index, &format!("{reason}; {ACCEPT}"));
     }
 
-    /// Notes that a table lacks rows. That matters now if a join looks them up.
-    fn lacks(&mut self, index: usize, cause: usize) {
-        self.lacking.insert(index, cause);
+    /// Records that a table is missing rows because of `cause`, and rejects a join that looks them up.
+    fn record_missing_rows(&mut self, index: usize, cause: usize) {
+        self.missing_rows.insert(index, cause);
         let Some(rows) = &self.parts[index].rows else { return };
         if let Some(reader) = users(&self.data.nodes, &rows.store).find(|n| *n > index) {
-            self.object_to_lack(reader, cause);
+            self.add_missing_rows_obstacle(reader, cause);
         }
     }
 
@@ -140,18 +141,18 @@ impl Planner<'_> {
             .into_iter()
             .flat_map(|n| nodes[n].source_topics());
         if !is_kept && self.graph.time_read_from(&topics.collect::<Vec<_>>()) >= 0 {
-            self.lacks(index, index);
+            self.record_missing_rows(index, index);
         }
     }
 
-    /// Returns the paths from tables with rows, and sets `lack` if a table lacks some.
-    fn paths(&self, index: usize, lack: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
+    /// Returns the paths to a node from the tables that have rows. Sets `missing_cause` if a table is missing rows.
+    fn paths(&self, index: usize, missing_cause: &mut Option<usize>) -> Result<Vec<Path>, Failure> {
         let (mut paths, mut stores) = (Vec::new(), BTreeSet::new());
         for parent in self.data.nodes[index].parents.iter().copied() {
-            *lack = lack.or(self.lacking.get(&parent).copied());
+            *missing_cause = missing_cause.or(self.missing_rows.get(&parent).copied());
             match (&self.parts[parent].role, &self.parts[parent].rows) {
                 (TableRole::Final, _) | (TableRole::Source, None) => {}
-                (_, None) => paths.extend(self.paths(parent, lack)?),
+                (_, None) => paths.extend(self.paths(parent, missing_cause)?),
                 // The parts of a cogroup share their store.
                 (_, Some(rows)) if !stores.insert(&rows.store) => {}
                 (_, Some(rows)) => {
@@ -188,11 +189,11 @@ impl Planner<'_> {
         let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
             return Ok(None);
         };
-        let mut lack = None;
-        let paths = self.paths(index, &mut lack)?;
-        match lack {
-            Some(cause) if *role == TableRole::Derived => self.lacks(index, cause),
-            Some(cause) => self.object_to_lack(index, cause),
+        let mut missing_cause = None;
+        let paths = self.paths(index, &mut missing_cause)?;
+        match missing_cause {
+            Some(cause) if *role == TableRole::Derived => self.record_missing_rows(index, cause),
+            Some(cause) => self.add_missing_rows_obstacle(index, cause),
             None => {}
         }
         if paths.is_empty() {
@@ -200,17 +201,17 @@ impl Planner<'_> {
         }
         if marks.len() > 1 {
             let reason = "it shares its repartition topic with an existing aggregation, which would count them twice";
-            self.object(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
+            self.add_obstacle(index, &format!("{reason}; give it a `group_by` of its own; {ACCEPT}"));
             return Ok(None);
         }
         if *role == TableRole::Other && !self.is_exactly_once {
-            self.object(
+            self.add_obstacle(
                 index,
                 "under at-least-once processing a failure would add rows twice; run this version with \
                 ProcessingGuarantee::ExactlyOnce until it has caught up, and then switch back",
             );
         }
-        // A filter or map that only gains a store has forwarded these rows before.
+        // A filter or map that has only gained a store has already forwarded these rows.
         let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
         let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
         self.planned.insert(index, mark % 2 == 1);
@@ -255,14 +256,14 @@ impl Topology {
             known: marks.take(Mark::Filled),
             targets: targets(&self.inner, parts),
             planned: BTreeMap::new(),
-            lacking: BTreeMap::new(),
+            missing_rows: BTreeMap::new(),
             obstacles: Vec::new(),
         };
         for (index, part) in parts.iter().enumerate() {
             match &part.role {
                 TableRole::Source => planner.check_source(index),
                 TableRole::Holding { buffer, is_empty } if !is_empty || planner.is_filled(buffer) => {
-                    planner.lacks(index, index)
+                    planner.record_missing_rows(index, index)
                 }
                 _ => {}
             }

@@ -14,11 +14,12 @@ use super::{
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct KeyedInputs {
-    /// Its name and source line.
+    /// The operator's name and source line.
     pub operator: String,
     pub topics: Vec<TopicRef>,
     pub changelog: Option<InternalTopic>,
-    /// False for operators of Kafka Streams, which accepts any partition counts here, and for `deduplicate`.
+    /// Whether different partition counts are an error. False for `deduplicate`, and for the operators of Kafka
+    /// Streams, which accepts any partition counts here.
     pub is_required: bool,
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn for_loopback(
     all.extend(specific.map(|(_, name, value)| (name.clone(), value.clone())));
     let log_dirs = log_dirs(data, config.disks);
     let log_dirs: Vec<_> = log_dirs.iter().map(|dir| dir.to_string_lossy()).collect();
-    // A quorum of two would not survive the loss of either.
+    // A quorum of two controllers would not survive the loss of either, so two brokers have only one.
     let controllers = if ports.len() == 2 { 1 } else { ports.len() };
     let voters: Vec<String> = ports
         .iter()
@@ -99,7 +99,7 @@ pub(crate) fn for_loopback(
         all.insert("listeners".to_owned(), format!("PLAINTEXT://127.0.0.1:{}", own.client));
     }
     if let Some(port) = zookeeper {
-        keep_with(port, index, own, &mut all);
+        use_zookeeper(port, index, own, &mut all);
     }
     let more: Vec<&Listener> = config.listeners.iter().filter(|l| l.broker == index).collect();
     if !more.is_empty() {
@@ -117,7 +117,7 @@ pub(crate) fn log_dirs(data: &Path, disks: usize) -> Vec<PathBuf> {
 }
 
 /// Adds the settings for ZooKeeper mode, which has no KRaft controllers.
-fn keep_with(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
+fn use_zookeeper(zookeeper: u16, index: usize, own: &NodePorts, all: &mut BTreeMap<String, String>) {
     all.retain(|name, _| !matches!(&**name, "process.roles" | "node.id") && !name.starts_with("controller."));
     for (name, value) in [
         ("broker.id", (index + 1).to_string()),

@@ -9,7 +9,7 @@ use super::ports::free_ports;
 use super::server::Server;
 
 const START_LIMIT: Duration = Duration::from_secs(180);
-/// The script on the path would switch to the system's user and directories.
+/// The start script. The wrapper on the `PATH` would switch to the system's user and directories.
 const SCRIPT: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 const PATHS: [&str; 6] = [
     "CONF_ENV_FILE",
@@ -52,7 +52,12 @@ impl RabbitServer {
         };
         // Erlang would start its port mapper as a daemon that outlives the test.
         let mapper = server.command("epmd").spawn().context(what)?;
-        server.port_mapper = Some(Server::attend("epmd", mapper, server.mapper_port, START_LIMIT)?);
+        server.port_mapper = Some(Server::watch_until_ready(
+            "epmd",
+            mapper,
+            server.mapper_port,
+            START_LIMIT,
+        )?);
         server.restart().map(|()| server)
     }
 
@@ -74,7 +79,7 @@ impl RabbitServer {
             .stdout(Stdio::null())
             .spawn()
             .context(|| "starting RabbitMQ".to_owned())?;
-        self.server = Some(Server::attend("RabbitMQ", child, self.port, START_LIMIT)?);
+        self.server = Some(Server::watch_until_ready("RabbitMQ", child, self.port, START_LIMIT)?);
         Ok(())
     }
 

@@ -53,7 +53,7 @@ impl RedisServer {
             .stdout(Stdio::null())
             .spawn();
         let child = child.context(|| "starting Redis".to_owned())?;
-        self.server = Some(Server::attend("Redis", child, self.port, START_LIMIT)?);
+        self.server = Some(Server::watch_until_ready("Redis", child, self.port, START_LIMIT)?);
         // The port opens before the data is loaded.
         let start = Instant::now();
         while self.cli("DBSIZE").is_err() && start.elapsed() < START_LIMIT {
@@ -76,7 +76,7 @@ impl RedisServer {
             .output()
             .context(what)?;
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        // With commands from its input, the exit status is always zero.
+        // When `redis-cli` reads commands from its input, its exit status is always zero.
         let errors = ["ERR ", "LOADING ", "WRONGTYPE ", "Could not connect"];
         match text
             .lines()

@@ -18,14 +18,14 @@ use crate::{
     value::{Dyn, base64, unbase64},
 };
 
-/// The result object, or why the case cannot be interpreted.
+/// Returns the result object, or the reason why the case cannot be interpreted.
 pub(crate) fn run(case: &Json) -> Result<Json, String> {
     let recorder = Arc::new(Recorder::default());
     let mut out = Map::new();
     let built = match steps::build(case, &recorder) {
         Ok(built) => built,
         Err(BuildFailure::Unsupported(why)) => return Err(why),
-        Err(BuildFailure::Refused { category, message }) => {
+        Err(BuildFailure::Rejected { category, message }) => {
             out.insert(
                 "error".into(),
                 json!({"phase": "build", "category": category, "message": message}),

@@ -3,7 +3,7 @@ use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
 
-/// The one audited file.
+/// The only file that may contain `unsafe`.
 const UNSAFE: &str = "client/kafka/src/rdkafka/ffi.rs";
 const RDKAFKA: &str = "client/kafka/src/rdkafka/";
 /// The library crates. Tests and tools may use librdkafka directly, as an independent client.
@@ -13,10 +13,10 @@ const CORES: [&str; 3] = [
     "client/kafka/src/producer/transaction",
     "core/src",
 ];
-const MOST_LINES: usize = 1000;
+const MAX_LINES: usize = 1000;
 const MEDIAN_LINES: usize = 150;
 
-/// Clocks, randomness and I/O.
+/// The names of clocks, randomness and I/O, which sans-I/O code must not use.
 const NOT_IN_CORES: [&str; 10] = [
     "Instant::now",
     "SystemTime::now",
@@ -67,8 +67,8 @@ fn check_file(file: &File) -> Vec<Finding> {
         say(0, "a file must start with a `//!` comment that states its job");
     }
     let lines = file.text.lines().count();
-    if lines > MOST_LINES {
-        say(lines - 1, &format!("{lines} lines; {MOST_LINES} at most"));
+    if lines > MAX_LINES {
+        say(lines - 1, &format!("{lines} lines; {MAX_LINES} at most"));
     }
     findings
 }

@@ -7,8 +7,8 @@ use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
 use crate::topology::{
     StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
     clocks::is_window_suppression,
-    deadlines::sites,
-    holding::beyond,
+    deadlines::deadline_stores,
+    holding::reachable_from,
     node::{Node, Role, ancestors, descendants, is_internal, owner, parents, reachable, users},
     time_flow::{Flow, Flows, parts, timing},
 };
@@ -47,7 +47,7 @@ impl Topology {
     }
 }
 
-/// Returns nothing if there is a pattern.
+/// Returns the full names of the topics, or an empty set if any of them is a pattern.
 fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &str) -> BTreeSet<String> {
     let name = |topic: &TopicRef| (!topic.is_pattern()).then(|| topic.full_name(application_id));
     topics.into_iter().map(name).collect::<Option<_>>().unwrap_or_default()
@@ -120,14 +120,14 @@ struct Times {
 impl Times {
     fn of(data: &TopologyData) -> Self {
         let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
-        for site in sites(&data.nodes, &data.stores) {
-            has_clock[site.owner] = true;
+        for timed_store in deadline_stores(&data.nodes, &data.stores) {
+            has_clock[timed_store.owner] = true;
         }
         let flows = Flows::of(&data.nodes);
         Self { flows, has_clock }
     }
 
-    /// `in_task` has the nodes upstream in the same task.
+    /// Returns how long other tasks hold back the input of a node with a clock. `in_task` has its local ancestors.
     fn hold_ms(&self, nodes: &[Node], index: usize, in_task: &BTreeSet<usize>) -> Option<i64> {
         let is_repartitioned = |n: &&usize| nodes[**n].source_topics().iter().any(is_internal);
         let holds = in_task.iter().filter(is_repartitioned).map(|n| self.flows[*n].lag_ms);
@@ -145,7 +145,9 @@ impl Times {
     }
 
     fn delays_other_tasks(&self, nodes: &[Node], part: &Subtopology, index: usize) -> bool {
-        let (own, others): (Vec<_>, Vec<_>) = beyond(nodes, index).into_iter().partition(|n| part.nodes.contains(n));
+        let (own, others): (Vec<_>, Vec<_>) = reachable_from(nodes, index)
+            .into_iter()
+            .partition(|n| part.nodes.contains(n));
         let holds = |n: usize| timing(&nodes[n]).is_some_and(|timing| timing.holds);
         own.into_iter().chain(parts(nodes, index)).any(holds) && others.into_iter().any(|n| self.has_clock[n])
     }

@@ -49,7 +49,7 @@ impl<K: Key, V: Row> Handle for KTable<K, V> {
                 };
                 let key = Expr::parse(key)?;
                 let f = move |k: &K, v: &Option<V>| key.apply(&k.to_dyn(), &v.to_dyn());
-                // The name is that of the stream, as in Kafka Streams.
+                // As in Kafka Streams, the step's name goes to `to_stream`, so this name is generated.
                 Ok(Outcome::one(stream.try_select_key_with(f, Named::generated())))
             }
             "groupBy" => {
@@ -93,7 +93,7 @@ fn join_any<K: Key, V: Row>(left: &KTable<K, V>, a: Args<'_>, maker: &mut Maker<
 }
 
 impl Maker<'_> {
-    /// `table` and `globalTable`.
+    /// Applies a `table` or `globalTable` step.
     pub(crate) fn table(&mut self, a: Args<'_>) -> Result<Outcome, BuildFailure> {
         a.only(&["id", "op", "topic", "store", "extractor", "name"])?;
         let topic = a.need("topic")?;
@@ -125,10 +125,10 @@ pub(crate) fn join_global<K: Key, V: Value>(
     a: Args<'_>,
 ) -> Option<Result<Outcome, BuildFailure>> {
     let table = other.as_any().downcast_ref::<GlobalKTable<Dyn, Dyn>>()?;
-    Some(join_all_rows(stream, table, a))
+    Some(join_global_table(stream, table, a))
 }
 
-fn join_all_rows<K: Key, V: Value>(
+fn join_global_table<K: Key, V: Value>(
     stream: &KStream<K, V>,
     table: &GlobalKTable<Dyn, Dyn>,
     a: Args<'_>,
@@ -153,14 +153,14 @@ pub(crate) fn join<K: Key, V: Value>(
 ) -> Option<Result<Outcome, BuildFailure>> {
     let other = other.as_any();
     if let Some(table) = other.downcast_ref::<KTable<K, Dyn>>() {
-        return Some(join_rows(stream, table, a));
+        return Some(join_stream_table(stream, table, a));
     }
     other
         .downcast_ref::<KTable<K, i64>>()
-        .map(|table| join_rows(stream, table, a))
+        .map(|table| join_stream_table(stream, table, a))
 }
 
-fn join_rows<K: Key, V: Value, R: Row>(
+fn join_stream_table<K: Key, V: Value, R: Row>(
     stream: &KStream<K, V>,
     table: &KTable<K, R>,
     a: Args<'_>,
@@ -190,7 +190,7 @@ fn join_rows<K: Key, V: Value, R: Row>(
     }))
 }
 
-/// A join of two tables by a foreign key.
+/// Joins two tables by a foreign key.
 fn join_on<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<Dyn, O>,
@@ -220,7 +220,7 @@ fn join_on<K: Key, V: Row, O: Row>(
     }))
 }
 
-/// A join of two tables.
+/// Joins two tables by their primary key.
 fn join_tables<K: Key, V: Row, O: Row>(
     left: &KTable<K, V>,
     right: &KTable<K, O>,
