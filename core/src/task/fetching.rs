@@ -118,7 +118,7 @@ impl Task {
     }
 
     /// Marks an input as unknown to the brokers and discards its buffer. Returns when it first went missing.
-    pub fn is_absent(&mut self, input: usize, now: Duration, ask_at: Duration) -> Duration {
+    pub fn is_absent(&mut self, input: usize, now: Duration, next_request_at: Duration) -> Duration {
         let Some(input) = self.inputs.get_mut(input) else {
             return now;
         };
@@ -126,15 +126,15 @@ impl Task {
         let since = input.absence.map_or(now, |known| known.since);
         input.absence = Some(Absence {
             since,
-            ask_at: Some(ask_at),
+            next_request_at: Some(next_request_at),
         });
         since
     }
 
     /// Records that a retry for a missing input is in flight.
     pub fn asked_again(&mut self, input: usize) {
-        if let Some(Absence { ask_at, .. }) = self.inputs.get_mut(input).and_then(|i| i.absence.as_mut()) {
-            *ask_at = None;
+        if let Some(Absence { next_request_at, .. }) = self.inputs.get_mut(input).and_then(|i| i.absence.as_mut()) {
+            *next_request_at = None;
         }
     }
 }

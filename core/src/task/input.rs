@@ -24,7 +24,7 @@ const PREFETCH_RECORDS: usize = 16;
 pub struct Absence {
     pub since: Duration,
     /// When to retry, or `None` while a retry is in flight.
-    pub ask_at: Option<Duration>,
+    pub next_request_at: Option<Duration>,
 }
 
 /// The processing progress of one input partition.

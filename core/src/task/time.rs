@@ -58,7 +58,7 @@ pub struct TaskTime {
     external: Vec<usize>,
     ends: Option<EndOffsets>,
     /// When the end offsets may be looked up again.
-    pub look_at: Duration,
+    pub next_lookup_at: Duration,
     /// The pending output that was committed with the offsets of all inputs.
     reported: Option<Pending>,
     /// The lowest [`next_due_time`] of those offsets.

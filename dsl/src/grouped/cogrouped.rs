@@ -328,7 +328,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let mut nodes = Vec::new();
         for (index, (member, (parent, sources))) in self.members.iter().zip(&parents).enumerate() {
             let name = given.map(|name| format!("{name}-cogroup-agg-{index}").into());
-            let name = builder.name_burning(name.as_ref(), AGGREGATE);
+            let name = builder.name_consuming_index(name.as_ref(), AGGREGATE);
             let mut node = operator_node(name, make(member));
             node.grace_ms = grace_ms;
             let node = builder.add(&[*parent], node);
@@ -338,14 +338,14 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             nodes.push(node);
         }
         let name = given.map(|name| format!("{name}-cogroup-merge").into());
-        let name = builder.name_burning(name.as_ref(), MERGE);
+        let name = builder.name_consuming_index(name.as_ref(), MERGE);
         let sources: Vec<_> = parents
             .iter()
             .flat_map(|(_, sources)| sources.iter().cloned())
             .collect();
         // Kafka Streams treats the cogroup as its own source, and so does not require co-partitioning for downstream
         // joins.
-        builder.stand_ins.insert(name.clone(), sources.clone());
+        builder.source_aliases.insert(name.clone(), sources.clone());
         let mut input_sources = Vec::new();
         for member in &self.members {
             input_sources.extend(member.sources().iter().cloned());

@@ -471,7 +471,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let (name, Planned { plan, store }) = {
             let mut builder = self.stream.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, prefix);
-            let name = builder.name_burning(materialized.operator.name(), prefix);
+            let name = builder.name_consuming_index(materialized.operator.name(), prefix);
             let planned = materialized.plan_aggregate(&mut builder, &store, key.as_ref(), value.as_ref());
             (name, planned)
         };
@@ -495,7 +495,10 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             let mut builder = self.stream.builder.borrow_mut();
             let inherited = (key.as_ref(), value.as_ref());
             let table = WindowedTable::new(&mut builder, materialized, prefix, inherited, cut);
-            (table, builder.name_burning(materialized.operator.name(), prefix))
+            (
+                table,
+                builder.name_consuming_index(materialized.operator.name(), prefix),
+            )
         };
         let null_check = self.null_check();
         let made =

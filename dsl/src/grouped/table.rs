@@ -440,7 +440,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         let given = materialized.operator.name();
         let sink = builder.suffixed(given, "-sink", "KSTREAM-SINK-");
         let source = builder.suffixed(given, "-source", "KSTREAM-SOURCE-");
-        let name = builder.name_burning(given, prefix);
+        let name = builder.name_consuming_index(given, prefix);
         if materialized.ttl.is_some() {
             let problem = "an aggregate of a table cannot have a TTL, because rows would later be subtracted from an expired \
                            result: give the TTL to the table before `group_by`";

@@ -62,7 +62,7 @@ pub(crate) fn connect_late(builder: &mut Builder, operator: GraphId, late: Graph
     }
     builder.unlink(Builder::ROOT, late);
     builder.link(operator, late);
-    builder.stand_ins.insert(name, sources.iter().cloned().collect());
+    builder.source_aliases.insert(name, sources.iter().cloned().collect());
 }
 
 impl<K: 'static, V1: 'static, V2: 'static> StreamJoined<K, V1, V2> {

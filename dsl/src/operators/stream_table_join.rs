@@ -307,7 +307,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 let mut builder = self.builder.borrow_mut();
                 let source = skip_repartition_names(&mut builder, &self.name);
                 if source != shared.source {
-                    builder.stand_ins.insert(source.clone(), vec![shared.source.clone()]);
+                    builder
+                        .source_aliases
+                        .insert(source.clone(), vec![shared.source.clone()]);
                 }
                 return Self {
                     builder: self.builder.clone(),

@@ -370,7 +370,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         // joins.
         if !self.sources.contains(&self.name) {
             let real = self.sources.iter().cloned().collect();
-            builder.stand_ins.insert(self.name.clone(), real);
+            builder.source_aliases.insert(self.name.clone(), real);
         }
         Self {
             builder: self.builder.clone(),

@@ -212,7 +212,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         if with_options && materialized.stored && materialized.name.is_none() {
             builder.new_store_name(PREFIX);
         }
-        let name = builder.name_burning(materialized.operator.name(), PREFIX);
+        let name = builder.name_consuming_index(materialized.operator.name(), PREFIX);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), self.value_serde.as_ref());
         let view = Rc::new(DerivedView::new(self, planned.as_ref(), passing(predicate.clone())));
         // Old values cost nothing if the parent is materialized, and avoid tombstones for rows that never passed.

@@ -519,7 +519,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             None => builder.new_store_name(PREFIX),
         });
         let given = materialized.as_ref().and_then(|m| m.operator.name().cloned());
-        let name = builder.name_burning(given.as_ref(), PREFIX);
+        let name = builder.name_consuming_index(given.as_ref(), PREFIX);
         if side != Side::Inner {
             self.view.enable_old_values(true);
         }

@@ -267,7 +267,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     ) -> KTable<K, V2> {
         let mut builder = self.builder.borrow_mut();
         let operator = materialized.operator.name().or_else(|| processing.name.name());
-        let name = builder.name_burning(operator, prefix);
+        let name = builder.name_consuming_index(operator, prefix);
         let (used, added) = processing.resolve(&mut builder);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), None);
         let derive = mapped(make.clone(), used.clone());

@@ -213,7 +213,7 @@ impl<K: 'static, V: 'static> TopicTable<K, V> {
         };
         let store = materialized.store_name(builder, &prefix);
         let source = builder.suffixed(consumed.name.name(), "-source", "KSTREAM-SOURCE-");
-        let name = builder.name_burning(consumed.name.name(), SOURCE);
+        let name = builder.name_consuming_index(consumed.name.name(), SOURCE);
         let (key, value) = consumed.serdes(&name, builder);
         let planned = materialized.plan(builder, &store, Some(&key), Some(&value));
         let make_source = source_factory::<Option<K>, Option<V>>(

@@ -83,7 +83,7 @@ impl StreamsBuilder {
     pub fn stream<K: 'static, V: 'static>(&self, consumed: impl Into<Consumed<K, V>>) -> KStream<K, V> {
         let consumed = consumed.into();
         let mut inner = self.inner.borrow_mut();
-        let name = inner.name_burning(consumed.name.name(), "KSTREAM-SOURCE-");
+        let name = inner.name_consuming_index(consumed.name.name(), "KSTREAM-SOURCE-");
         let (key, value) = consumed.serdes(&name, &mut inner);
         let source = consumed.configure(source_factory(key.clone(), value.clone(), consumed.extractor.clone()));
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
@@ -222,7 +222,7 @@ impl StreamsBuilder {
         let consumed = consumed.into().with_times_of_records();
         let mut inner = self.inner.borrow_mut();
         let source_name = inner.suffixed(consumed.name.name(), "-source", "KSTREAM-SOURCE-");
-        let name = inner.name_burning(consumed.name.name(), "KTABLE-SOURCE-");
+        let name = inner.name_consuming_index(consumed.name.name(), "KTABLE-SOURCE-");
         let store = store.resolve(&mut inner);
         let Some((topic, source)) = consumed.single(&source_name, &mut inner) else {
             return;

@@ -142,6 +142,6 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// Returns the given name or generates one with `prefix`. As in Kafka Streams, both consume an index.
     #[track_caller]
     pub(crate) fn next_name(&self, named: &Named, prefix: &str) -> Arc<str> {
-        self.builder.borrow_mut().name_burning(named.name(), prefix)
+        self.builder.borrow_mut().name_consuming_index(named.name(), prefix)
     }
 }

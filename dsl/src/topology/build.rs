@@ -14,7 +14,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         event_time: builder.event_time,
         history: builder.history.clone(),
         wrapper: builder.wrapper.clone(),
-        stand_ins: builder.stand_ins.clone(),
+        source_aliases: builder.source_aliases.clone(),
         keyed_operators: builder.keyed_operators.clone(),
         source_serdes: builder.source_serdes.clone(),
         generated_names: builder.generated_names.clone(),

@@ -60,7 +60,7 @@ pub(crate) struct Builder {
     /// The serdes of each source topic, by its name or pattern.
     pub(crate) source_serdes: std::collections::HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
-    pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
+    pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Operators that reject inputs with different partition counts.
     pub(crate) keyed_operators: Vec<Arc<str>>,
     /// The sources of all streams, kept so that two streams of one topic can become one source.
@@ -82,7 +82,7 @@ impl Default for Builder {
             join_topics: HashMap::new(),
             generated_names: Vec::new(),
             source_serdes: Default::default(),
-            stand_ins: HashMap::new(),
+            source_aliases: HashMap::new(),
             keyed_operators: Vec::new(),
             stream_sources: Vec::new(),
         }

@@ -30,7 +30,7 @@ impl Builder {
     }
     /// Returns the given name or generates one, consuming an index either way.
     #[track_caller]
-    pub(crate) fn name_burning(&mut self, given: Option<&Arc<str>>, prefix: &str) -> Arc<str> {
+    pub(crate) fn name_consuming_index(&mut self, given: Option<&Arc<str>>, prefix: &str) -> Arc<str> {
         let generated = self.new_processor_name(prefix);
         match given {
             Some(name) => {
@@ -44,7 +44,7 @@ impl Builder {
     #[track_caller]
     pub(crate) fn suffixed(&mut self, given: Option<&Arc<str>>, suffix: &str, prefix: &str) -> Arc<str> {
         let given = given.map(|name| -> Arc<str> { format!("{name}{suffix}").into() });
-        self.name_burning(given.as_ref(), prefix)
+        self.name_consuming_index(given.as_ref(), prefix)
     }
     /// Validates a name by the rules for topic names, because it becomes part of one.
     #[track_caller]

@@ -57,7 +57,7 @@ pub(crate) struct TopologyWriter {
     /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
     /// Maps names that Kafka Streams treats as sources to the actual sources.
-    pub(crate) stand_ins: HashMap<Arc<str>, Vec<Arc<str>>>,
+    pub(crate) source_aliases: HashMap<Arc<str>, Vec<Arc<str>>>,
     /// Maps the sources of merged repartition topics to the source that replaces them.
     pub(crate) replaced_sources: HashMap<Arc<str>, Arc<str>>,
 }
@@ -306,7 +306,7 @@ impl TopologyWriter {
     }
     /// Appends the source, or the actual sources that it represents.
     pub(super) fn add_actual_sources(&self, source: &Arc<str>, out: &mut Vec<Arc<str>>) {
-        match self.stand_ins.get(source) {
+        match self.source_aliases.get(source) {
             None => out.push(source.clone()),
             Some(sources) => sources.iter().for_each(|source| self.add_actual_sources(source, out)),
         }

@@ -31,9 +31,9 @@ pub(super) fn fetch(
 ) -> Result<()> {
     let config = &cx.config;
     for input in 0..task.inputs() {
-        if let Some(ask_at) = task.absence(input).and_then(|absence| absence.ask_at) {
-            if now < ask_at {
-                work.wake_by(ask_at);
+        if let Some(next_request_at) = task.absence(input).and_then(|absence| absence.next_request_at) {
+            if now < next_request_at {
+                work.wake_by(next_request_at);
                 continue;
             }
             task.assign(input, consumer)?;

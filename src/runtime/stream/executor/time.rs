@@ -25,7 +25,7 @@ pub(super) fn advance(
     round: &mut Round<'_>,
 ) -> Result<bool> {
     // An empty fetch does not prove idleness: the consumer may be disconnected or blocked by an open transaction.
-    if now.elapsed >= task.time.look_at
+    if now.elapsed >= task.time.next_lookup_at
         && let wall_ms = cx.connectors.idle_clock(task, &cx.topology, now.wall_ms)
         && let Some(partitions) = task.ends_wanted(wall_ms)
     {
@@ -43,7 +43,7 @@ pub(super) fn advance(
         }
         let share = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
         let pause = cx.pace.now().saturating_sub(start).saturating_mul(share);
-        task.time.look_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
+        task.time.next_lookup_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
         round.has_time();
     }
     task.resume_timers(consumer);
