@@ -239,7 +239,7 @@ fn coordinator_partition(name: &str) -> i32 {
     let hash = name
         .encode_utf16()
         .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    (hash & i32::MAX) % COORDINATOR_PARTITIONS
+    hash.checked_abs().unwrap_or(0) % COORDINATOR_PARTITIONS
 }
 
 #[cfg(test)]
@@ -251,5 +251,7 @@ mod tests {
         // "polygenelubricants".hashCode() is Integer.MIN_VALUE; "a".hashCode() is 97.
         assert_eq!(coordinator_partition("polygenelubricants"), 0);
         assert_eq!(coordinator_partition("a"), 1);
+        // The hash is -1,035,211,107. Clearing its sign bit would give partition 1.
+        assert_eq!(coordinator_partition("millstrean"), 3);
     }
 }
