@@ -116,11 +116,8 @@ impl Proxy {
 
     /// Blocks traffic until the returned value is dropped. New connections are accepted but receive nothing.
     pub fn wall(&self, wall: Wall) -> Standing {
-        let mut id = 0;
-        self.shared.walls.send_modify(|walls| {
-            id = walls.last().map_or(1, |(last, _)| last + 1);
-            walls.push((id, wall));
-        });
+        let id = self.shared.spy(Spy::add_wall);
+        self.shared.walls.send_modify(|walls| walls.push((id, wall)));
         Standing {
             id,
             shared: Arc::clone(&self.shared),

@@ -44,6 +44,13 @@ impl Spy {
         self.open.iter().any(|c| c.starts_with(client))
     }
 
+    /// Returns a new ID, so that a wall does not inherit the count of a removed one.
+    pub(super) fn add_wall(&mut self) -> u64 {
+        let id = self.held_back.len() as u64;
+        self.held_back.insert(id, 0);
+        id
+    }
+
     pub(super) fn hold_back(&mut self, walls: impl Iterator<Item = u64>) {
         for wall in walls {
             *self.held_back.entry(wall).or_default() += 1;
