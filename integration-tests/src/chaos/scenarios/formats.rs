@@ -81,7 +81,7 @@ fn unknown_kind(s: &mut Execution<'_>, scene: &mut Scene, index: usize) -> Attem
     scene.start(index, &[])?;
     let mut process = scene.take(index)?;
     if !process.wait_until_ended(END_LIMIT) {
-        return Err("rows of an unknown kind are read".into());
+        return Err(ApplicationFailure("rows of an unknown kind are read".into()).into());
     }
     let error = process.error().unwrap_or_default();
     if !error.contains("counts") {

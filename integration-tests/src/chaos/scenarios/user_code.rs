@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::polling::wait_until;
 use super::super::scene::Scene;
-use super::super::{Attempt, Execution, Scenario, SceneOptions};
+use super::super::{ApplicationFailure, Attempt, Execution, Scenario, SceneOptions};
 use super::{END_LIMIT, both_fail, mentions};
 use crate::kafka::NewRecord;
 
@@ -231,7 +231,7 @@ fn invalid_times(s: &mut Execution<'_>, scene: &mut Scene, input: &str) -> Attem
     restart_with(scene, &["--skip-failed", "--skip-timestamps"])?;
     if !wait_until(END_LIMIT, || Ok(dropped(scene) >= before + INVALID_TIMESTAMPS.len()))? {
         let sentence = format!("{} of {} dropped", dropped(scene) - before, INVALID_TIMESTAMPS.len());
-        return Err(format!("records without a valid time: {sentence}").into());
+        return Err(ApplicationFailure(format!("records without a valid time: {sentence}")).into());
     }
     Ok(())
 }
