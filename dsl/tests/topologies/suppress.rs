@@ -84,7 +84,7 @@ fn abort_discards_uncommitted_updates() -> TestResult {
 }
 
 #[test]
-fn emitted_update_keeps_its_own_timestamp_and_headers() -> TestResult {
+fn emitted_update_keeps_its_own_timestamp() -> TestResult {
     let builder = StreamsBuilder::new();
     limited(&builder, BufferConfig::unbounded());
     let runner = Runner::new(&builder.build()?)?;

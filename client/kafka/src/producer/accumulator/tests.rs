@@ -324,7 +324,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
             panic!("seed {seed}: {:?}", world.accumulator.failure());
         };
         assert!(*bytes > 61 + 8);
-        assert_eq!(world.written().concat().len(), 100.min(world.written().concat().len()));
+        assert!(!world.written().concat().contains(&1_000), "seed {seed}");
     }
 }
 
