@@ -190,15 +190,10 @@ pub(super) fn timed_nodes(
     };
     let with_deadlines = |timed_store: &DeadlineStore<'_>| {
         let by_event_time = timed_store.store.ttl.is_none_or(|ttl| !ttl.by_clock);
+        let part = usize::from(timed_store.store.ttl.is_some());
         Some(TimedNode {
             operator: timed_store.connect(cx, hooks)?,
-            scheduled: schedule(
-                data,
-                cx,
-                hooks,
-                (timed_store.owner, usize::from(timed_store.store.ttl.is_some())),
-            )
-            .filter(|_| by_event_time),
+            scheduled: schedule(data, cx, hooks, (timed_store.owner, part)).filter(|_| by_event_time),
             follows_idle_time: true,
             node: timed_store.owner,
             id: format!("{}/deadlines", timed_store.store.spec.name),
