@@ -3,13 +3,13 @@
 
 #[cfg(feature = "activemq")]
 mod activemq;
+#[cfg(any(feature = "activemq", feature = "pulsar", feature = "sqs"))]
+mod batch_builder;
 #[cfg(any(feature = "pulsar", feature = "sqs"))]
 mod client_log;
 #[cfg(feature = "endpoint")]
 #[allow(dead_code, reason = "no single adapter uses all of it")]
 mod endpoint;
-#[cfg(any(feature = "activemq", feature = "pulsar", feature = "sqs"))]
-mod filling;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 mod json;
 #[cfg(feature = "postgres")]

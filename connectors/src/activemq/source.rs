@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connection::{Channel, Queue, TIMEOUT};
 use super::message::incoming;
-use crate::filling::BatchBuilder;
+use crate::batch_builder::BatchBuilder;
 
 /// The queue counts as empty once a responsive broker has sent nothing for this long. AMQP does not report its length.
 const QUIET: Duration = Duration::from_millis(500);

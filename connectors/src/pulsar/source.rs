@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::client::Client;
 use super::message::incoming;
 use super::position::Position;
-use crate::filling::BatchBuilder;
+use crate::batch_builder::BatchBuilder;
 
 /// The flow permits, and the size of the client's queue.
 const PREFETCH: u32 = 4000;

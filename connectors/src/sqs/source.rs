@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::client::Client;
 use super::message::Incoming;
 use super::{CONCURRENCY, REQUEST_MESSAGES};
-use crate::filling::BatchBuilder;
+use crate::batch_builder::BatchBuilder;
 
 /// After a full response, a read waits this long for the next one.
 const RESPONSE_GAP: Duration = Duration::from_millis(30);

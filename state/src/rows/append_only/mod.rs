@@ -6,13 +6,13 @@
 //!
 //! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
 //! The others are *filed*: written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
-//! track the keys and times of evicted rows (`left.rs`).
+//! track the keys and times of evicted rows (`evicted.rs`).
 mod arrivals;
 mod at;
 mod chunk;
 mod committed;
 mod committing;
-mod left;
+mod evicted;
 mod log;
 mod reading;
 mod run;
@@ -23,7 +23,7 @@ use std::ops::Bound;
 use self::arrivals::Arrivals;
 use self::at::{At, SUFFIX_BYTES};
 use self::committed::Committed;
-use self::left::EvictedRows;
+use self::evicted::EvictedRows;
 use self::log::Row;
 use self::run::Run;
 use crate::database::{Database, RawRow};

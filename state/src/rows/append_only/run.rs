@@ -1,6 +1,6 @@
 //! A run: consecutively written rows that are evicted and expired together.
 use super::arrivals::Arrivals;
-use super::left::EvictedRows;
+use super::evicted::EvictedRows;
 use super::log::{self, Row};
 
 /// The action that the next commit takes on a run.
