@@ -124,8 +124,7 @@ impl StoreSpec {
 }
 
 /// Receives the changelog writes of stores. The task implements it. If `timestamp` is `None`, as for suppression
-/// buffers,
-/// the broker assigns the time.
+/// buffers, the broker assigns the time.
 pub trait ChangeLogger {
     /// Logs one change, copying any data that it retains.
     ///

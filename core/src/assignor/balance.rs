@@ -20,17 +20,17 @@ impl Load {
 
     /// Returns a priority: the assignee with the lowest gets the next task. This is the Sainte-Laguë method, under
     /// which members of large and small processes differ by at most one task.
-    pub(super) fn with_next(self) -> usize {
+    pub(super) fn next_task_priority(self) -> usize {
         (2 * self.tasks + 1) * Self::SCALE / self.capacity.max(1)
     }
 
     /// Returns whether moving one task to `other` improves the balance.
-    pub(super) fn is_relieved_by(self, other: Self) -> bool {
+    pub(super) fn should_shed_to(self, other: Self) -> bool {
         let without_last = Self {
             tasks: self.tasks.saturating_sub(1),
             ..self
         };
-        self.tasks > 0 && other.with_next() < without_last.with_next()
+        self.tasks > 0 && other.next_task_priority() < without_last.next_task_priority()
     }
 }
 
@@ -68,11 +68,11 @@ pub(super) fn distribute(loads: &mut [Load], items: &[Item], sticky: bool) -> BT
         assignees: quotas(loads, items, sticky),
         items: by_task,
     };
-    let mut unassigned = matching.keep(items);
+    let mut unassigned = matching.keep_with_owners(items);
     // Make all assignments to assignees with state before any to assignees without.
-    for reach in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
+    for min_readiness in [Readiness::Ready, Readiness::Behind(i64::MAX), Readiness::Nothing] {
         let mut exhausted = BTreeSet::new();
-        unassigned.retain(|item| !matching.try_assign(item, reach, &mut exhausted));
+        unassigned.retain(|item| !matching.try_assign(item, min_readiness, &mut exhausted));
     }
     let mut given = BTreeMap::new();
     for (at, (assignee, load)) in matching.assignees.iter().zip(loads).enumerate() {
@@ -148,11 +148,11 @@ fn quotas(loads: &[Load], items: &[Item], sticky: bool) -> Vec<Assignee> {
             near.for_each(|(assignee, readiness)| assignee.ready += usize::from(*readiness == Readiness::Ready));
         }
     }
-    let dealt: usize = assignees.iter().map(|assignee| assignee.quota).sum();
-    for _ in dealt..items.len() {
+    let allotted: usize = assignees.iter().map(|assignee| assignee.quota).sum();
+    for _ in allotted..items.len() {
         // On a tie, prefer an assignee that would otherwise lose a task, then one that has caught up on another.
         let key = |assignee: &&mut Assignee| {
-            let load = assignee.load_with_quota().with_next();
+            let load = assignee.load_with_quota().next_task_priority();
             (
                 load,
                 assignee.quota >= assignee.owned,
@@ -177,7 +177,7 @@ struct Matching<'a> {
 
 impl<'a> Matching<'a> {
     /// Leaves items with their owners, up to the quota. Returns the rest, unowned items first.
-    fn keep(&mut self, items: &'a [Item]) -> Vec<&'a Item> {
+    fn keep_with_owners(&mut self, items: &'a [Item]) -> Vec<&'a Item> {
         let mut seen = BTreeMap::new();
         let mut in_turn = Vec::new();
         for item in items {
@@ -197,22 +197,22 @@ impl<'a> Matching<'a> {
         unassigned
     }
 
-    /// Searches breadth-first for an assignee whose readiness is `reach` or better, for the task itself or for one that
-    /// it displaces. `exhausted` holds the assignees from which earlier searches could move no task.
-    fn try_assign(&mut self, item: &Item, reach: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
+    /// Searches breadth-first for an assignee whose readiness is `min_readiness` or better, for the task itself or for
+    /// one that it displaces. `exhausted` holds the assignees from which earlier searches could move no task.
+    fn try_assign(&mut self, item: &Item, min_readiness: Readiness, exhausted: &mut BTreeSet<usize>) -> bool {
         let mut seen = exhausted.clone();
         let mut displaced_by = BTreeMap::new();
         let mut queue = VecDeque::from([item]);
         while let Some(next) = queue.pop_front() {
-            if let Some(assignee) = self.best_with_room(next, reach) {
+            if let Some(assignee) = self.best_with_room(next, min_readiness) {
                 self.augment(next.task, assignee, &displaced_by);
                 return true;
             }
             for (at, assignee) in self.assignees.iter().enumerate() {
                 // Displace another owner's task only on an assignee that has caught up. An owner may swap its own
                 // tasks.
-                let ready = reach == Readiness::Ready;
-                let may_push = next.owner == Some(at) || ready && next.readiness(at) <= reach;
+                let ready = min_readiness == Readiness::Ready;
+                let may_push = next.owner == Some(at) || ready && next.readiness(at) <= min_readiness;
                 if may_push && seen.insert(at) {
                     let others = assignee.tasks.iter().filter_map(|task| self.items.get(task).copied());
                     for other in others.filter(|other| ready || other.owner == Some(at)) {
@@ -226,12 +226,12 @@ impl<'a> Matching<'a> {
         false
     }
 
-    fn best_with_room(&self, item: &Item, reach: Readiness) -> Option<usize> {
+    fn best_with_room(&self, item: &Item, min_readiness: Readiness) -> Option<usize> {
         let open = self
             .assignees
             .iter()
             .enumerate()
-            .filter(|(at, assignee)| assignee.room() > 0 && item.readiness(*at) <= reach);
+            .filter(|(at, assignee)| assignee.room() > 0 && item.readiness(*at) <= min_readiness);
         open.min_by_key(|(at, assignee)| {
             let room = Load {
                 tasks: assignee.room(),
@@ -239,8 +239,8 @@ impl<'a> Matching<'a> {
             };
             (
                 item.readiness(*at),
-                assignee.per_subtopology(item.task).with_next(),
-                Reverse(room.with_next()),
+                assignee.per_subtopology(item.task).next_task_priority(),
+                Reverse(room.next_task_priority()),
             )
         })
         .map(|(at, _)| at)

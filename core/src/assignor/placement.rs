@@ -94,7 +94,7 @@ fn interim_process(
             .get(*process)
             .is_none_or(|progress| progress.lag <= enough)
     };
-    let busy = |process: &usize| running.get(*process).map(|load| load.with_next());
+    let busy = |process: &usize| running.get(*process).map(|load| load.next_task_priority());
     let known = [Some(target), owner].into_iter().flatten().find(near);
     known
         .or_else(|| (0..running.len()).filter(near).min_by_key(busy))

@@ -58,7 +58,7 @@ pub(super) fn assign_standbys(
         entries: stateful.filter_map(replicas).collect(),
     };
     for _ in 0..settings.standbys.min(group.processes.len().saturating_sub(1)) {
-        all.add_one_each();
+        all.add_standby_per_task();
     }
     if !sticky {
         all.rebalance(settings.acceptable_lag);
@@ -69,7 +69,7 @@ pub(super) fn assign_standbys(
 
 impl Layout<'_> {
     /// Adds one standby to each task, preferring different tags, then the lowest lag, then the lowest load.
-    fn add_one_each(&mut self) {
+    fn add_standby_per_task(&mut self) {
         // The tasks of a failed process move to their standbys, so spread those over several processes.
         let mut together = BTreeMap::new();
         for replicas in &mut self.entries {
@@ -81,13 +81,13 @@ impl Layout<'_> {
                 let state = replicas.progress(*at).filter(|progress| progress.on_disk);
                 let lag = state.map_or(i64::MAX, |state| state.lag);
                 let together = together.get(&(target, *at)).copied().unwrap_or(0);
-                (shared_tags(process, &tags), lag, load.with_next(), together)
+                (shared_tags(process, &tags), lag, load.next_task_priority(), together)
             });
             let next = next.map(|(at, _)| at);
             if let Some(next) = next {
                 replicas.standbys.push(next);
                 *together.entry((target, next)).or_insert(0) += 1;
-                add(&mut self.loads, next);
+                add_task_to_load(&mut self.loads, next);
             }
         }
     }
@@ -104,7 +104,8 @@ impl Layout<'_> {
                     .iter()
                     .enumerate()
                     .filter(|(process, _)| !stuck.contains(process));
-                let Some((busiest, _)) = busy.max_by_key(|(process, load)| (load.with_next(), Reverse(*process)))
+                let Some((busiest, _)) =
+                    busy.max_by_key(|(process, load)| (load.next_task_priority(), Reverse(*process)))
                 else {
                     break;
                 };
@@ -127,7 +128,7 @@ impl Layout<'_> {
             return false;
         };
         let lighter: Vec<_> = processes
-            .filter(|(_, (_, other))| load.is_relieved_by(**other))
+            .filter(|(_, (_, other))| load.should_shed_to(**other))
             .collect();
         if lighter.is_empty() {
             return false;
@@ -146,7 +147,7 @@ impl Layout<'_> {
                     let readiness = replicas
                         .progress(*to)
                         .map(|progress| progress.readiness(acceptable_lag));
-                    let key = (readiness, load.with_next(), at, *to);
+                    let key = (readiness, load.next_task_priority(), at, *to);
                     best = Some(best.map_or(key, |best| key.min(best)));
                 }
             }
@@ -162,7 +163,7 @@ impl Layout<'_> {
         if let Some(load) = self.loads.get_mut(from) {
             load.tasks = load.tasks.saturating_sub(1);
         }
-        add(&mut self.loads, to);
+        add_task_to_load(&mut self.loads, to);
         true
     }
 
@@ -247,7 +248,7 @@ fn shared_tags(process: &Process, others: &[&[Option<String>]]) -> usize {
         .count()
 }
 
-fn add(loads: &mut [Load], process: usize) {
+fn add_task_to_load(loads: &mut [Load], process: usize) {
     if let Some(load) = loads.get_mut(process) {
         load.tasks += 1;
     }

@@ -8,7 +8,7 @@ use crate::{
 
 /// The step of the protocol that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum At {
+pub(super) enum FailedStep {
     /// Waiting for acknowledgements, under at-least-once.
     Flush,
     /// Committing offsets outside a transaction.
@@ -42,26 +42,26 @@ pub(super) fn is_stale_epoch(error: &ClusterError) -> bool {
     matches!(error.code, STALE_MEMBER_EPOCH | ILLEGAL_GENERATION)
 }
 
-pub(super) fn recovery_for(at: At, class: ErrorClass) -> Recovery {
+pub(super) fn recovery_for(at: FailedStep, class: ErrorClass) -> Recovery {
     use ErrorClass as C;
     match (at, class) {
         (_, C::Retry) => Recovery::Retry,
         (_, C::Migrated) if is_injected(Mutant::FencedIsRetried) => Recovery::Retry,
-        (At::Flush | At::Offsets, C::Migrated) => Recovery::Migrate,
+        (FailedStep::Flush | FailedStep::Offsets, C::Migrated) => Recovery::Migrate,
         // Outside a transaction, committing the same offsets twice is harmless.
-        (At::Offsets, C::Unknown) => Recovery::Retry,
+        (FailedStep::Offsets, C::Unknown) => Recovery::Retry,
         // An unacknowledged record counts as not written, so all work since the last commit is repeated.
-        (At::Flush, C::Unknown | C::AbortTransaction | C::Corrupted) => Recovery::Abort,
-        (At::Offsets, C::AbortTransaction | C::Corrupted) => Recovery::Fail,
-        (At::Transaction, C::Unknown) => Recovery::ReadBack,
-        (At::Transaction, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
-        (At::Transaction, C::Migrated) => Recovery::Migrate,
-        (At::Init, C::Unknown | C::AbortTransaction | C::Migrated) => Recovery::Renew,
-        (At::Init, C::Corrupted) => Recovery::Fail,
+        (FailedStep::Flush, C::Unknown | C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        (FailedStep::Offsets, C::AbortTransaction | C::Corrupted) => Recovery::Fail,
+        (FailedStep::Transaction, C::Unknown) => Recovery::ReadBack,
+        (FailedStep::Transaction, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        (FailedStep::Transaction, C::Migrated) => Recovery::Migrate,
+        (FailedStep::Init, C::Unknown | C::AbortTransaction | C::Migrated) => Recovery::Renew,
+        (FailedStep::Init, C::Corrupted) => Recovery::Fail,
         // This member has left the group. The partitions have a new owner, so drop the tasks.
-        (At::ReadBack, C::Migrated) => Recovery::Migrate,
-        (At::ReadBack, C::Unknown) => Recovery::Retry,
-        (At::ReadBack, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
+        (FailedStep::ReadBack, C::Migrated) => Recovery::Migrate,
+        (FailedStep::ReadBack, C::Unknown) => Recovery::Retry,
+        (FailedStep::ReadBack, C::AbortTransaction | C::Corrupted) => Recovery::Abort,
         _ => Recovery::Fail,
     }
 }

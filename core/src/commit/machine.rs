@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Attempt, CommitIo,
-    classify::{At, Recovery, is_stale_epoch, recovery_for},
+    classify::{FailedStep, Recovery, is_stale_epoch, recovery_for},
 };
 use crate::cluster::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID};
 use crate::{
@@ -62,7 +62,7 @@ enum State {
 }
 
 /// The outcome to report once the new producer is ready.
-enum After {
+enum PendingOutcome {
     Ready,
     /// The transaction is committed, but its producer must be replaced.
     Committed,
@@ -79,7 +79,7 @@ pub struct CommitMachine {
     attempt: Attempt,
     /// Fixed at the first poll of a commit, because the producer uses the arguments of its first call.
     identity: Option<GroupIdentity>,
-    after: After,
+    pending_outcome: PendingOutcome,
     retry_at: Option<Duration>,
     deadline: Option<Duration>,
     /// Whether a commit that was rejected for a stale epoch has had its one retry with the current epoch.
@@ -98,7 +98,7 @@ impl CommitMachine {
             state: State::Idle,
             attempt: Attempt::default(),
             identity: None,
-            after: After::Ready,
+            pending_outcome: PendingOutcome::Ready,
             retry_at: None,
             deadline: None,
             refreshed_epoch: false,
@@ -148,15 +148,15 @@ impl CommitMachine {
 
     /// Starts initializing the first transactional producer.
     pub fn start_init(&mut self) {
-        self.after = After::Ready;
+        self.pending_outcome = PendingOutcome::Ready;
         self.enter(State::Init);
     }
 
     /// Starts aborting the open transaction after a processing failure.
     pub fn start_abort(&mut self, cause: ClusterError) {
-        self.after = match cause.class {
-            ErrorClass::Migrated => After::Migrated(cause),
-            _ => After::Aborted(cause),
+        self.pending_outcome = match cause.class {
+            ErrorClass::Migrated => PendingOutcome::Migrated(cause),
+            _ => PendingOutcome::Aborted(cause),
         };
         self.enter(State::Renew);
     }
@@ -199,7 +199,7 @@ impl CommitMachine {
             match progress {
                 Progress::Next(state) => self.enter(state),
                 Progress::Wait if matches!(self.state, State::Transaction) && now >= deadline => {
-                    if let Some(step) = self.failed(At::Transaction, commit_timed_out(), now, deadline) {
+                    if let Some(step) = self.handle_error(FailedStep::Transaction, commit_timed_out(), now, deadline) {
                         return step;
                     }
                 }
@@ -209,7 +209,7 @@ impl CommitMachine {
                     return CommitStep::Done(outcome);
                 }
                 Progress::Error(at, error) => {
-                    if let Some(step) = self.failed(at, error, now, deadline) {
+                    if let Some(step) = self.handle_error(at, error, now, deadline) {
                         return step;
                     }
                 }
@@ -220,11 +220,17 @@ impl CommitMachine {
     }
 
     /// Handles an error. Returns `None` if `step` should continue in the new state.
-    fn failed(&mut self, at: At, error: ClusterError, now: Duration, deadline: Duration) -> Option<CommitStep> {
+    fn handle_error(
+        &mut self,
+        at: FailedStep,
+        error: ClusterError,
+        now: Duration,
+        deadline: Duration,
+    ) -> Option<CommitStep> {
         let mut recovery = recovery_for(at, error.class);
         if matches!(recovery, Recovery::Retry | Recovery::Renew) && now >= deadline {
             // A transaction that timed out may or may not have been committed.
-            recovery = if at == At::Transaction {
+            recovery = if at == FailedStep::Transaction {
                 Recovery::ReadBack
             } else {
                 Recovery::Fail
@@ -250,12 +256,16 @@ impl CommitMachine {
                 self.enter(State::Idle);
                 return Some(CommitStep::Done(Outcome::Failed(error)));
             }
-            Recovery::ReadBack if is_injected(Mutant::UnknownIsCommitted) => self.after = After::Committed,
-            Recovery::ReadBack => self.after = After::ReadBack(error),
-            Recovery::Abort => self.after = After::Aborted(error),
-            Recovery::Migrate => self.after = After::Migrated(error),
+            Recovery::ReadBack if is_injected(Mutant::UnknownIsCommitted) => {
+                self.pending_outcome = PendingOutcome::Committed
+            }
+            Recovery::ReadBack => self.pending_outcome = PendingOutcome::ReadBack(error),
+            Recovery::Abort => self.pending_outcome = PendingOutcome::Aborted(error),
+            Recovery::Migrate => self.pending_outcome = PendingOutcome::Migrated(error),
         }
-        if matches!(at, At::ReadBack) || (at == At::Offsets && matches!(self.after, After::Migrated(_))) {
+        if matches!(at, FailedStep::ReadBack)
+            || (at == FailedStep::Offsets && matches!(self.pending_outcome, PendingOutcome::Migrated(_)))
+        {
             // The error does not involve the producer, so keep it.
             self.enter(State::Idle);
             return Some(CommitStep::Done(self.take_outcome()));
@@ -265,11 +275,11 @@ impl CommitMachine {
     }
 
     fn take_outcome(&mut self) -> Outcome {
-        match std::mem::replace(&mut self.after, After::Ready) {
-            After::Ready => Outcome::Ready,
-            After::Committed => Outcome::Committed,
-            After::Aborted(e) | After::ReadBack(e) => Outcome::Aborted(e),
-            After::Migrated(e) => Outcome::Migrated(e),
+        match std::mem::replace(&mut self.pending_outcome, PendingOutcome::Ready) {
+            PendingOutcome::Ready => Outcome::Ready,
+            PendingOutcome::Committed => Outcome::Committed,
+            PendingOutcome::Aborted(e) | PendingOutcome::ReadBack(e) => Outcome::Aborted(e),
+            PendingOutcome::Migrated(e) => Outcome::Migrated(e),
         }
     }
 
@@ -283,13 +293,13 @@ impl CommitMachine {
                 }
                 Progress::Next(State::SendOffsets)
             }
-            Err(e) => Progress::Error(At::Flush, e),
+            Err(e) => Progress::Error(FailedStep::Flush, e),
         }
     }
 
     fn send_offsets(&mut self, io: &mut dyn CommitIo) -> Progress {
         let Some(identity) = io.identity() else {
-            return Progress::Error(At::Offsets, not_a_member());
+            return Progress::Error(FailedStep::Offsets, not_a_member());
         };
         let id = io.send(GroupRequest::CommitOffsets {
             identity: identity.clone(),
@@ -312,7 +322,7 @@ impl CommitMachine {
             Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.generation_retries < MAX_GENERATION_RETRIES => {
                 self.generation_retries += 1;
                 let class = ErrorClass::Retry;
-                Progress::Error(At::Offsets, ClusterError { class, ..e })
+                Progress::Error(FailedStep::Offsets, ClusterError { class, ..e })
             }
             Some(Err(e)) => {
                 let sent_as = match &self.state {
@@ -325,7 +335,7 @@ impl CommitMachine {
                     self.refreshed_epoch = true;
                     return Progress::Next(State::SendOffsets);
                 }
-                Progress::Error(At::Offsets, e)
+                Progress::Error(FailedStep::Offsets, e)
             }
         }
     }
@@ -333,16 +343,16 @@ impl CommitMachine {
     fn transaction(&mut self, io: &mut dyn CommitIo) -> Progress {
         if self.identity.is_none() {
             if let Err(e) = io.ensure_begun() {
-                return Progress::Error(At::Transaction, e);
+                return Progress::Error(FailedStep::Transaction, e);
             }
             fail_point("commit.begun");
             match io.identity() {
                 Some(identity) => self.identity = Some(identity),
-                None => return Progress::Error(At::Transaction, not_a_member()),
+                None => return Progress::Error(FailedStep::Transaction, not_a_member()),
             }
         }
         let Some(identity) = &self.identity else {
-            return Progress::Error(At::Transaction, not_a_member());
+            return Progress::Error(FailedStep::Transaction, not_a_member());
         };
         match io.poll_commit(self.attempt.offsets(), identity) {
             Ok(Step::Pending) => {
@@ -356,10 +366,10 @@ impl CommitMachine {
                 }
                 // A retry of the request succeeded. The original could still arrive and end the next transaction
                 // halfway, so fence it with a new producer epoch.
-                self.after = After::Committed;
+                self.pending_outcome = PendingOutcome::Committed;
                 Progress::Next(State::Renew)
             }
-            Err(e) => Progress::Error(At::Transaction, e),
+            Err(e) => Progress::Error(FailedStep::Transaction, e),
         }
     }
 
@@ -367,16 +377,18 @@ impl CommitMachine {
         match io.renew_producer() {
             Ok(()) if self.settings.exactly_once => Progress::Next(State::Init),
             Ok(()) => Progress::Finish(self.take_outcome()),
-            Err(e) => Progress::Error(At::Init, e),
+            Err(e) => Progress::Error(FailedStep::Init, e),
         }
     }
 
     fn init(&mut self, io: &mut dyn CommitIo) -> Progress {
         match io.poll_init_transactions() {
             Ok(Step::Pending) => Progress::Wait,
-            Ok(Step::Done(())) if matches!(self.after, After::ReadBack(_)) => Progress::Next(State::SendReadBack),
+            Ok(Step::Done(())) if matches!(self.pending_outcome, PendingOutcome::ReadBack(_)) => {
+                Progress::Next(State::SendReadBack)
+            }
             Ok(Step::Done(())) => Progress::Finish(self.take_outcome()),
-            Err(e) => Progress::Error(At::Init, e),
+            Err(e) => Progress::Error(FailedStep::Init, e),
         }
     }
 
@@ -399,13 +411,13 @@ impl CommitMachine {
             None => Progress::Wait,
             Some(Ok(GroupResponse::FetchOffsets(committed))) => {
                 if self.attempt.matches_committed(&committed) {
-                    self.after = After::Ready;
+                    self.pending_outcome = PendingOutcome::Ready;
                     return Progress::Finish(Outcome::Committed);
                 }
                 Progress::Finish(self.take_outcome())
             }
             Some(Ok(_)) => Progress::Finish(self.take_outcome()),
-            Some(Err(e)) => Progress::Error(At::ReadBack, e),
+            Some(Err(e)) => Progress::Error(FailedStep::ReadBack, e),
         }
     }
 }
@@ -414,7 +426,7 @@ enum Progress {
     Next(State),
     Wait,
     Finish(Outcome),
-    Error(At, ClusterError),
+    Error(FailedStep, ClusterError),
 }
 
 /// The error for a transaction whose commit timed out, so that its outcome is unknown.

@@ -23,9 +23,9 @@ pub(super) const PAGE_KEYS: usize = 256;
 /// The number of keys per store that are rechecked as a sample once a full check has passed.
 const SAMPLE_KEYS: usize = 16;
 /// The name of the database note that lists the stores whose local rows have all been checked.
-const CHECKED: &str = "keys-checked";
+const CHECKED_STORES_KEY: &str = "keys-checked";
 /// A tombstone whose key contains these bytes is an internal marker, not the deletion of a row.
-const MARKER: &[u8] = b"millstream-";
+const MARKER_INFIX: &[u8] = b"millstream-";
 /// The length of the start time and the sequence number at the end of a window store's changelog key.
 const WINDOW_SUFFIX_BYTES: usize = 12;
 
@@ -256,16 +256,18 @@ pub fn migrate_locally(state: &TaskState, stores: Vec<StoreKeys>) -> Result<()> 
         .join("\n")
         .into_bytes();
     let mut migration = KeyMigration::new(state, stores, |_| None);
-    if state.committed_note(CHECKED).map_err(failed)?.as_ref() == Some(&names) && migration.sample_is_current()? {
+    if state.committed_note(CHECKED_STORES_KEY).map_err(failed)?.as_ref() == Some(&names)
+        && migration.sample_is_current()?
+    {
         return Ok(());
     }
     while !migration.check()? {}
-    state.note(CHECKED, &[]);
+    state.note(CHECKED_STORES_KEY, &[]);
     while migration.is_needed() {
         state.commit(&[]).map_err(failed)?;
         migration.migrate(0)?;
     }
-    state.note(CHECKED, &names);
+    state.note(CHECKED_STORES_KEY, &names);
     state.commit(&[]).map_err(failed)
 }
 
@@ -302,7 +304,8 @@ pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>
     let convert = |index| {
         let record = records.get(index);
         // A lenient serde could read the key of a marker, which must stay as it is.
-        let is_marker = |key: &[u8]| record.value.is_none() && key.windows(MARKER.len()).any(|part| part == MARKER);
+        let is_marker =
+            |key: &[u8]| record.value.is_none() && key.windows(MARKER_INFIX.len()).any(|part| part == MARKER_INFIX);
         let Some(logged) = record.key.filter(|key| !is_marker(key)) else {
             return Ok(None);
         };
@@ -314,15 +317,15 @@ pub(super) fn with_current_keys(store: &StoreKeys, records: Box<dyn RecordBatch>
         }
     };
     let keys = (0..records.len()).map(convert).collect::<Result<_>>()?;
-    Ok(Box::new(Converted { records, keys }))
+    Ok(Box::new(RekeyedBatch { records, keys }))
 }
 
-struct Converted {
+struct RekeyedBatch {
     records: Box<dyn RecordBatch>,
     keys: Vec<Option<Vec<u8>>>,
 }
 
-impl RecordBatch for Converted {
+impl RecordBatch for RekeyedBatch {
     fn len(&self) -> usize {
         self.records.len()
     }

@@ -64,7 +64,7 @@ impl PlacementScan {
             return Ok(());
         }
         let has_value = record.value.is_some();
-        let (current, finding) = match self.examine(key) {
+        let (current, finding) = match self.classify_key(key) {
             Ok((current, finding)) => {
                 if has_value || self.last.is_none_or(|(had_value, _)| !had_value) {
                     self.last = Some((has_value, current != key));
@@ -85,7 +85,7 @@ impl PlacementScan {
         Ok(())
     }
 
-    fn examine(&self, key: &[u8]) -> std::result::Result<(Vec<u8>, Option<Finding>), SerdeError> {
+    fn classify_key(&self, key: &[u8]) -> std::result::Result<(Vec<u8>, Option<Finding>), SerdeError> {
         let (routed, current) = (self.keys.partition_key(key)?, self.keys.canonical(key)?);
         let finding = match routed {
             None if self.keys.is_shared => Some(Finding::Shared),

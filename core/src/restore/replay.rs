@@ -47,7 +47,7 @@ impl Replay {
     /// a record without a key that has the last offset of the batch.
     pub fn convert(&mut self, records: &dyn RecordBatch, limit: i64) -> Result<Box<dyn RecordBatch>> {
         let task: Arc<str> = task_name(self.task).into();
-        let capture = Rc::new(Capture::default());
+        let capture = Rc::new(ChangelogCapture::default());
         let graph = self.build(&task, &capture)?;
         graph.restore_until(self.committed_time);
         for record in (0..records.len()).map(|index| records.get(index)) {
@@ -86,7 +86,7 @@ impl Replay {
         graph.process(SOURCE, record, timestamp)
     }
 
-    fn build(&self, task: &Arc<str>, capture: &Rc<Capture>) -> Result<TaskGraph> {
+    fn build(&self, task: &Arc<str>, capture: &Rc<ChangelogCapture>) -> Result<TaskGraph> {
         let failed = |kind| {
             let message = format!("could not restore the store {} from its source topic", self.store_name);
             Error::new(kind, message).task(task.clone())
@@ -165,13 +165,13 @@ impl RecordBatch for Changes {
 
 /// Collects the changelog of the scratch store.
 #[derive(Default)]
-struct Capture {
+struct ChangelogCapture {
     /// The offset of the source record being processed.
     offset: Cell<i64>,
     changes: RefCell<Vec<Change>>,
 }
 
-impl ChangeLogger for Capture {
+impl ChangeLogger for ChangelogCapture {
     fn log(
         &self,
         _: StoreIndex,
@@ -192,7 +192,7 @@ impl ChangeLogger for Capture {
 }
 
 /// Discards dead letters: they were sent when the records were processed.
-impl Collector for Capture {
+impl Collector for ChangelogCapture {
     fn send(&self, _: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
         Ok(())
     }

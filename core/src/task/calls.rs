@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Task,
-    metadata::{Held, OffsetMetadata},
+    metadata::{HeldCount, OffsetMetadata},
 };
 use crate::{
     cluster::OffsetToCommit,
@@ -36,7 +36,7 @@ impl Task {
         self.graph.defer_deletions(!exactly_once);
         self.graph.connect_calls(runtime, &notify, true);
         let reported = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
-        if let Some(Held { records, .. }) = reported.filter(|_| !self.graph.has_async()) {
+        if let Some(HeldCount { records, .. }) = reported.filter(|_| !self.graph.has_async()) {
             let task = &*self.name;
             repeats::warn(
                 "an async operator was removed from this task while it held records; they are not processed here",
@@ -48,9 +48,9 @@ impl Task {
         self.dirty |= reported != self.held();
     }
 
-    pub(super) fn held(&self) -> Option<Held> {
+    pub(super) fn held(&self) -> Option<HeldCount> {
         let (records, subtopology) = (self.graph.held_records() as u64, self.id().subtopology as u16);
-        (records > 0).then_some(Held { records, subtopology })
+        (records > 0).then_some(HeldCount { records, subtopology })
     }
 
     /// Starts calls and forwards their results while `should_continue` returns true. Returns whether any work was done.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::{
     CommittedMetadata, LoggedStore, Task,
     input::Input,
-    metadata::{Clocks, Operators, take},
+    metadata::{Clocks, OperatorValues, take},
 };
 use crate::{
     dsl::{
@@ -23,7 +23,7 @@ use crate::{
 /// The first byte of logged clocks. It is followed by `rewound(8) {hash of ID(4) newest(8) now(8) next(8) rows(8)}`.
 const VERSION: u8 = 1;
 /// While a task is processing, unchanged clocks are logged again at this interval, before compaction can remove them.
-const REFRESH_MS: i64 = 3_600_000;
+const REFRESH_INTERVAL_MS: i64 = 3_600_000;
 
 /// The clocks in the changelogs of a task.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(super) struct ClockLog {
     /// The wall-clock time of the last refresh.
     refreshed_ms: i64,
     /// Whether the task has done work that may have changed the clocks since they were logged.
-    pub(super) has_worked: bool,
+    pub(super) may_have_changed: bool,
 }
 
 impl ClockLog {
@@ -51,7 +51,7 @@ impl ClockLog {
             log.logged.insert(store.store, bytes);
         }
         // The changelog of a store from an earlier release has no clocks. Log them without waiting for a record.
-        log.has_worked = log.logged.values().any(Vec::is_empty);
+        log.may_have_changed = log.logged.values().any(Vec::is_empty);
         Ok(log)
     }
 
@@ -61,7 +61,7 @@ impl ClockLog {
         let mut all = BTreeMap::new();
         for (logged_rewound, clocks) in self.logged.values().filter_map(|bytes| decode(bytes)) {
             match rewound.is_some_and(|to| to != logged_rewound) {
-                true => self.has_worked = true,
+                true => self.may_have_changed = true,
                 false => all.extend(clocks),
             }
         }
@@ -118,10 +118,10 @@ impl Task {
     /// Writes the clocks that have changed to the changelogs. Returns whether there were any.
     pub(super) fn log_clocks(&mut self, wall_ms: i64) -> Result<bool> {
         let log = &mut self.clock_log;
-        if !std::mem::take(&mut log.has_worked) {
+        if !std::mem::take(&mut log.may_have_changed) {
             return Ok(false);
         }
-        let refreshes = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_MS;
+        let refreshes = wall_ms.saturating_sub(log.refreshed_ms) >= REFRESH_INTERVAL_MS;
         if refreshes {
             log.refreshed_ms = wall_ms;
         }
@@ -138,7 +138,7 @@ impl Task {
             let bytes = encode(self.time.rewound, clocks_of(&self.graph, store));
             if refreshes || bytes != *logged {
                 let written = self.graph.state().log_clocks(store.store, &bytes, newest.min(wall_ms));
-                written.map_err(|e| failed("written", e).task(self.name.clone()))?;
+                written.map_err(|e| clock_error("written", e).task(self.name.clone()))?;
                 (*logged, has_written) = (bytes, true);
             }
         }
@@ -146,7 +146,7 @@ impl Task {
     }
 }
 
-pub(super) fn failed(verb: &str, error: StateError) -> Error {
+pub(super) fn clock_error(verb: &str, error: StateError) -> Error {
     Error::new(
         ErrorKind::State,
         format!("the clocks of the operators cannot be {verb}"),
@@ -162,7 +162,7 @@ pub(super) fn save(graph: &TaskGraph) -> Clocks {
 }
 
 /// Restores the stream time, emit positions and clocks of a task that was just built.
-pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators, log: &mut ClockLog) {
+pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &OperatorValues, log: &mut ClockLog) {
     let mut source_times = vec![-1; graph.sources().len()];
     for input in inputs {
         graph.set_stream_time(input.partition_time);
@@ -176,10 +176,10 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
     graph.restore_processor_metadata(&positions);
     graph.restore_marks(&committed.named, &source_times);
     let logged = log.clocks(inputs.iter().find_map(|input| input.metadata().work.rewound));
-    let may_be_stale = inputs.iter().any(is_foreign);
+    let may_be_stale = inputs.iter().any(is_committed_without_clocks);
     graph.restore_clocks(committed.clocks.stream_time, &source_times, &|id, estimate| {
         let clock = match logged.get(&hash32(id.as_bytes())) {
-            Some(&logged) => later(
+            Some(&logged) => later_clock(
                 committed.clocks.get(
                     id,
                     SavedClock {
@@ -191,19 +191,23 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], committed: &Operators
             ),
             None => committed.clocks.get(id, estimate),
         };
-        if may_be_stale { later(clock, estimate) } else { clock }
+        if may_be_stale {
+            later_clock(clock, estimate)
+        } else {
+            clock
+        }
     });
 }
 
 /// Returns whether the offset was committed by a program that processes records without saving clocks. Kafka Streams
 /// even recommits the stale clocks that it has read.
-fn is_foreign(input: &Input) -> bool {
+fn is_committed_without_clocks(input: &Input) -> bool {
     let (metadata, offset) = (input.metadata(), input.committed.as_ref().map(|(offset, _)| *offset));
     let is_ours = metadata.lineage.is_some() || metadata.lineages().any(|(_, own)| Some(own.offset) == offset);
     metadata.partition_time.is_some() && !is_ours
 }
 
-fn later(clock: SavedClock, other: SavedClock) -> SavedClock {
+fn later_clock(clock: SavedClock, other: SavedClock) -> SavedClock {
     let (next, rows) = (clock.next, clock.rows).max((other.next, other.rows));
     SavedClock {
         newest: clock.newest.max(other.newest),

@@ -9,10 +9,10 @@ use std::{
 use rustc_hash::FxHashMap;
 
 use super::{
-    held_changes::{HeldRecords, Released},
+    held_changes::{HeldRecords, ReleasedChanges},
     interleave::Written,
     order::Stamper,
-    output::{Output, Resolved},
+    output::{Output, ResolvedTopic},
     partitioner::{Sticky, partition_of},
     retention::{RetentionGuard, tombstone_key},
 };
@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A destination topic, resolved once per producer.
-struct Target {
+struct TargetTopic {
     name: Arc<str>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
@@ -33,12 +33,12 @@ struct Target {
     new_timers_rank: Option<usize>,
     /// The stores whose caches must be empty before held records are sent between commits. If `None`, held records
     /// always wait for a commit.
-    affected: Option<Vec<StoreIndex>>,
-    resolved: Cell<Option<Resolved>>,
+    affected_stores: Option<Vec<StoreIndex>>,
+    resolved: Cell<Option<ResolvedTopic>>,
     sticky: Cell<Sticky>,
 }
 
-impl Target {
+impl TargetTopic {
     fn new(name: Arc<str>, task_partition: i32) -> Self {
         Self {
             name,
@@ -46,7 +46,7 @@ impl Target {
             retention: None,
             held: None,
             new_timers_rank: None,
-            affected: None,
+            affected_stores: None,
             resolved: Cell::new(None),
             sticky: Cell::new(Sticky::starting_at(task_partition)),
         }
@@ -57,12 +57,12 @@ impl Target {
 pub struct TaskCollector {
     output: Rc<Output>,
     task: TaskId,
-    sinks: Vec<Target>,
+    sinks: Vec<TargetTopic>,
     pub(super) stamper: Stamper,
     /// Indexed by store. `None` if the store has no dedicated changelog topic.
-    changelogs: Vec<Option<Target>>,
+    changelogs: Vec<Option<TargetTopic>>,
     /// Topics that are chosen per record.
-    dynamic: RefCell<FxHashMap<Box<str>, Rc<Target>>>,
+    dynamic: RefCell<FxHashMap<Box<str>, Rc<TargetTopic>>>,
 }
 
 impl TaskCollector {
@@ -74,7 +74,7 @@ impl TaskCollector {
         changelogs: Vec<Option<Arc<str>>>,
         stamper: Stamper,
     ) -> Self {
-        let target = |name| Target::new(name, task.partition);
+        let target = |name| TargetTopic::new(name, task.partition);
         Self {
             output,
             stamper,
@@ -114,10 +114,10 @@ impl TaskCollector {
         self.output.send(&target.name, &record)
     }
 
-    fn named_target(&self, name: &str) -> Rc<Target> {
+    fn named_target(&self, name: &str) -> Rc<TargetTopic> {
         let known = self.dynamic.borrow().get(name).cloned();
         known.unwrap_or_else(|| {
-            let target = Rc::new(Target::new(name.into(), self.task.partition));
+            let target = Rc::new(TargetTopic::new(name.into(), self.task.partition));
             self.dynamic.borrow_mut().insert(name.into(), target.clone());
             target
         })
@@ -126,7 +126,7 @@ impl TaskCollector {
     fn with_target<T>(
         &self,
         topic: SinkTopic<'_>,
-        f: impl FnOnce(&Target) -> Result<T, ClusterError>,
+        f: impl FnOnce(&TargetTopic) -> Result<T, ClusterError>,
     ) -> Result<T, CollectorError> {
         match topic {
             SinkTopic::Static(index) => match self.sinks.get(index.0 as usize) {
@@ -221,12 +221,12 @@ impl TaskCollector {
                     .filter(|_| !self.output.exactly_once);
                 target.held = rank.map(|rank| (rank, RefCell::default()));
                 target.new_timers_rank = topology.new_timers_rank(&store.spec.name);
-                target.affected = rank
-                    .and_then(|_| topology.stores_affected_by(&store.spec.name))
-                    .map(|names| {
-                        let affected = (0..).zip(&stores).filter(|(_, store)| names.contains(&store.spec.name));
-                        affected.map(|(index, _)| StoreIndex(index)).collect()
-                    });
+                target.affected_stores =
+                    rank.and_then(|_| topology.stores_affected_by(&store.spec.name))
+                        .map(|names| {
+                            let affected = (0..).zip(&stores).filter(|(_, store)| names.contains(&store.spec.name));
+                            affected.map(|(index, _)| StoreIndex(index)).collect()
+                        });
             }
         }
         self
@@ -242,22 +242,22 @@ impl TaskCollector {
             .iter()
             .flatten()
             .filter_map(|target| target.held.as_ref());
-        held.map(|(_, held)| held.borrow().memory).sum()
+        held.map(|(_, held)| held.borrow().memory_bytes).sum()
     }
 
     /// Releases the held records of each changelog if `is_ready` returns true for its affected stores.
     pub(super) fn release_changes(&self, is_ready: impl Fn(Option<&[StoreIndex]>) -> bool) -> Result<(), ClusterError> {
         for target in self.changelogs.iter().flatten() {
             if let Some((rank, held)) = &target.held
-                && is_ready(target.affected.as_deref())
-                && held.borrow().memory > 0
+                && is_ready(target.affected_stores.as_deref())
+                && held.borrow().memory_bytes > 0
             {
                 let topic = self.output.resolve(&target.resolved, &target.name)?.handle;
                 let mut held = held.take();
                 let new_timers = target.new_timers_rank.map(|rank| (rank, held.take_until_deleted()));
                 for (rank, held) in new_timers.into_iter().chain([(*rank, held)]) {
                     let name = target.name.clone();
-                    self.output.released.borrow_mut().push(Released {
+                    self.output.released_changes.borrow_mut().push(ReleasedChanges {
                         rank,
                         name,
                         topic,
@@ -287,7 +287,7 @@ impl TaskCollector {
     #[inline(always)]
     fn changelog_record<'a>(
         &self,
-        (store, target): (StoreIndex, &Target),
+        (store, target): (StoreIndex, &TargetTopic),
         key: &'a [u8],
         value: Option<&'a [u8]>,
         timestamp: Option<i64>,
@@ -354,7 +354,7 @@ impl ChangeLogger for TaskCollector {
         if record.payload_bytes() <= Admission::UNCHECKED_BYTES {
             return Ok(Admission::Accepted);
         }
-        match self.output.admit(&target.name, &record) {
+        match self.output.check_size_or_probe(&target.name, &record) {
             Ok(false) => Ok(Admission::Accepted),
             Ok(true) => {
                 // The record was sent as a size probe, ahead of held records that may have the same key. Hold it too.

@@ -38,7 +38,7 @@ impl Task {
     /// Under exactly-once, call it when the caches are flushed, so that it is part of the transaction. Otherwise call it
     /// after the commit has succeeded, because it must never be ahead of the offsets.
     pub fn log_progress(&mut self, in_transaction: bool, wall_ms: i64) -> Result<bool> {
-        self.clock_log.has_worked |= if in_transaction {
+        self.clock_log.may_have_changed |= if in_transaction {
             self.dirty
         } else {
             self.committed_work
@@ -55,14 +55,14 @@ impl Task {
         if self.dirty {
             self.graph.state().stage().map_err(|e| self.write_error(e))?;
         }
-        self.staged = Some(self.take_snapshot());
+        self.commit_snapshot = Some(self.take_snapshot());
         Ok(())
     }
 
     /// Returns the progress that the current commit includes.
     pub fn committing_progress(&self) -> impl Iterator<Item = InputProgress<'_>> {
         self.progress().enumerate().map(|(n, mut input)| {
-            if let Some(snapshot) = &self.staged {
+            if let Some(snapshot) = &self.commit_snapshot {
                 (input.processed, input.newest_ms) = snapshot.progress[n];
             }
             input
@@ -71,8 +71,8 @@ impl Task {
 
     /// Writes a successful commit's changes to the database, together with their changelog positions.
     pub fn committed(&mut self, mut positions: Vec<(StoreIndex, i64)>) -> Result<()> {
-        let is_staged = self.staged.is_some() && !is_injected(Mutant::LaterWritesCommitted);
-        let snapshot = self.staged.take().unwrap_or_else(|| self.take_snapshot());
+        let is_staged = self.commit_snapshot.is_some() && !is_injected(Mutant::LaterWritesCommitted);
+        let snapshot = self.commit_snapshot.take().unwrap_or_else(|| self.take_snapshot());
         positions.retain(|_| !self.moving.shares_changelogs);
         self.advance_changelogs(&positions)?;
         self.committed_work = snapshot.was_dirty;

@@ -221,7 +221,7 @@ impl Task {
             return Ok(Resume::Reassign);
         }
         if LogId::differ(log.id, seen) {
-            self.restart(index, seen)?;
+            self.restart_recreated_input(index, seen)?;
             return Ok(Resume::Reassign);
         }
         if log.origin == Origin::Recreated {
@@ -239,23 +239,23 @@ impl Task {
     /// report may come from stale metadata.
     pub fn reported_recreated(&mut self, index: usize) -> Result<()> {
         match self.inputs.get(index) {
-            Some(input) if input.log.id.is_none() => self.restart(index, None),
+            Some(input) if input.log.id.is_none() => self.restart_recreated_input(index, None),
             _ => Ok(()),
         }
     }
 
-    fn restart(&mut self, index: usize, id: Option<LogId>) -> Result<()> {
+    fn restart_recreated_input(&mut self, index: usize, id: Option<LogId>) -> Result<()> {
         if let Some(input) = self.inputs.get_mut(index) {
             input.log.accept_recreation(&input.partition)?;
             input.log.former_id = std::mem::replace(&mut input.log.id, id);
             self.graph.restart_log(&input.partition.topic, id.map(LogId::bits));
-            self.jump(index, 0, None);
+            self.reposition(index, 0, None);
             self.recommit(|_| true);
         }
         Ok(())
     }
 
-    fn jump(&mut self, index: usize, offset: i64, epoch: Option<i32>) {
+    fn reposition(&mut self, index: usize, offset: i64, epoch: Option<i32>) {
         if let Some(input) = self.inputs.get_mut(index) {
             input.position = Some(offset);
             input.log.epoch = epoch.map(|epoch| (offset, epoch));
@@ -271,7 +271,7 @@ impl Task {
             return Ok(());
         };
         if input.order.truncate(end) {
-            warn(
+            warn_resuming(
                 &input.partition,
                 "an ordered topic was truncated, and held records may be lost",
                 end,
@@ -285,11 +285,11 @@ impl Task {
         if input.log.policy == Some(OffsetReset::None) {
             return Err(input.log.resume_error(&input.partition, &message));
         }
-        warn(&input.partition, &message, end);
+        warn_resuming(&input.partition, &message, end);
         // The epoch below `end` is at most this one, which is enough to detect a further truncation.
         let epoch = input.log.epoch_at(position);
         self.graph.restart_log(&input.partition.topic, None);
-        self.jump(index, end, epoch);
+        self.reposition(index, end, epoch);
         Ok(())
     }
 
@@ -354,17 +354,17 @@ impl Task {
             };
             return Err(log.resume_error(&input.partition, &format!("{message}{hint}")));
         };
-        warn(&input.partition, &message, next);
+        warn_resuming(&input.partition, &message, next);
         if next < position {
             self.graph.restart_log(&input.partition.topic, None);
         }
-        self.jump(index, next, None);
+        self.reposition(index, next, None);
         Ok(())
     }
 }
 
 /// Logs each partition, because the offsets identify the records that were lost.
-fn warn(partition: &TopicPartition, event: &str, next: i64) {
+fn warn_resuming(partition: &TopicPartition, event: &str, next: i64) {
     tracing::warn!(
         topic = &*partition.topic,
         partition = partition.partition,

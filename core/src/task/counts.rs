@@ -30,7 +30,7 @@ impl KnownCounts {
     }
 
     /// Records the count that a producer now uses.
-    pub(super) fn learn(&self, topic: &str, partitions: i32) {
+    pub(super) fn set_count(&self, topic: &str, partitions: i32) {
         self.lock().insert(topic.into(), partitions);
     }
 

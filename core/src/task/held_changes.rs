@@ -10,7 +10,7 @@ use crate::{
     state::Headers,
 };
 
-struct Held {
+struct HeldRecord {
     topic: TopicHandle,
     partition: i32,
     key_bytes: Option<usize>,
@@ -26,7 +26,7 @@ const MAX_CHUNK_BYTES: usize = 64 << 10;
 #[derive(Default)]
 struct Chunk {
     bytes: Vec<u8>,
-    records: Vec<Held>,
+    records: Vec<HeldRecord>,
 }
 
 impl Chunk {
@@ -48,7 +48,7 @@ impl Chunk {
 pub(super) struct HeldRecords {
     full: Vec<Chunk>,
     last: Chunk,
-    pub(super) memory: usize,
+    pub(super) memory_bytes: usize,
 }
 
 impl HeldRecords {
@@ -61,8 +61,8 @@ impl HeldRecords {
         }
         self.last.bytes.extend_from_slice(key);
         self.last.bytes.extend_from_slice(value);
-        self.memory += record.payload_bytes() + size_of::<Held>();
-        self.last.records.push(Held {
+        self.memory_bytes += record.payload_bytes() + size_of::<HeldRecord>();
+        self.last.records.push(HeldRecord {
             topic: record.topic,
             partition: record.partition,
             key_bytes: record.key.map(<[u8]>::len),
@@ -78,7 +78,7 @@ impl HeldRecords {
         let Chunk { bytes, records } = &self.last;
         let next = Chunk {
             bytes: Vec::with_capacity((2 * bytes.len()).clamp(256, MAX_CHUNK_BYTES).max(record_bytes)),
-            records: Vec::with_capacity((2 * records.len()).clamp(4, MAX_CHUNK_BYTES / size_of::<Held>())),
+            records: Vec::with_capacity((2 * records.len()).clamp(4, MAX_CHUNK_BYTES / size_of::<HeldRecord>())),
         };
         self.full.push(std::mem::replace(&mut self.last, next));
     }
@@ -109,12 +109,12 @@ impl HeldRecords {
         self.full.clear();
         self.last.bytes.clear();
         self.last.records.clear();
-        self.memory = 0;
+        self.memory_bytes = 0;
     }
 }
 
 /// Held records that only wait for the acknowledgement of higher ranks.
-pub(super) struct Released {
+pub(super) struct ReleasedChanges {
     pub(super) rank: usize,
     pub(super) name: Arc<str>,
     pub(super) topic: TopicHandle,
@@ -123,7 +123,7 @@ pub(super) struct Released {
 
 /// Sends the records of the highest rank. Returns false if there were none.
 pub(super) fn send_next(
-    released: &RefCell<Vec<Released>>,
+    released: &RefCell<Vec<ReleasedChanges>>,
     send: impl Fn(&Arc<str>, &ProducerRecord<'_>) -> Result<()>,
 ) -> Result<bool> {
     let mut released = released.borrow_mut();

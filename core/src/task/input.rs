@@ -12,7 +12,7 @@ struct Batch {
     records: Box<dyn RecordBatch>,
     next: usize,
     /// The first record that has not been announced to the operators for prefetching.
-    announced_to: usize,
+    prefetched_to: usize,
 }
 
 /// The number of records announced together: enough to overlap the memory loads of many rows, and few enough to fit the
@@ -68,7 +68,7 @@ pub(super) struct Input {
     batches: VecDeque<Batch>,
     buffered: usize,
     /// The number of records fetched, excluding discarded ones.
-    pub(super) arrived: u64,
+    pub(super) fetched_count: u64,
     /// The timestamp of the head record, once extracted.
     pub(super) head_timestamp: Option<i64>,
     /// The highest timestamp processed, or -1.
@@ -79,7 +79,7 @@ pub(super) struct Input {
     last_valid_position: Option<i64>,
     pub(super) committed: Option<(i64, String)>,
     /// Offset metadata entries that belong to no operator of this version.
-    pub(super) unknown: Vec<(String, i64)>,
+    pub(super) unknown_entries: Vec<(String, i64)>,
     pub(super) table: Option<TableMarker>,
     pub(super) log: SourceLog,
     pub(super) pacing: Pacing,
@@ -102,7 +102,7 @@ pub(super) struct Input {
     pub(super) idle_until: Option<Duration>,
     pub(super) absence: Option<Absence>,
     /// Whether any operator prefetches for upcoming records.
-    looks_ahead: bool,
+    prefetches: bool,
 }
 
 impl Input {
@@ -121,13 +121,13 @@ impl Input {
             since,
             batches: VecDeque::new(),
             buffered: 0,
-            arrived: 0,
+            fetched_count: 0,
             head_timestamp: None,
             partition_time: metadata.partition_time.unwrap_or(-1),
             position: committed.as_ref().map(|(offset, _)| *offset),
             last_valid_position: None,
             committed,
-            unknown: Vec::new(),
+            unknown_entries: Vec::new(),
             table: None,
             log: SourceLog::default(),
             pacing: Pacing::default(),
@@ -141,7 +141,7 @@ impl Input {
             limit: None,
             idle_until: None,
             absence: None,
-            looks_ahead: true,
+            prefetches: true,
         }
     }
 
@@ -156,7 +156,7 @@ impl Input {
 
     /// Returns the number of processed records. It is derived to avoid a counter update per record.
     pub(super) fn processed(&self) -> u64 {
-        self.arrived.saturating_sub(self.buffered as u64)
+        self.fetched_count.saturating_sub(self.buffered as u64)
     }
 
     pub(super) fn progress(&self) -> InputProgress<'_> {
@@ -188,11 +188,11 @@ impl Input {
         if count > 0 {
             self.end = None;
             self.buffered += count;
-            self.arrived += count as u64;
+            self.fetched_count += count as u64;
             self.batches.push_back(Batch {
                 records,
                 next: 0,
-                announced_to: 0,
+                prefetched_to: 0,
             });
         }
     }
@@ -201,11 +201,11 @@ impl Input {
         self.absence = None;
         self.log.origin = Origin::Processing;
         self.end = Some(self.limit.map_or(position, |limit| limit.min(position)));
-        self.settle_at_end();
+        self.skip_to_end_if_drained();
     }
 
     /// Moves the position of a drained input to the end offset, past any trailing control records.
-    fn settle_at_end(&mut self) {
+    fn skip_to_end_if_drained(&mut self) {
         if let (0, Some(end)) = (self.buffered, self.end) {
             self.position = Some(self.position.map_or(end, |p| p.max(end)));
         }
@@ -227,10 +227,10 @@ impl Input {
 
     /// Announces upcoming records to the operators, so that they can prefetch.
     #[inline]
-    pub(super) fn look_ahead(&mut self, graph: &TaskGraph) {
-        if self.looks_ahead
+    pub(super) fn prefetch(&mut self, graph: &TaskGraph) {
+        if self.prefetches
             && let Some(batch) = self.batches.front_mut()
-            && batch.next >= batch.announced_to
+            && batch.next >= batch.prefetched_to
         {
             let left = batch.records.len() - batch.next;
             let mut next = [Upcoming::default(); PREFETCH_RECORDS];
@@ -241,8 +241,8 @@ impl Input {
                     timestamp: record.timestamp,
                 };
             }
-            self.looks_ahead = graph.expect(self.source, next.get(..left).unwrap_or(&next));
-            batch.announced_to = batch.next + PREFETCH_RECORDS;
+            self.prefetches = graph.expect(self.source, next.get(..left).unwrap_or(&next));
+            batch.prefetched_to = batch.next + PREFETCH_RECORDS;
         }
     }
 
@@ -256,7 +256,7 @@ impl Input {
             batch.next += 1;
             if batch.next >= batch.records.len() {
                 self.batches.pop_front();
-                self.settle_at_end();
+                self.skip_to_end_if_drained();
             }
         }
     }
@@ -271,13 +271,13 @@ impl Input {
     /// Returns whether the offset has moved or must be recommitted. Brokers reject offsets of a nonexistent topic.
     pub(super) fn needs_commit(&self) -> bool {
         let has_moved = self.position != self.committed.as_ref().map(|(offset, _)| *offset);
-        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_id()))
+        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_topic_id()))
     }
 
     /// Returns whether the offset came without a topic ID and the first fetch is still to supply it. Committing the offset again
     /// before that could attach it to a topic that was recreated meanwhile.
-    pub(super) fn awaits_id(&self) -> bool {
-        self.log.id.is_none() && self.log.opened_id.is_some() && self.arrived == 0 && self.end.is_none()
+    pub(super) fn awaits_topic_id(&self) -> bool {
+        self.log.id.is_none() && self.log.opened_id.is_some() && self.fetched_count == 0 && self.end.is_none()
     }
 
     /// Discards a position that is no longer in the log. Returns whether there was one.
@@ -290,7 +290,7 @@ impl Input {
 
     /// Discards the fetched records before the partition is read from another position.
     pub(super) fn clear_buffer(&mut self) {
-        self.arrived = self.processed();
+        self.fetched_count = self.processed();
         self.order.rewind(self.position);
         self.batches.clear();
         self.buffered = 0;

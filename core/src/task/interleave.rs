@@ -11,28 +11,28 @@ pub const BACKLOG_AFTER: Duration = Duration::from_secs(1);
 /// The records that a thread wrote to a repartition topic and has not read back, by partition. The consumer reports the
 /// end of a partition while such records are in flight or uncommitted.
 #[derive(Default)]
-pub struct Written(RefCell<Vec<Unread>>);
+pub struct Written(RefCell<Vec<UnreadRecords>>);
 
 /// The unread records of one partition. Both fields are needed: `count` misses records while an older backlog is
 /// read, and `newest` misses records that do not raise the highest timestamp.
 #[derive(Clone, Default)]
-struct Unread {
+struct UnreadRecords {
     count: u64,
     newest: Option<i64>,
 }
 
 impl Written {
     pub(super) fn add(&self, partition: i32, timestamp: i64) {
-        self.with(partition, |unread| {
+        self.with_partition(partition, |unread| {
             unread.count += 1;
             unread.newest = unread.newest.max(Some(timestamp));
         });
     }
 
-    fn with<T>(&self, partition: i32, f: impl FnOnce(&mut Unread) -> T) -> T {
+    fn with_partition<T>(&self, partition: i32, f: impl FnOnce(&mut UnreadRecords) -> T) -> T {
         let (mut all, index) = (self.0.borrow_mut(), usize::try_from(partition).unwrap_or(0));
         if all.len() <= index {
-            all.resize(index + 1, Unread::default());
+            all.resize(index + 1, UnreadRecords::default());
         }
         f(&mut all[index])
     }
@@ -72,10 +72,10 @@ impl Input {
         let empty_since = self.pacing.empty_since.filter(|_| is_empty && read == 0).unwrap_or(now);
         let waited = now.saturating_sub(empty_since);
         let has_unread = source.written.as_ref().is_some_and(|written| {
-            written.with(self.partition.partition, |unread| {
+            written.with_partition(self.partition.partition, |unread| {
                 unread.count = unread.count.saturating_sub(read);
                 if waited > timeouts.written {
-                    *unread = Unread::default();
+                    *unread = UnreadRecords::default();
                 }
                 unread.count > 0 || unread.newest > Some(self.partition_time)
             })
@@ -94,10 +94,12 @@ impl Input {
         } else if self.pacing.drained_at.is_none_or(|at| now > at + BACKLOG_AFTER) {
             source.backlog_at = now;
         }
-        source.earliest = source.earliest.min(self.head_timestamp.unwrap_or(self.awaited()));
+        source.earliest = source
+            .earliest
+            .min(self.head_timestamp.unwrap_or(self.earliest_awaited_ms()));
     }
 
-    fn awaited(&self) -> i64 {
+    fn earliest_awaited_ms(&self) -> i64 {
         if self.pacing.is_awaited {
             self.partition_time
         } else {
@@ -124,7 +126,9 @@ impl Task {
     pub fn note_awaited(&self, sources: &[SourceProgress], awaited: &mut [i64]) {
         for input in self.inputs.iter().filter(|input| input.buffered() == 0) {
             let source = input.source.0 as usize;
-            awaited[source] = awaited[source].min(input.awaited()).min(sources[source].upstream);
+            awaited[source] = awaited[source]
+                .min(input.earliest_awaited_ms())
+                .min(sources[source].upstream);
         }
     }
 

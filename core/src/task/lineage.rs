@@ -17,7 +17,7 @@ pub struct LogId(NonZeroU32);
 impl LogId {
     pub fn of(id: TopicId) -> Self {
         let bits = id.bits();
-        Self(NonZeroU32::new(fold((bits ^ (bits >> 64)) as u64)).unwrap_or(NonZeroU32::MAX))
+        Self(NonZeroU32::new(fold_to_u32((bits ^ (bits >> 64)) as u64)).unwrap_or(NonZeroU32::MAX))
     }
 
     pub(super) fn from_bits(bits: u32) -> Option<Self> {
@@ -34,14 +34,14 @@ impl LogId {
     }
 }
 
-fn fold(number: u64) -> u32 {
+fn fold_to_u32(number: u64) -> u32 {
     (number ^ (number >> 32)) as u32
 }
 
 /// An offset in the task's partition of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogPosition {
-    pub(super) name: u32,
+    pub(super) name_hash: u32,
     pub id: Option<LogId>,
     pub offset: i64,
 }
@@ -49,21 +49,22 @@ pub struct LogPosition {
 impl LogPosition {
     pub fn new(topic: &str, id: Option<LogId>, offset: i64) -> Self {
         Self {
-            name: Lineage::hash(topic),
+            name_hash: Lineage::hash(topic),
             id,
             offset,
         }
     }
 
-    /// Returns an entry whose `offset` is a count: the first `partitions` partitions of the topic have had a committed offset.
+    /// Returns an entry that records how many partitions of the topic, counted from 0, have had a committed offset. The
+    /// count is stored in `offset`.
     pub fn coverage(topic: &str, id: Option<LogId>, partitions: i64) -> Self {
-        Self::new(topic, id, 0).covering(partitions)
+        Self::new(topic, id, 0).with_committed_partition_count(partitions)
     }
 
-    /// Returns the [coverage](Self::coverage) of the same topic.
-    pub(super) fn covering(self, partitions: i64) -> Self {
+    /// Like [`coverage`](Self::coverage), for the topic of this position.
+    pub(super) fn with_committed_partition_count(self, partitions: i64) -> Self {
         Self {
-            name: !self.name,
+            name_hash: !self.name_hash,
             id: self.id,
             offset: partitions,
         }
@@ -94,7 +95,7 @@ impl Lineage {
     pub const NOTE: &str = "lineage";
 
     pub fn hash(name: &str) -> u32 {
-        fold(hash64(name))
+        fold_to_u32(hash64(name))
     }
 
     pub fn position(&self, topic: &str) -> Option<LogPosition> {
@@ -106,21 +107,22 @@ impl Lineage {
         self.find(!Self::hash(topic))
     }
 
-    /// Returns the position of a store's changelog. Earlier releases and start offsets name its topic instead.
+    /// Returns the position of a store's changelog. It is looked up by store name, and then by topic name, which is
+    /// what earlier releases and start offsets use.
     pub fn changelog(&self, store: &str, topic: &str) -> Option<LogPosition> {
-        self.find(LogPosition::of_store(store, None, 0).name)
+        self.find(LogPosition::of_store(store, None, 0).name_hash)
             .or_else(|| self.position(topic))
     }
 
-    fn find(&self, name: u32) -> Option<LogPosition> {
-        self.logs.iter().find(|log| log.name == name).copied()
+    fn find(&self, name_hash: u32) -> Option<LogPosition> {
+        self.logs.iter().find(|log| log.name_hash == name_hash).copied()
     }
 
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = self.cluster.to_be_bytes().to_vec();
         bytes.extend(self.generation.to_be_bytes());
         for log in &self.logs {
-            bytes.extend(log.name.to_be_bytes());
+            bytes.extend(log.name_hash.to_be_bytes());
             bytes.extend(log.id.map_or(0, LogId::bits).to_be_bytes());
             bytes.extend(log.offset.to_be_bytes());
         }
@@ -137,7 +139,7 @@ impl Lineage {
         };
         while !rest.is_empty() {
             lineage.logs.push(LogPosition {
-                name: u32::from_be_bytes(take(rest)?),
+                name_hash: u32::from_be_bytes(take(rest)?),
                 id: LogId::from_bits(u32::from_be_bytes(take(rest)?)),
                 offset: i64::from_be_bytes(take(rest)?),
             });
@@ -148,18 +150,18 @@ impl Lineage {
     /// Adds the lineage to the offset metadata of `topic`. That topic's log comes first, then as many others as fit.
     pub fn added_to(&self, metadata: &str, topic: &str) -> String {
         let mut lineage = self.clone();
-        let own = lineage.logs.iter().position(|log| log.name == Self::hash(topic));
+        let own = lineage.logs.iter().position(|log| log.name_hash == Self::hash(topic));
         lineage.logs.rotate_left(own.unwrap_or(0));
         let mut metadata = OffsetMetadata::decode(metadata);
         metadata.lineage = Some(lineage);
         metadata.encode()
     }
 
-    /// Returns the lineage that was committed with exactly this offset. Kafka Streams copies values that it does not know to later
-    /// offsets and to other partitions of the task, where they are no longer true.
+    /// Returns the lineage in the metadata, if it was written for this topic and offset. The check is needed because
+    /// Kafka Streams copies unknown metadata entries to later offsets and to the other partitions of the task.
     pub fn of_offset(topic: &str, offset: i64, metadata: &str) -> Option<Self> {
         let metadata = OffsetMetadata::decode(metadata);
-        let is_own = |own: &LogPosition| own.name == Self::hash(topic) && own.offset == offset;
+        let is_own = |own: &LogPosition| own.name_hash == Self::hash(topic) && own.offset == offset;
         let mut lineage = metadata.lineages().find(|(_, own)| is_own(own))?.0.clone();
         lineage.logs.extend(metadata.changelogs);
         Some(lineage)

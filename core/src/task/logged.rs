@@ -83,14 +83,14 @@ impl LoggedStores {
         let mut stores = Self::default();
         for metadata in metadata.map(OffsetMetadata::decode) {
             let written = metadata.changelogs.iter().filter(|log| log.offset > 0);
-            stores.hashes.extend(written.map(|log| log.name));
-            stores.hashes.extend(metadata.earlier.logged.hashes);
+            stores.hashes.extend(written.map(|log| log.name_hash));
+            stores.hashes.extend(metadata.legacy.logged.hashes);
         }
         stores
     }
 
     pub fn contains(&self, store: &str) -> bool {
-        let hashes = [LogPosition::of_store(store, None, 0).name, Lineage::hash(store)];
+        let hashes = [LogPosition::of_store(store, None, 0).name_hash, Lineage::hash(store)];
         hashes.iter().any(|hash| self.hashes.contains(hash))
     }
 }

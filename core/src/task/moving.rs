@@ -4,7 +4,7 @@
 
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use super::{CommittedInput, Output, Task, input::Input, metadata::OffsetMetadata, output::Resolved};
+use super::{CommittedInput, Output, Task, input::Input, metadata::OffsetMetadata, output::ResolvedTopic};
 use crate::{
     cluster::{ProducerRecord, RecordBatch, TopicPartition},
     dsl::engine::{RawRecord, SavedClock},
@@ -163,7 +163,7 @@ pub struct ChangelogWriter {
     output: Rc<Output>,
     topic: Arc<str>,
     partition: Cell<i32>,
-    resolved: Cell<Option<Resolved>>,
+    resolved: Cell<Option<ResolvedTopic>>,
 }
 
 impl ChangelogWriter {

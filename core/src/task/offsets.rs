@@ -3,12 +3,12 @@
 use super::{
     Lineage, LogPosition, MovePhase, Task,
     input::Input,
-    metadata::{OffsetMetadata, Operators, Work},
+    metadata::{OffsetMetadata, OperatorValues, UnfinishedWork},
 };
 use crate::cluster::OffsetToCommit;
 
 /// The maximum number of other inputs, and of other topics, in a lineage. More never fit the offset metadata.
-const MAX_NEIGHBOURS: usize = 12;
+const MAX_OTHER_LOGS: usize = 12;
 
 impl Task {
     /// Returns the offsets that differ from the committed ones.
@@ -17,7 +17,7 @@ impl Task {
     /// signature that identifies the outcome of the commit.
     pub fn offsets_to_commit(&mut self, signed: bool) -> Vec<OffsetToCommit> {
         let (work, dirty) = (self.report_work(), self.dirty);
-        let may_change = |input: &Input| input.absence.is_none() && (dirty || !input.awaits_id());
+        let may_change = |input: &Input| input.absence.is_none() && (dirty || !input.awaits_topic_id());
         let positioned = self
             .inputs
             .iter()
@@ -58,7 +58,7 @@ impl Task {
 
     /// Builds the metadata of input `n`. `carriers` are the inputs that store the operator values and the changelog
     /// positions, respectively.
-    fn metadata_of(&self, n: usize, work: Work, carriers: (Option<usize>, Option<usize>)) -> OffsetMetadata {
+    fn metadata_of(&self, n: usize, work: UnfinishedWork, carriers: (Option<usize>, Option<usize>)) -> OffsetMetadata {
         let input = &self.inputs[n];
         let mut metadata = OffsetMetadata {
             partition_time: Some(input.partition_time),
@@ -71,10 +71,10 @@ impl Task {
             move_limit: input.limit.filter(|_| self.move_phase() == Some(MovePhase::Drain)),
             ..OffsetMetadata::default()
         };
-        input.order.describe(&mut metadata);
+        input.order.add_to_metadata(&mut metadata);
         // The other tasks of a move read the clocks from the repartition topics.
         if carriers.0 == Some(n) || self.move_phase().is_some() {
-            metadata.operators = Operators {
+            metadata.operators = OperatorValues {
                 clocks: super::clocks::save(&self.graph),
                 named: self.graph.processor_metadata(),
             };
@@ -84,7 +84,7 @@ impl Task {
         }
         let marks = self.graph.saved_marks(carriers.0 == Some(n));
         metadata.operators.named.extend(marks);
-        metadata.operators.named.extend_from_slice(&input.unknown);
+        metadata.operators.named.extend_from_slice(&input.unknown_entries);
         metadata
     }
 
@@ -98,7 +98,9 @@ impl Task {
         let own = LogPosition::new(&input.partition.topic, input.log.id, offset);
         let mut topics = self.logs.coverage.clone();
         topics.retain(|topic| topic.offset > 0);
-        let index = topics.iter().position(|topic| topic.name == own.covering(0).name);
+        let index = topics
+            .iter()
+            .position(|topic| topic.name_hash == own.with_committed_partition_count(0).name_hash);
         let mut logs = Vec::from_iter([own].into_iter().chain(index.map(|index| topics.remove(index))));
         let first = index.unwrap_or(n) + input.partition.partition.unsigned_abs() as usize;
         let first = first.checked_rem(topics.len()).unwrap_or(0);
@@ -106,7 +108,7 @@ impl Task {
         let mut topics = topics.into_iter();
         let others = self.inputs[n + 1..].iter().chain(&self.inputs[..n]);
         let mut others = others.filter_map(Input::log_position);
-        for _ in 0..MAX_NEIGHBOURS {
+        for _ in 0..MAX_OTHER_LOGS {
             logs.extend(topics.next().into_iter().chain(others.next()));
         }
         Lineage {

@@ -16,22 +16,22 @@ use crate::cluster::{ClusterError, ErrorClass, ProducerRecord, RecordPrint, Refu
 const MAX_RECORDS: usize = 10_000;
 /// The maximum number of consecutive attempts in which only new records are rejected. Beyond it, the output is assumed
 /// to differ on every attempt, so retrying would never end.
-const MAX_UNMATCHED: u32 = 5;
+const MAX_UNMATCHED_ATTEMPTS: u32 = 5;
 
 /// Identifies a record. It excludes the partition, because a record without a key may go to another one on the retry.
 type Key = (Arc<str>, RecordPrint);
 
 #[derive(Default)]
 pub(super) struct Rejections {
-    known: RefCell<Known>,
+    known: RefCell<RejectedRecords>,
 }
 
 #[derive(Default)]
-struct Known {
+struct RejectedRecords {
     records: FxHashMap<Key, Refused>,
     /// Whether a remembered record has recurred since the last rejection.
     has_recurred: bool,
-    unmatched: u32,
+    unmatched_attempts: u32,
 }
 
 struct Refused {
@@ -55,15 +55,15 @@ impl Rejections {
     }
 
     /// Remembers rejected records. Returns whether reprocessing the input can help.
-    pub(super) fn learn(&self, refused: Vec<RefusedRecord>) -> bool {
+    pub(super) fn remember(&self, refused: Vec<RefusedRecord>) -> bool {
         if refused.is_empty() {
             return false;
         }
         let known = &mut *self.known.borrow_mut();
-        known.unmatched = if known.has_recurred || known.records.is_empty() {
+        known.unmatched_attempts = if known.has_recurred || known.records.is_empty() {
             0
         } else {
-            known.unmatched + 1
+            known.unmatched_attempts + 1
         };
         known.has_recurred = false;
         for record in refused {
@@ -73,7 +73,7 @@ impl Rejections {
                 known.records.insert(key, Refused { message, certain });
             }
         }
-        known.unmatched < MAX_UNMATCHED
+        known.unmatched_attempts < MAX_UNMATCHED_ATTEMPTS
     }
 
     pub(super) fn look_up(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Verdict {
@@ -95,7 +95,7 @@ impl Rejections {
     }
 
     /// Clears all entries after a commit, because their input will not be reprocessed.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear(&self) {
         if !self.is_empty() {
             self.known.take();
         }
@@ -109,7 +109,7 @@ fn key(topic: &Arc<str>, record: &ProducerRecord<'_>) -> Key {
 
 #[cfg(test)]
 mod tests {
-    use super::{MAX_UNMATCHED, Rejections, Verdict};
+    use super::{MAX_UNMATCHED_ATTEMPTS, Rejections, Verdict};
     use crate::cluster::{ProducerRecord, RecordPrint, RefusedRecord, TopicHandle, TopicPartition};
 
     fn record(value: &[u8]) -> ProducerRecord<'_> {
@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn rejected_record_is_remembered_until_the_next_commit() {
         let rejections = Rejections::default();
-        assert!(rejections.learn(vec![refused(b"large")]));
+        assert!(rejections.remember(vec![refused(b"large")]));
         let topic = "out".into();
         assert!(matches!(
             rejections.look_up(&topic, &record(b"small")),
@@ -132,7 +132,7 @@ mod tests {
         assert!(
             matches!(rejections.look_up(&topic, &record(b"large")), Verdict::Refused(e) if e.message == "too large")
         );
-        rejections.forget();
+        rejections.clear();
         assert!(matches!(
             rejections.look_up(&topic, &record(b"large")),
             Verdict::NotRejected
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn record_of_a_rejected_batch_is_retried_alone() {
         let rejections = Rejections::default();
-        assert!(rejections.learn(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
+        assert!(rejections.remember(vec![refused(b"a").in_a_batch(), refused(b"b").in_a_batch()]));
         let topic = "out".into();
         assert!(matches!(rejections.look_up(&topic, &record(b"a")), Verdict::Suspect));
         rejections.clear_suspect(&topic, &record(b"a"));
@@ -150,15 +150,15 @@ mod tests {
             rejections.look_up(&topic, &record(b"a")),
             Verdict::NotRejected
         ));
-        assert!(rejections.learn(vec![refused(b"b")]));
+        assert!(rejections.remember(vec![refused(b"b")]));
         assert!(matches!(rejections.look_up(&topic, &record(b"b")), Verdict::Refused(_)));
     }
 
     #[test]
     fn retries_stop_if_rejected_records_never_recur() {
         let rejections = Rejections::default();
-        let should_continue = |n: u32| rejections.learn(vec![refused(&n.to_be_bytes())]);
-        assert!((0..MAX_UNMATCHED).all(should_continue));
-        assert!(!should_continue(MAX_UNMATCHED));
+        let should_continue = |n: u32| rejections.remember(vec![refused(&n.to_be_bytes())]);
+        assert!((0..MAX_UNMATCHED_ATTEMPTS).all(should_continue));
+        assert!(!should_continue(MAX_UNMATCHED_ATTEMPTS));
     }
 }

@@ -14,7 +14,7 @@ const HOUR_MS: i64 = 3_600_000;
 pub(super) struct RetentionGuard {
     max_age_ms: i64,
     interval_ms: i64,
-    acted_at: Cell<Option<i64>>,
+    last_triggered_ms: Cell<Option<i64>>,
     /// If false, the changelog must match that of Kafka Streams, and the guard only warns.
     pub(super) may_write: bool,
 }
@@ -28,7 +28,7 @@ impl RetentionGuard {
         (is_windowed && retention_ms > 0 && setting("cleanup.policy")?.contains("delete")).then(|| Self {
             max_age_ms: (retention_ms - 12 * HOUR_MS).max(retention_ms / 2),
             interval_ms: HOUR_MS.min(retention_ms / 4),
-            acted_at: Cell::new(None),
+            last_triggered_ms: Cell::new(None),
             may_write,
         })
     }
@@ -36,9 +36,12 @@ impl RetentionGuard {
     #[inline]
     pub(super) fn is_due(&self, timestamp: i64, now_ms: i64) -> bool {
         let is_due = now_ms.saturating_sub(timestamp) > self.max_age_ms
-            && self.acted_at.get().is_none_or(|at| now_ms - at >= self.interval_ms);
+            && self
+                .last_triggered_ms
+                .get()
+                .is_none_or(|at| now_ms - at >= self.interval_ms);
         if is_due {
-            self.acted_at.set(Some(now_ms));
+            self.last_triggered_ms.set(Some(now_ms));
         }
         is_due
     }

@@ -70,7 +70,7 @@ pub(super) fn step(inputs: &mut [Input], n: usize, graph: &TaskGraph, task: &Arc
     let Some(input) = inputs.get_mut(n) else {
         return Ok(false);
     };
-    input.look_ahead(graph);
+    input.prefetch(graph);
     let Some((records, next)) = input.next() else {
         return Ok(false);
     };

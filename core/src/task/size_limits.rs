@@ -154,7 +154,7 @@ impl SizeLimits {
     }
 
     /// Records a `MESSAGE_TOO_LARGE` response. Returns whether that changes the result of a check.
-    pub(super) fn learn(&mut self, name: &Arc<str>) -> bool {
+    pub(super) fn record_too_large(&mut self, name: &Arc<str>) -> bool {
         if !self.has_large_records {
             return false;
         }

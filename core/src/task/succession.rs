@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     CommittedMetadata, Lineage, Pending,
-    metadata::{Clocks, OffsetMetadata, Operators, Work},
+    metadata::{Clocks, OffsetMetadata, OperatorValues, UnfinishedWork},
     order::HistoryPhase,
 };
 use crate::{
@@ -26,13 +26,13 @@ pub struct Succession<'a> {
     growth: Growth,
     offsets: Vec<(&'a OffsetToCommit, OffsetMetadata)>,
     /// The operator values of each predecessor, by its partition.
-    tasks: BTreeMap<i32, Operators>,
+    tasks: BTreeMap<i32, OperatorValues>,
 }
 
 impl<'a> Succession<'a> {
     pub fn new(growth: Growth, offsets: impl Iterator<Item = &'a OffsetToCommit>) -> Self {
         let offsets: Vec<_> = offsets.map(|o| (o, OffsetMetadata::decode(&o.metadata))).collect();
-        let mut tasks: BTreeMap<i32, Operators> = BTreeMap::new();
+        let mut tasks: BTreeMap<i32, OperatorValues> = BTreeMap::new();
         for (offset, metadata) in &offsets {
             tasks
                 .entry(offset.partition.partition)
@@ -75,7 +75,7 @@ impl<'a> Succession<'a> {
         times.clone().max().unwrap_or(0) - times.min().unwrap_or(0)
     }
 
-    fn operators(&self, emitting_stores: &[&str]) -> Operators {
+    fn operators(&self, emitting_stores: &[&str]) -> OperatorValues {
         let mut named: BTreeMap<String, i64> = BTreeMap::new();
         for (name, value) in self.tasks.values().flat_map(|task| &task.named) {
             let choose = if TaskGraph::is_mark(name) { i64::max } else { i64::min };
@@ -83,13 +83,14 @@ impl<'a> Succession<'a> {
             *known = choose(*known, *value);
         }
         for store in emitting_stores {
-            let position = |(n, task): (&i32, &Operators)| Some((*n, CommittedMetadata::value_of(&task.named, store)?));
+            let position =
+                |(n, task): (&i32, &OperatorValues)| Some((*n, CommittedMetadata::value_of(&task.named, store)?));
             let positions: Vec<_> = self.tasks.iter().filter_map(position).collect();
             if positions.iter().map(|(_, time)| time).collect::<BTreeSet<_>>().len() > 1 {
                 named.extend(TaskGraph::inherited_positions(store, self.growth.old, &positions));
             }
         }
-        Operators {
+        OperatorValues {
             clocks: Clocks::latest(self.tasks.values().map(|task| &task.clocks)),
             named: named.into_iter().collect(),
         }
@@ -104,9 +105,9 @@ impl<'a> Succession<'a> {
             partition_time: own().filter_map(|m| m.partition_time).max(),
             lineage: Some(lineage),
             table: own().find_map(|m| m.table),
-            seen: own().filter_map(|m| m.seen).max(),
-            stamped: own().filter_map(|m| m.stamped).max(),
-            work: Work {
+            max_fetched_ms: own().filter_map(|m| m.max_fetched_ms).max(),
+            last_stamp_ms: own().filter_map(|m| m.last_stamp_ms).max(),
+            work: UnfinishedWork {
                 held: None,
                 pending: open_stage.map(|open_stage| Pending {
                     is_due: self.growth.merges(),

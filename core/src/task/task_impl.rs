@@ -8,7 +8,7 @@ use super::{
     failure::{INVALID_TIMESTAMP, failure, process_error},
     input::Input,
     logged::LoggedStore,
-    metadata::Operators,
+    metadata::OperatorValues,
     moving::{MovePhase, Moving},
     order::{HistoryPhase, TaskOrder},
     placement::Placement,
@@ -82,8 +82,8 @@ pub struct Task {
     /// Whether the task has written clocks or checkpoints of the last commit that the next commit must flush.
     pub(super) awaits_flush: bool,
     /// The snapshot for the commit in flight, if the task has continued processing since it began.
-    pub(super) staged: Option<super::committing::CommitSnapshot>,
-    dropped_seen: DroppedRecords,
+    pub(super) commit_snapshot: Option<super::committing::CommitSnapshot>,
+    dropped_reported: DroppedRecords,
     pub(super) placement: Placement,
 }
 
@@ -91,7 +91,7 @@ impl Task {
     /// Builds a task, and restores its clocks from the offset metadata and the stores.
     pub fn open(parts: TaskParts) -> Result<Self> {
         let log = ClockLog::read(&parts.graph, &parts.logged);
-        let log = log.map_err(|e| clocks::failed("read", e).task(task_name(parts.id)))?;
+        let log = log.map_err(|e| clocks::clock_error("read", e).task(task_name(parts.id)))?;
         Ok(Self::with_clocks(parts, log))
     }
 
@@ -110,10 +110,10 @@ impl Task {
         };
         let phase = MovePhase::of_inputs(&parts.inputs);
         let mut inputs: Vec<Input> = parts.inputs.into_iter().map(input).collect();
-        let (mut operators, processors) = (Operators::default(), parts.graph.processor_metadata());
+        let (mut operators, processors) = (OperatorValues::default(), parts.graph.processor_metadata());
         for input in &mut inputs {
             let committed = input.metadata().operators;
-            input.unknown = committed.unknown(&processors);
+            input.unknown_entries = committed.unknown_entries(&processors);
             operators.merge(&committed);
         }
         clocks::restore(&parts.graph, &inputs, &operators, &mut clock_log);
@@ -139,8 +139,8 @@ impl Task {
             dirty: false,
             committed_work: false,
             awaits_flush: false,
-            staged: None,
-            dropped_seen: DroppedRecords::default(),
+            commit_snapshot: None,
+            dropped_reported: DroppedRecords::default(),
             placement: parts.placement,
         }
     }
@@ -172,7 +172,7 @@ impl Task {
     /// Returns the counts of records that operators dropped since the last call.
     pub fn newly_dropped(&mut self) -> DroppedRecords {
         let dropped = self.graph.dropped_by_reason();
-        dropped.since(&std::mem::replace(&mut self.dropped_seen, dropped))
+        dropped.since(&std::mem::replace(&mut self.dropped_reported, dropped))
     }
 
     /// Sets the clock and runs due punctuations, stopping early if `has_time` returns false after one of them.

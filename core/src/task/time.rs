@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Task,
     input::Input,
-    metadata::{OffsetMetadata, Work},
+    metadata::{OffsetMetadata, UnfinishedWork},
 };
 use crate::{
     cluster::TopicPartition,
@@ -164,7 +164,7 @@ impl Task {
     }
 
     /// Returns the unfinished work for the metadata of a commit.
-    pub(super) fn report_work(&mut self) -> Work {
+    pub(super) fn report_work(&mut self) -> UnfinishedWork {
         let pending = self.pending();
         if self.is_dirty() || pending.is_some_and(|pending| pending.is_due) {
             self.time.reported = pending;
@@ -174,7 +174,7 @@ impl Task {
         // The offsets of a task without changes may stay as they are.
         let unchanged = self.time.reported_due.filter(|_| !self.is_dirty());
         self.time.reported_due = due.into_iter().chain(unchanged).min();
-        Work {
+        UnfinishedWork {
             held: self.held(),
             pending,
             next_due: due,

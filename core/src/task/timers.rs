@@ -61,7 +61,7 @@ impl Task {
         let Some(ends) = &self.timers.ends else { return };
         let is_done = self.inputs.iter().zip(ends).all(|(input, end)| match end {
             Some(_) if input.position >= *end => true,
-            _ => input.lag_is_zero() && input.waiting() == 0,
+            _ => input.lag_is_zero() && input.unprocessed_count() == 0,
         });
         if is_done {
             self.graph.resume_wall_clock_timers();

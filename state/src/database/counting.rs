@@ -2,7 +2,7 @@
 use std::cell::Cell;
 
 use super::memory::MemoryDatabase;
-use super::{BatchWriter, Database, KeyRange, Mark, RawRow};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow};
 use crate::Result;
 
 pub(crate) struct Counting {
@@ -33,8 +33,8 @@ impl Database for Counting {
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.rows.approximate_count(family)
     }
-    fn mark(&self, family: usize) -> Mark {
-        self.rows.mark(family)
+    fn checkpoint(&self, family: usize) -> Checkpoint {
+        self.rows.checkpoint(family)
     }
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()> {
         self.rows.apply(fill)

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::layout::{Change, Layout};
 use super::memory::{Changes, MemoryDatabase};
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow};
 use crate::{Result, StateError, StoreSpec};
 
 /// An in-memory state directory that outlives the engines opened on it, for crash simulations.
@@ -234,11 +234,11 @@ impl Database for DiskDatabase {
         left > 0 && !self.task.ends_with('1')
     }
 
-    fn mark(&self, family: usize) -> Mark {
+    fn checkpoint(&self, family: usize) -> Checkpoint {
         // Checkpoints are read on opening, so they are known even if the files are now corrupt.
         let inner = self.disk.lock();
         let files = inner.tasks.get(&self.task);
-        files.map_or(Mark::default(), |files| files.rows.mark(family))
+        files.map_or(Checkpoint::default(), |files| files.rows.checkpoint(family))
     }
 
     fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {
@@ -294,7 +294,13 @@ mod tests {
             .apply(&mut |batch| {
                 batch.put(0, key, &[], b"v");
                 let offset = Some(offset);
-                batch.mark(0, Mark { offset, observed: 0 });
+                batch.set_checkpoint(
+                    0,
+                    Checkpoint {
+                        offset,
+                        max_timestamp_ms: 0,
+                    },
+                );
                 Ok(())
             })
             .unwrap();
@@ -318,7 +324,7 @@ mod tests {
         assert_eq!(disk.cut_power(|unflushed| unflushed - 1), 1);
         let after_cut = disk.open("0_0", 1).unwrap();
         assert_eq!([b"a", b"b", b"c"].map(|key| has(&after_cut, key)), [true, true, false]);
-        assert_eq!(after_cut.mark(0).offset, Some(2), "rows and marks agree");
+        assert_eq!(after_cut.checkpoint(0).offset, Some(2), "rows and marks agree");
     }
 
     #[test]
@@ -347,7 +353,7 @@ mod tests {
         assert_eq!(disk.cut_power(|_| 0), 2);
         let after = disk.open("0_0", 1).unwrap();
         assert_eq!([b"a", b"b", b"c"].map(|key| has(&after, key)), [true, false, false]);
-        assert_eq!(after.mark(0).offset, Some(1), "rows and marks agree");
+        assert_eq!(after.checkpoint(0).offset, Some(1), "rows and marks agree");
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! Storage backends for committed rows.
 //!
-//! A *family* holds the rows of one store, like a RocksDB column family. A *mark* is a family's checkpoint, and a
-//! *note*
-//! is a named metadata entry of the task.
+//! A *family* holds the rows of one store, like a RocksDB column family. A *note* is a named metadata entry of the
+//! task.
 #[cfg(test)]
 pub(crate) mod counting;
 pub(crate) mod disk;
@@ -27,20 +26,20 @@ pub(crate) type KeyRange<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// The checkpoint of a family, written in the same batch as its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct Checkpoint {
     /// The next changelog offset to read.
     pub(crate) offset: Option<i64>,
     /// The highest time written to a windowed store, or -1.
-    pub(crate) observed: i64,
+    pub(crate) max_timestamp_ms: i64,
 }
 
 /// The default means that there is no checkpoint. It differs from the checkpoint of an unlogged store whose windows all
 /// start at 0.
-impl Default for Mark {
+impl Default for Checkpoint {
     fn default() -> Self {
         Self {
             offset: None,
-            observed: -1,
+            max_timestamp_ms: -1,
         }
     }
 }
@@ -52,11 +51,11 @@ pub(crate) trait BatchWriter {
     fn delete(&mut self, family: usize, key: &[u8]);
     /// Deletes all keys below `end`.
     fn delete_below(&mut self, family: usize, end: &[u8]);
-    fn mark(&mut self, family: usize, mark: Mark);
+    fn set_checkpoint(&mut self, family: usize, checkpoint: Checkpoint);
     /// Writes a named task metadata entry.
     fn note(&mut self, name: &str, value: &[u8]);
     /// Returns whether sorted rows are written faster.
-    fn wants_order(&self) -> bool {
+    fn prefers_sorted_rows(&self) -> bool {
         false
     }
 }
@@ -82,9 +81,9 @@ pub(crate) trait Database: Send {
     }
     /// Returns at most `max_rows` rows of a range, in order or in reverse.
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>>;
-    /// Returns the first rows of a range that have the given group prefix and suffix length. Other rows may be
+    /// Returns the first rows of a range that have the given key prefix and suffix length. Other rows may be
     /// included.
-    fn page_of_group(
+    fn page_with_prefix(
         &self,
         family: usize,
         _group: (&[u8], usize),
@@ -94,7 +93,7 @@ pub(crate) trait Database: Send {
         self.page(family, range, false, max_rows)
     }
     /// Frees the in-memory index built by a scan, which every write would otherwise update.
-    fn drop_order(&mut self, _family: usize) {}
+    fn drop_scan_index(&mut self, _family: usize) {}
     fn approximate_count(&self, family: usize) -> Result<u64>;
     /// Returns the size of a family's files, or 0 if it has none.
     fn disk_bytes(&self, _family: usize) -> Result<u64> {
@@ -104,7 +103,7 @@ pub(crate) trait Database: Send {
     fn is_behind(&self) -> bool {
         false
     }
-    fn mark(&self, family: usize) -> Mark;
+    fn checkpoint(&self, family: usize) -> Checkpoint;
     /// Returns the metadata entry with this name.
     fn note(&self, _name: &str) -> Result<Option<Vec<u8>>> {
         Ok(None)
@@ -113,10 +112,10 @@ pub(crate) trait Database: Send {
     fn apply(&mut self, fill: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()>;
     /// Bulk-loads sorted, distinct rows and deletions of about `bytes` in total, and then writes the checkpoint. This
     /// need not be atomic: after a crash, restoration overwrites the rows that are ahead of the checkpoint.
-    fn load(&mut self, family: usize, rows: SortedRows<'_>, _bytes: usize, mark: Mark) -> Result<()> {
+    fn load(&mut self, family: usize, rows: SortedRows<'_>, _bytes: usize, checkpoint: Checkpoint) -> Result<()> {
         self.apply(&mut |batch| {
             write_rows(batch, family, rows)?;
-            batch.mark(family, mark);
+            batch.set_checkpoint(family, checkpoint);
             Ok(())
         })
     }

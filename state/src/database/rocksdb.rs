@@ -23,19 +23,19 @@ use rocksdb::{
 };
 
 pub(crate) use self::budget::Budget;
-use self::write_memory::{Account, Added};
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, SortedRows, is_valid_range, write_rows};
+use self::write_memory::{Account, AddedBytes};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, SortedRows, is_valid_range, write_rows};
 use crate::database::layout::{Change, Layout};
 use crate::{Result, StateError, StoreSpec};
 
-const MARKS: &str = "millstream-marks";
+const CHECKPOINT_FAMILY: &str = "millstream-marks";
 /// The key prefix of layouts in the checkpoint family. Store names contain no zero byte.
-const LAYOUT: &[u8] = b"\0layout ";
+const LAYOUT_PREFIX: &[u8] = b"\0layout ";
 /// The key prefix of metadata entries in the checkpoint family.
-const NOTE: &[u8] = b"\0note ";
-const MARK_BYTES: usize = 17;
+const NOTE_PREFIX: &[u8] = b"\0note ";
+const CHECKPOINT_BYTES: usize = 17;
 /// The smallest load that is ingested as a file. Smaller ones are written as a normal batch.
-const FILE_BYTES: usize = 1 << 20;
+const MIN_INGEST_BYTES: usize = 1 << 20;
 /// The size limit of a bulk load. Larger loads are no faster.
 const MAX_LOAD_BYTES: usize = 128 << 20;
 
@@ -44,7 +44,7 @@ pub(crate) struct RocksDatabase {
     database: Arc<DB>,
     path: PathBuf,
     families: Vec<String>,
-    marks: Vec<Mark>,
+    checkpoints: Vec<Checkpoint>,
     /// The options of each family.
     family_options: Vec<Options>,
     /// The memtable accounting. Only the writer has it.
@@ -65,8 +65,12 @@ impl RocksDatabase {
         };
         let mut names: BTreeSet<&str> = families.iter().map(String::as_str).collect();
         names.extend(existing.iter().map(String::as_str));
-        names.extend([MARKS, "default"]);
-        let written = families.iter().map(String::as_str).chain([MARKS]).map(str::to_owned);
+        names.extend([CHECKPOINT_FAMILY, "default"]);
+        let written = families
+            .iter()
+            .map(String::as_str)
+            .chain([CHECKPOINT_FAMILY])
+            .map(str::to_owned);
         let (account, family_options) = budget.of_stores(written.collect(), specs);
         let descriptors = names.iter().map(|name| {
             let family = families.iter().position(|family| family == name);
@@ -78,16 +82,16 @@ impl RocksDatabase {
         let mut opened = Self {
             database: Arc::new(database),
             path: path.to_owned(),
-            marks: vec![Mark::default(); families.len()],
+            checkpoints: vec![Checkpoint::default(); families.len()],
             families,
             family_options,
             account: Some(account),
             poisoned: false,
         };
         for (family, spec) in specs.iter().enumerate() {
-            let mark = opened.read_mark(family)?;
-            if let Some(known) = opened.marks.get_mut(family) {
-                *known = mark;
+            let checkpoint = opened.read_checkpoint(family)?;
+            if let Some(known) = opened.checkpoints.get_mut(family) {
+                *known = checkpoint;
             }
             opened.check_layout(family, spec)?;
         }
@@ -100,7 +104,7 @@ impl RocksDatabase {
         Self {
             database: Arc::clone(&self.database),
             path: self.path.clone(),
-            marks: Vec::new(),
+            checkpoints: Vec::new(),
             families: self.families.clone(),
             family_options: self.family_options.clone(),
             account: None,
@@ -118,8 +122,8 @@ impl RocksDatabase {
     /// Rejects rows that a changed topology would misread, or discards them if the changelog can restore them.
     fn check_layout(&mut self, family: usize, spec: &StoreSpec) -> Result<()> {
         let wanted = Layout::of_store(spec);
-        let row = [LAYOUT, spec.name.as_bytes()].concat();
-        let found = self.database.get_pinned_cf(self.handle(MARKS)?, &row);
+        let row = [LAYOUT_PREFIX, spec.name.as_bytes()].concat();
+        let found = self.database.get_pinned_cf(self.handle(CHECKPOINT_FAMILY)?, &row);
         let found = found
             .map_err(|error| self.error(&error))?
             .map(|bytes| Layout::read(&bytes));
@@ -146,7 +150,9 @@ impl RocksDatabase {
             }
         }
         if found.as_ref() != Some(&wanted) {
-            let written = self.database.put_cf(self.handle(MARKS)?, &row, wanted.to_string());
+            let written = self
+                .database
+                .put_cf(self.handle(CHECKPOINT_FAMILY)?, &row, wanted.to_string());
             written.map_err(|error| self.error(&error))?;
         }
         Ok(())
@@ -166,19 +172,19 @@ impl RocksDatabase {
         self.handle(name)
     }
 
-    fn read_mark(&self, family: usize) -> Result<Mark> {
+    fn read_checkpoint(&self, family: usize) -> Result<Checkpoint> {
         let name = self.families.get(family).map(String::as_str).unwrap_or_default();
         let bytes = self
             .database
-            .get_pinned_cf(self.handle(MARKS)?, name)
+            .get_pinned_cf(self.handle(CHECKPOINT_FAMILY)?, name)
             .map_err(|e| self.error(&e))?;
-        bytes.map_or(Ok(Mark::default()), |bytes| {
-            decode_mark(&bytes).ok_or_else(|| self.corruption("a checkpoint is malformed"))
+        bytes.map_or(Ok(Checkpoint::default()), |bytes| {
+            decode_checkpoint(&bytes).ok_or_else(|| self.corruption("a checkpoint is malformed"))
         })
     }
 
     /// Writes sorted rows to an SST file and ingests it into the family.
-    fn add_file(&self, family: usize, rows: SortedRows<'_>) -> Result<()> {
+    fn ingest_sst_file(&self, family: usize, rows: SortedRows<'_>) -> Result<()> {
         let Some(options) = self.family_options.get(family) else {
             return Ok(());
         };
@@ -232,30 +238,30 @@ fn open_error(path: &Path, error: &rocksdb::Error) -> StateError {
     super::failure::opening(path, error.kind() == ErrorKind::IOError, error.as_ref())
 }
 
-fn encode_mark(mark: Mark) -> [u8; MARK_BYTES] {
-    let mut bytes = [0; MARK_BYTES];
-    bytes[0] = u8::from(mark.offset.is_some());
-    bytes[1..9].copy_from_slice(&mark.offset.unwrap_or(0).to_be_bytes());
-    bytes[9..].copy_from_slice(&mark.observed.to_be_bytes());
+fn encode_checkpoint(checkpoint: Checkpoint) -> [u8; CHECKPOINT_BYTES] {
+    let mut bytes = [0; CHECKPOINT_BYTES];
+    bytes[0] = u8::from(checkpoint.offset.is_some());
+    bytes[1..9].copy_from_slice(&checkpoint.offset.unwrap_or(0).to_be_bytes());
+    bytes[9..].copy_from_slice(&checkpoint.max_timestamp_ms.to_be_bytes());
     bytes
 }
 
-fn decode_mark(bytes: &[u8]) -> Option<Mark> {
+fn decode_checkpoint(bytes: &[u8]) -> Option<Checkpoint> {
     let (known, rest) = bytes.split_first()?;
     let (offset, rest) = rest.split_first_chunk::<8>()?;
-    let observed = i64::from_be_bytes(rest.try_into().ok()?);
-    Some(Mark {
+    let max_timestamp_ms = i64::from_be_bytes(rest.try_into().ok()?);
+    Some(Checkpoint {
         offset: (*known == 1).then(|| i64::from_be_bytes(*offset)),
-        observed,
+        max_timestamp_ms,
     })
 }
 
 struct Batch<'a> {
     database: &'a RocksDatabase,
     batch: WriteBatch,
-    marks: Vec<(usize, Mark)>,
+    checkpoints: Vec<(usize, Checkpoint)>,
     notes: Vec<(Vec<u8>, Vec<u8>)>,
-    added: Added,
+    added: AddedBytes,
     value: Vec<u8>,
     /// The family of the previous row, which the next row usually shares.
     handle: Option<(usize, &'a ColumnFamily)>,
@@ -264,7 +270,7 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    fn with(&mut self, family: usize, write: impl FnOnce(&mut WriteBatch, &ColumnFamily)) {
+    fn with_family(&mut self, family: usize, write: impl FnOnce(&mut WriteBatch, &ColumnFamily)) {
         if let Some((_, handle)) = self.handle.filter(|(last, _)| *last == family) {
             return write(&mut self.batch, handle);
         }
@@ -282,35 +288,36 @@ impl BatchWriter for Batch<'_> {
     fn put(&mut self, family: usize, key: &[u8], prefix: &[u8], value: &[u8]) {
         self.added.row(family, key.len() + prefix.len() + value.len());
         if prefix.is_empty() {
-            self.with(family, |batch, handle| batch.put_cf(handle, key, value));
+            self.with_family(family, |batch, handle| batch.put_cf(handle, key, value));
             return;
         }
         let mut row = std::mem::take(&mut self.value);
         row.clear();
         row.extend_from_slice(prefix);
         row.extend_from_slice(value);
-        self.with(family, |batch, handle| batch.put_cf(handle, key, &row));
+        self.with_family(family, |batch, handle| batch.put_cf(handle, key, &row));
         self.value = row;
     }
 
     fn delete(&mut self, family: usize, key: &[u8]) {
         self.added.row(family, key.len());
-        self.with(family, |batch, handle| batch.delete_cf(handle, key));
+        self.with_family(family, |batch, handle| batch.delete_cf(handle, key));
     }
 
     fn delete_below(&mut self, family: usize, end: &[u8]) {
-        self.with(family, |batch, handle| batch.delete_range_cf(handle, &[][..], end));
+        self.with_family(family, |batch, handle| batch.delete_range_cf(handle, &[][..], end));
     }
 
-    fn mark(&mut self, family: usize, mark: Mark) {
-        self.marks.push((family, mark));
+    fn set_checkpoint(&mut self, family: usize, checkpoint: Checkpoint) {
+        self.checkpoints.push((family, checkpoint));
     }
 
     fn note(&mut self, name: &str, value: &[u8]) {
-        self.notes.push(([NOTE, name.as_bytes()].concat(), value.to_vec()));
+        self.notes
+            .push(([NOTE_PREFIX, name.as_bytes()].concat(), value.to_vec()));
     }
 
-    fn wants_order(&self) -> bool {
+    fn prefers_sorted_rows(&self) -> bool {
         true
     }
 }
@@ -393,15 +400,15 @@ impl Database for RocksDatabase {
         account.is_some_and(|account| account.is_behind(&self.database))
     }
 
-    fn mark(&self, family: usize) -> Mark {
+    fn checkpoint(&self, family: usize) -> Checkpoint {
         // Readers do not cache checkpoints.
-        let known = self.marks.get(family).copied();
-        known.unwrap_or_else(|| self.read_mark(family).unwrap_or_default())
+        let known = self.checkpoints.get(family).copied();
+        known.unwrap_or_else(|| self.read_checkpoint(family).unwrap_or_default())
     }
 
     fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let key = [NOTE, name.as_bytes()].concat();
-        let value = self.database.get_cf(self.handle(MARKS)?, key);
+        let key = [NOTE_PREFIX, name.as_bytes()].concat();
+        let value = self.database.get_cf(self.handle(CHECKPOINT_FAMILY)?, key);
         value.map_err(|error| self.error(&error))
     }
 
@@ -412,7 +419,7 @@ impl Database for RocksDatabase {
         let mut batch = Batch {
             database: self,
             batch: WriteBatch::default(),
-            marks: Vec::new(),
+            checkpoints: Vec::new(),
             notes: Vec::new(),
             added: self
                 .account
@@ -427,12 +434,12 @@ impl Database for RocksDatabase {
         if let Some(error) = batch.failed {
             return Err(error);
         }
-        let (mut rows, marks, notes, mut added) = (batch.batch, batch.marks, batch.notes, batch.added);
-        let handle = self.handle(MARKS)?;
-        for (family, mark) in &marks {
+        let (mut rows, checkpoints, notes, mut added) = (batch.batch, batch.checkpoints, batch.notes, batch.added);
+        let handle = self.handle(CHECKPOINT_FAMILY)?;
+        for (family, checkpoint) in &checkpoints {
             if let Some(name) = self.families.get(*family) {
-                added.row(self.families.len(), name.len() + MARK_BYTES);
-                rows.put_cf(handle, name, encode_mark(*mark));
+                added.row(self.families.len(), name.len() + CHECKPOINT_BYTES);
+                rows.put_cf(handle, name, encode_checkpoint(*checkpoint));
             }
         }
         for (name, value) in notes {
@@ -444,9 +451,9 @@ impl Database for RocksDatabase {
             self.poisoned = true;
             return Err(self.error(&error));
         }
-        for (family, mark) in marks {
-            if let Some(known) = self.marks.get_mut(family) {
-                *known = mark;
+        for (family, checkpoint) in checkpoints {
+            if let Some(known) = self.checkpoints.get_mut(family) {
+                *known = checkpoint;
             }
         }
         if let Some(account) = &self.account {
@@ -457,16 +464,16 @@ impl Database for RocksDatabase {
 
     /// Ingests large loads as an SST file, bypassing the memtable and the write-ahead log. Files that cover different
     /// time ranges need no early compaction.
-    fn load(&mut self, family: usize, rows: SortedRows<'_>, bytes: usize, mark: Mark) -> Result<()> {
-        let is_file = bytes >= FILE_BYTES;
+    fn load(&mut self, family: usize, rows: SortedRows<'_>, bytes: usize, checkpoint: Checkpoint) -> Result<()> {
+        let is_file = bytes >= MIN_INGEST_BYTES;
         if is_file {
-            self.add_file(family, rows)?;
+            self.ingest_sst_file(family, rows)?;
         }
         self.apply(&mut |batch| {
             if !is_file {
                 write_rows(batch, family, rows)?;
             }
-            batch.mark(family, mark);
+            batch.set_checkpoint(family, checkpoint);
             Ok(())
         })
     }
@@ -481,18 +488,18 @@ impl Database for RocksDatabase {
         let (Some(name), Some(options)) = (self.families.get(family).cloned(), self.family_options.get(family)) else {
             return Ok(());
         };
-        if self.marks.get(family) == Some(&Mark::default()) && self.is_empty(family)? {
+        if self.checkpoints.get(family) == Some(&Checkpoint::default()) && self.is_empty(family)? {
             return Ok(());
         }
         // IMPORTANT: the checkpoint is deleted and synced first. A crash in between then leaves rows without an offset,
         // which restoration wipes again, and never a checkpoint without its rows. Dropping a family syncs the manifest,
         // so after a power failure it would outlive a deletion that was only in the log.
         self.database
-            .delete_cf(self.handle(MARKS)?, &name)
+            .delete_cf(self.handle(CHECKPOINT_FAMILY)?, &name)
             .and_then(|()| self.database.flush_wal(true))
             .map_err(|error| self.error(&error))?;
-        if let Some(mark) = self.marks.get_mut(family) {
-            *mark = Mark::default();
+        if let Some(checkpoint) = self.checkpoints.get_mut(family) {
+            *checkpoint = Checkpoint::default();
         }
         if let Some(account) = &self.account {
             account.forbid_flushes();

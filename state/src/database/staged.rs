@@ -2,11 +2,11 @@
 //! them yet.
 use std::ops::Bound;
 
-use super::{BatchWriter, Database, KeyRange, Mark, RawRow, is_valid_range, write_row};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, RawRow, is_valid_range, write_row};
 use crate::Result;
 
 /// A database and the batch that its next [`apply`](Database::apply) writes.
-pub(crate) struct Staged {
+pub(crate) struct StagedCommit {
     pub(crate) base: Box<dyn Database>,
     batch: Batch,
 }
@@ -24,7 +24,7 @@ struct Family {
     rows: Vec<Row>,
     /// The rows of the database below this key are deleted.
     deleted_below: Vec<u8>,
-    mark: Option<Mark>,
+    checkpoint: Option<Checkpoint>,
 }
 
 /// Positions in [`Batch::bytes`].
@@ -87,8 +87,8 @@ impl Batch {
             for row in &family.rows {
                 write_row(batch, index, row.key(&self.bytes), &[], row.value(&self.bytes));
             }
-            if let Some(mark) = family.mark {
-                batch.mark(index, mark);
+            if let Some(checkpoint) = family.checkpoint {
+                batch.set_checkpoint(index, checkpoint);
             }
         }
         self.notes.iter().for_each(|(name, value)| batch.note(name, value));
@@ -113,20 +113,20 @@ impl BatchWriter for Batch {
         }
     }
 
-    fn mark(&mut self, family: usize, mark: Mark) {
-        self.family(family).mark = Some(mark);
+    fn set_checkpoint(&mut self, family: usize, checkpoint: Checkpoint) {
+        self.family(family).checkpoint = Some(checkpoint);
     }
 
     fn note(&mut self, name: &str, value: &[u8]) {
         self.notes.push((name.to_owned(), value.to_vec()));
     }
 
-    fn wants_order(&self) -> bool {
+    fn prefers_sorted_rows(&self) -> bool {
         true
     }
 }
 
-impl Staged {
+impl StagedCommit {
     pub(crate) fn new(base: Box<dyn Database>) -> Self {
         let batch = Batch::default();
         Self { base, batch }
@@ -240,7 +240,7 @@ impl Family {
     }
 }
 
-impl Database for Staged {
+impl Database for StagedCommit {
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         let staged = self.batch.families.get(family);
         let Some(value) = staged.and_then(|staged| staged.get(&self.batch.bytes, key)) else {
@@ -270,7 +270,7 @@ impl Database for Staged {
         })
     }
 
-    fn page_of_group(
+    fn page_with_prefix(
         &self,
         family: usize,
         group: (&[u8], usize),
@@ -278,7 +278,7 @@ impl Database for Staged {
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
         self.merged(family, range, (false, max_rows), |range| {
-            self.base.page_of_group(family, group, range, max_rows)
+            self.base.page_with_prefix(family, group, range, max_rows)
         })
     }
 
@@ -286,9 +286,9 @@ impl Database for Staged {
         self.base.approximate_count(family)
     }
 
-    fn mark(&self, family: usize) -> Mark {
-        let staged = self.batch.families.get(family).and_then(|family| family.mark);
-        staged.unwrap_or_else(|| self.base.mark(family))
+    fn checkpoint(&self, family: usize) -> Checkpoint {
+        let staged = self.batch.families.get(family).and_then(|family| family.checkpoint);
+        staged.unwrap_or_else(|| self.base.checkpoint(family))
     }
 
     /// Atomically writes the staged batch followed by what `fill` adds.
@@ -355,7 +355,7 @@ mod tests {
             (reverse, max_rows) in (any::<bool>(), 1..12_usize),
         ) {
             let (before, after) = (database(&old), database(&[&old[..], &new].concat()));
-            let mut staged = Staged::new(database(&old));
+            let mut staged = StagedCommit::new(database(&old));
             staged.stage(|batch| fill(batch, &new));
             let (lo, hi) = (lo.map(|key| [key % 30]), hi.map(|key| [key % 30]));
             let range = (lo.as_ref().map(|key| &key[..]), hi.as_ref().map(|key| &key[..]));

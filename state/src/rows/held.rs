@@ -4,13 +4,13 @@ use std::ops::Bound;
 use crate::Result;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::keys::Suffix;
-use crate::rows::append_only::Appended;
+use crate::rows::append_only::AppendOnlyRows;
 use crate::rows::row_list::RowList;
-use crate::rows::table::{Found, LendRow, Table, Times};
+use crate::rows::table::{RowVisitor, ScannedRow, Table, Times};
 use crate::rows::time_ordered::TimeOrderedRows;
 
 /// Selects the rows of one record key in one segment of a window or session store.
-pub(crate) struct Group<'a> {
+pub(crate) struct KeyInSegment<'a> {
     pub(crate) segment: i64,
     pub(crate) key: &'a [u8],
     /// No row of the group has a higher suffix.
@@ -19,7 +19,7 @@ pub(crate) struct Group<'a> {
     pub(crate) buffer: &'a mut Vec<u8>,
 }
 
-impl Group<'_> {
+impl KeyInSegment<'_> {
     /// Returns the key prefix of the group's rows.
     fn row_key(&mut self) -> &[u8] {
         self.buffer.clear();
@@ -42,20 +42,26 @@ pub(crate) trait HeldRows {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>>;
+    ) -> Result<Vec<ScannedRow>>;
     /// Returns a group's rows in a time range, or `None` if the caller must scan.
-    fn of_group(&mut self, _: &dyn Database, _: Group<'_>, _: &Times, _reverse: bool) -> Result<Option<Vec<Found>>> {
-        Ok(None)
-    }
-    /// Like `of_group`, but passes each row's times, value and timestamp to a callback, until it returns `false`.
-    /// Returns `false` if the caller must scan.
-    fn lend_group(
+    fn rows_of_key(
         &mut self,
         _: &dyn Database,
-        _: Group<'_>,
+        _: KeyInSegment<'_>,
         _: &Times,
         _reverse: bool,
-        _: LendRow<'_>,
+    ) -> Result<Option<Vec<ScannedRow>>> {
+        Ok(None)
+    }
+    /// Like `rows_of_key`, but passes each row's times, value and timestamp to a callback, until it returns `false`.
+    /// Returns `false` if the caller must scan.
+    fn visit_rows_of_key(
+        &mut self,
+        _: &dyn Database,
+        _: KeyInSegment<'_>,
+        _: &Times,
+        _reverse: bool,
+        _: RowVisitor<'_>,
     ) -> Result<bool> {
         Ok(false)
     }
@@ -68,7 +74,7 @@ pub(crate) trait HeldRows {
         Ok(())
     }
     /// Records that the database has no rows from this segment onwards.
-    fn set_new_from(&mut self, _segment: i64) {}
+    fn set_unstored_from(&mut self, _segment: i64) {}
     /// Returns whether the rows are also indexed by time.
     fn has_time_index(&self) -> bool {
         false
@@ -78,10 +84,10 @@ pub(crate) trait HeldRows {
     /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
     fn committed(&mut self, expired: Option<&[u8]>);
     /// Discards uncommitted writes and cached rows.
-    fn forget(&mut self);
+    fn reset(&mut self);
     fn is_dirty(&self) -> bool;
     /// Returns the number of committed rows that the database does not count because they are packed together.
-    fn uncounted(&self) -> u64 {
+    fn uncounted_rows(&self) -> u64 {
         0
     }
     /// Returns the memory used by uncommitted rows, including the cost of committing them.
@@ -103,32 +109,32 @@ impl HeldRows for Table {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         self.page(database, range, reverse, max_rows)
     }
-    fn of_group(
+    fn rows_of_key(
         &mut self,
         database: &dyn Database,
-        mut group: Group<'_>,
+        mut group: KeyInSegment<'_>,
         times: &Times,
         reverse: bool,
-    ) -> Result<Option<Vec<Found>>> {
+    ) -> Result<Option<Vec<ScannedRow>>> {
         let end = group.end;
-        self.of_group(database, group.row_key(), times, end, reverse)
+        self.rows_of_key(database, group.row_key(), times, end, reverse)
     }
-    fn lend_group(
+    fn visit_rows_of_key(
         &mut self,
         database: &dyn Database,
-        mut group: Group<'_>,
+        mut group: KeyInSegment<'_>,
         times: &Times,
         reverse: bool,
-        f: LendRow<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
         let end = group.end;
-        self.lend_group(database, (group.row_key(), end), times, reverse, f)
+        self.visit_rows_of_key(database, (group.row_key(), end), times, reverse, f)
     }
-    fn set_new_from(&mut self, segment: i64) {
-        self.set_new_from(Some(segment.to_be_bytes()));
+    fn set_unstored_from(&mut self, segment: i64) {
+        self.set_unstored_from(Some(segment.to_be_bytes()));
     }
     fn has_time_index(&self) -> bool {
         true
@@ -139,22 +145,22 @@ impl HeldRows for Table {
     fn committed(&mut self, expired: Option<&[u8]>) {
         self.committed(expired);
     }
-    fn forget(&mut self) {
-        self.forget();
+    fn reset(&mut self) {
+        self.reset();
     }
     fn is_dirty(&self) -> bool {
         self.is_dirty()
     }
     /// Includes the updates in the record cache.
     fn dirty_bytes(&self) -> usize {
-        self.dirty_bytes() + self.waiting_bytes()
+        self.dirty_bytes() + self.pending_bytes()
     }
     fn set_clean_budget(&mut self, bytes: usize) {
         self.set_clean_budget(bytes);
     }
 }
 
-impl HeldRows for Appended {
+impl HeldRows for AppendOnlyRows {
     /// Append-only rows are never deleted individually.
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
         if let Some(value) = value {
@@ -162,7 +168,7 @@ impl HeldRows for Appended {
         }
     }
     fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        Appended::get(self, database, key, out).map(|found| found.then_some(-1))
+        AppendOnlyRows::get(self, database, key, out).map(|found| found.then_some(-1))
     }
     fn page(
         &mut self,
@@ -170,27 +176,27 @@ impl HeldRows for Appended {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         self.page(database, range, reverse, max_rows)
     }
-    fn of_group(
+    fn rows_of_key(
         &mut self,
         database: &dyn Database,
-        group: Group<'_>,
+        group: KeyInSegment<'_>,
         times: &Times,
         reverse: bool,
-    ) -> Result<Option<Vec<Found>>> {
-        self.of_group(database, (group.segment, group.key), times, reverse)
+    ) -> Result<Option<Vec<ScannedRow>>> {
+        self.rows_of_key(database, (group.segment, group.key), times, reverse)
     }
-    fn lend_group(
+    fn visit_rows_of_key(
         &mut self,
         database: &dyn Database,
-        group: Group<'_>,
+        group: KeyInSegment<'_>,
         times: &Times,
         reverse: bool,
-        f: LendRow<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
-        self.lend_group(database, (group.segment, group.key), times, reverse, f)
+        self.visit_rows_of_key(database, (group.segment, group.key), times, reverse, f)
     }
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>) {
         self.write(batch, expired);
@@ -198,14 +204,14 @@ impl HeldRows for Appended {
     fn committed(&mut self, _: Option<&[u8]>) {
         self.committed();
     }
-    fn forget(&mut self) {
-        self.forget();
+    fn reset(&mut self) {
+        self.reset();
     }
     fn is_dirty(&self) -> bool {
         self.is_dirty()
     }
-    fn uncounted(&self) -> u64 {
-        self.uncounted()
+    fn uncounted_rows(&self) -> u64 {
+        self.uncounted_rows()
     }
     fn dirty_bytes(&self) -> usize {
         self.dirty_bytes()
@@ -229,7 +235,7 @@ impl HeldRows for TimeOrderedRows {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         self.page(database, range, reverse, max_rows)
     }
     fn list(&mut self, database: &dyn Database, lo: &[u8], max_rows: usize, list: &mut RowList) -> Result<()> {
@@ -241,8 +247,8 @@ impl HeldRows for TimeOrderedRows {
     fn committed(&mut self, _: Option<&[u8]>) {
         self.committed();
     }
-    fn forget(&mut self) {
-        self.forget();
+    fn reset(&mut self) {
+        self.reset();
     }
     fn is_dirty(&self) -> bool {
         self.is_dirty()

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use crate::Result;
 use crate::database::{KeyRange, RawRow, is_valid_range};
 use crate::format::small_bytes::Key;
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 
 /// A page of database rows from one end of a range.
 pub(crate) struct DatabasePage {
@@ -57,10 +57,10 @@ pub(crate) fn page<'m, R, I: Iterator<Item = (&'m [u8], R)>>(
     sources: &Sources<
         impl Fn(KeyRange<'_>) -> Result<DatabasePage>,
         impl Fn(KeyRange<'_>) -> I,
-        impl Fn(R) -> Option<Found>,
-        impl Fn(&[u8], &[u8]) -> Found,
+        impl Fn(R) -> Option<ScannedRow>,
+        impl Fn(&[u8], &[u8]) -> ScannedRow,
     >,
-) -> Result<Vec<Found>> {
+) -> Result<Vec<ScannedRow>> {
     let mut lo: Bound<Box<[u8]>> = range.0.map(Into::into);
     let mut hi: Bound<Box<[u8]>> = range.1.map(Into::into);
     loop {

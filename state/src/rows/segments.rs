@@ -2,12 +2,12 @@
 //! dropped at once.
 //!
 //! As in Kafka Streams, a put into a live segment is accepted and one into an expired segment is dropped. Reads are
-//! clipped exactly at `observed time - retention + 1`.
+//! clipped exactly at `max_timestamp_ms - retention + 1`.
 use crate::StoreKind;
 
 /// The position of the timestamp that selects a changelog key's segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TimeAt {
+enum TimestampPosition {
     /// `key ++ start(8) ++ seq(4)`
     WindowStart,
     /// `key ++ end(8) ++ start(8)`
@@ -19,7 +19,7 @@ enum TimeAt {
 pub(crate) struct Segments {
     retention_ms: i64,
     interval_ms: i64,
-    time_at: TimeAt,
+    time_at: TimestampPosition,
 }
 
 impl Segments {
@@ -29,11 +29,11 @@ impl Segments {
                 retention_ms,
                 segment_interval_ms,
                 ..
-            } => (retention_ms, segment_interval_ms, TimeAt::WindowStart),
+            } => (retention_ms, segment_interval_ms, TimestampPosition::WindowStart),
             StoreKind::Session {
                 retention_ms,
                 segment_interval_ms,
-            } => (retention_ms, segment_interval_ms, TimeAt::SessionEnd),
+            } => (retention_ms, segment_interval_ms, TimestampPosition::SessionEnd),
             _ => return None,
         };
         Some(Self {
@@ -46,8 +46,8 @@ impl Segments {
     /// The time in a changelog key.
     pub(crate) fn time_of(&self, key: &[u8]) -> Option<i64> {
         let behind = match self.time_at {
-            TimeAt::WindowStart => 4,
-            TimeAt::SessionEnd => 8,
+            TimestampPosition::WindowStart => 4,
+            TimestampPosition::SessionEnd => 8,
         };
         let time = key.get(..key.len().checked_sub(behind)?)?.last_chunk::<8>()?;
         Some(i64::from_be_bytes(*time))
@@ -72,18 +72,18 @@ impl Segments {
         [&self.id(time).to_be_bytes()[..], key].concat()
     }
 
-    /// Returns the first live segment at an observed time.
-    pub(crate) fn first_alive(&self, observed: i64) -> i64 {
-        self.id(observed.saturating_sub(self.retention_ms))
+    /// Returns the first live segment at a maximum timestamp.
+    pub(crate) fn first_live_segment(&self, max_timestamp_ms: i64) -> i64 {
+        self.id(max_timestamp_ms.saturating_sub(self.retention_ms))
     }
 
     /// Returns the first time of the first live segment.
-    pub(crate) fn kept_from(&self, observed: i64) -> i64 {
-        self.first_time(self.first_alive(observed))
+    pub(crate) fn kept_from(&self, max_timestamp_ms: i64) -> i64 {
+        self.first_time(self.first_live_segment(max_timestamp_ms))
     }
 
     /// The first time that can still be read.
-    pub(crate) fn readable_from(&self, observed: i64) -> i64 {
-        observed.saturating_sub(self.retention_ms).saturating_add(1)
+    pub(crate) fn readable_from(&self, max_timestamp_ms: i64) -> i64 {
+        max_timestamp_ms.saturating_sub(self.retention_ms).saturating_add(1)
     }
 }

@@ -43,7 +43,7 @@ impl ChangelogFormat<'_> {
         }
     }
 
-    /// Returns whether the record is a marker that rewinds its store's observed time.
+    /// Returns whether the record is a marker that rewinds its store's maximum timestamp.
     pub fn is_rewind_marker(record: &ChangelogRecord<'_>) -> bool {
         rewind::is_marker(record)
     }

@@ -2,15 +2,15 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
-use crate::database::{BatchWriter, Database, KeyRange, Mark};
+use crate::database::{BatchWriter, Checkpoint, Database, KeyRange};
 use crate::format::keys::Suffix;
 use crate::format::suffix_bytes;
-use crate::rows::append_only::Appended;
-use crate::rows::held::{Group, HeldRows};
+use crate::rows::append_only::AppendOnlyRows;
+use crate::rows::held::{HeldRows, KeyInSegment};
 use crate::rows::row_headers::{split_headers, take_headers};
 use crate::rows::row_list::RowList;
 use crate::rows::segments::Segments;
-use crate::rows::table::{Found, LendRow, Table, Times};
+use crate::rows::table::{RowVisitor, ScannedRow, Table, Times};
 use crate::rows::time_ordered::TimeOrderedRows;
 use crate::stores::lru::Recency;
 use crate::stores::segments::CachedSegments;
@@ -40,16 +40,16 @@ pub struct CachedUpdate<'a> {
 /// Applies the rows that leave the record cache, in the way that a store type requires.
 pub(crate) trait CacheFlushTarget {
     /// Returns the part of a row key that is the changelog key.
-    fn logged<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
+    fn changelog_key<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key
     }
     /// Returns whether a read would find the row.
-    fn shows(&self, _row_key: &[u8]) -> bool {
+    fn is_visible(&self, _row_key: &[u8]) -> bool {
         true
     }
     /// Called for each row before it is logged. `present` is false for a deletion. Returns `false` if the row has
     /// expired.
-    fn take(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool>;
+    fn apply_row(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool>;
 }
 
 /// Receives the key, the last record and the value of a row that is about to leave the record cache. Returns whether it
@@ -64,7 +64,7 @@ pub(crate) type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<()>;
 enum Specialized {
     /// The store uses the general-purpose table.
     No,
-    AppendOnly(RefCell<Appended>),
+    AppendOnly(RefCell<AppendOnlyRows>),
     TimeOrdered(RefCell<TimeOrderedRows>),
 }
 
@@ -107,11 +107,11 @@ pub(crate) struct Core {
     /// The rows of any other store. [`rows`] selects the field.
     specialized: Specialized,
     /// The highest timestamp written. Retention is measured from it.
-    observed: Cell<i64>,
+    max_timestamp_ms: Cell<i64>,
     /// Rows below this key have expired.
     pub(crate) expired_below: RefCell<Option<Vec<u8>>>,
-    /// `observed` at the last commit. Rows that have expired since then are not deleted yet.
-    pub(crate) committed_observed: Cell<i64>,
+    /// `max_timestamp_ms` at the last commit. Rows that have expired since then are not deleted yet.
+    pub(crate) committed_max_timestamp_ms: Cell<i64>,
     /// Whether the next commit must delete the expired rows.
     pub(crate) expiry_pending: Cell<bool>,
     /// The segment of each row in the record cache, in segmented stores.
@@ -152,15 +152,15 @@ impl Core {
         cache_bytes: usize,
         clean_budget_bytes: usize,
     ) -> Self {
-        let mark = database.mark(index).unwrap_or_default();
-        let sequence = first_sequence(mark);
+        let checkpoint = database.checkpoint(index).unwrap_or_default();
+        let sequence = first_sequence(checkpoint);
         let family = index.0 as usize;
-        let appended = Appended::new(&spec, family, clean_budget_bytes);
+        let append_only_rows = AppendOnlyRows::new(&spec, family, clean_budget_bytes);
         // Duplicates have no record cache in Kafka Streams.
-        let cached = spec.caching && cache_bytes > 0 && appended.is_none();
+        let cached = spec.caching && cache_bytes > 0 && append_only_rows.is_none();
         let (timestamped, suffix_bytes) = (spec.kind.is_timestamped(), suffix_bytes(&spec.kind));
         let table = Table::new(family, timestamped, suffix_bytes, clean_budget_bytes);
-        let specialized = match appended {
+        let specialized = match append_only_rows {
             Some(rows) => Specialized::AppendOnly(RefCell::new(rows)),
             None if !cached && TimeOrderedRows::applies_to(&spec.kind) => {
                 Specialized::TimeOrdered(RefCell::new(TimeOrderedRows::new(family, clean_budget_bytes)))
@@ -177,8 +177,8 @@ impl Core {
             cached,
             cache_bytes: Cell::new(cache_bytes),
             clean_budget_bytes: Cell::new(clean_budget_bytes),
-            observed: Cell::new(mark.observed),
-            committed_observed: Cell::new(mark.observed),
+            max_timestamp_ms: Cell::new(checkpoint.max_timestamp_ms),
+            committed_max_timestamp_ms: Cell::new(checkpoint.max_timestamp_ms),
             expired_below: RefCell::default(),
             expiry_pending: Cell::new(false),
             cached_segments: CachedSegments::default(),
@@ -200,20 +200,20 @@ impl Core {
 
     /// Segments that began after the last commit have no rows in the database.
     fn mark_new_segments(&self) {
-        let committed = self.committed_observed.get();
+        let committed = self.committed_max_timestamp_ms.get();
         // Rows that leave the record cache may have any timestamp.
         if self.cached {
             return;
         }
         if let Some(segments) = Segments::of(&self.spec.kind) {
-            let new_from = segments.id(committed).saturating_add(1);
-            rows!(self, |rows| HeldRows::set_new_from(rows, new_from));
+            let unstored_from = segments.id(committed).saturating_add(1);
+            rows!(self, |rows| HeldRows::set_unstored_from(rows, unstored_from));
         }
     }
 
     /// Makes this a read-only view of rows that are written elsewhere.
     pub(crate) fn into_read_only(mut self) -> Self {
-        self.table.borrow_mut().set_new_from(None);
+        self.table.borrow_mut().set_unstored_from(None);
         self.specialized = Specialized::No;
         self.read_only = true;
         self
@@ -240,16 +240,16 @@ impl Core {
     }
 
     /// Returns the highest timestamp written.
-    pub(crate) fn observed(&self) -> i64 {
+    pub(crate) fn max_timestamp_ms(&self) -> i64 {
         self.refresh();
-        self.observed.get()
+        self.max_timestamp_ms.get()
     }
 
     /// Drops the cached rows if the writer has changed the store.
     fn refresh(&self) {
-        if let Some(observed) = self.watch.as_ref().and_then(Watch::take_update) {
-            self.table.borrow_mut().forget();
-            self.observed.set(observed);
+        if let Some(max_timestamp_ms) = self.watch.as_ref().and_then(Watch::take_update) {
+            self.table.borrow_mut().reset();
+            self.max_timestamp_ms.set(max_timestamp_ms);
         }
     }
 
@@ -305,7 +305,7 @@ impl Core {
     }
 
     pub(crate) fn cache_is_full(&self) -> bool {
-        self.cached && self.table.borrow().waiting_bytes() > self.cache_bytes.get()
+        self.cached && self.table.borrow().pending_bytes() > self.cache_bytes.get()
     }
 
     pub(crate) fn cache_bytes(&self) -> usize {
@@ -322,7 +322,7 @@ impl Core {
         rows!(self, |rows| HeldRows::set_clean_budget(rows, clean_budget_bytes));
     }
 
-    /// Lends the row key `segment(8) ++ key ++ suffix` to `f`.
+    /// Passes the row key `segment(8) ++ key ++ suffix` to `f`.
     pub(crate) fn with_row_key<R>(
         &self,
         segment: i64,
@@ -350,14 +350,14 @@ impl Core {
     }
 
     pub(crate) fn observe(&self, time: i64) -> i64 {
-        let observed = self.observed.get().max(time);
-        self.observed.set(observed);
-        observed
+        let max_timestamp_ms = self.max_timestamp_ms.get().max(time);
+        self.max_timestamp_ms.set(max_timestamp_ms);
+        max_timestamp_ms
     }
 
-    /// Rewinds the observed time. Requires that no row has expired since the store was opened.
-    pub(crate) fn set_observed(&self, time: i64) -> Result<()> {
-        self.observed.set(time);
+    /// Rewinds the maximum timestamp. Requires that no row has expired since the store was opened.
+    pub(crate) fn set_max_timestamp_ms(&self, time: i64) -> Result<()> {
+        self.max_timestamp_ms.set(time);
         match &self.specialized {
             Specialized::AppendOnly(rows) => self
                 .database
@@ -367,18 +367,19 @@ impl Core {
     }
 
     /// Announces the hashes of the next row keys, in order. Returns `false` if the store does not prefetch.
-    pub(crate) fn expect(&self, hashes: impl Iterator<Item = u64>) -> bool {
+    pub(crate) fn announce_keys(&self, hashes: impl Iterator<Item = u64>) -> bool {
         let is_table = matches!(self.specialized, Specialized::No);
         if is_table {
-            self.table.borrow_mut().expect(hashes);
+            self.table.borrow_mut().announce_keys(hashes);
         }
         is_table
     }
 
-    /// Reads from disk the rows that the last [`expect`](Self::expect) missed. `keys` must yield the same row keys.
+    /// Reads from disk the rows that the last [`announce_keys`](Self::announce_keys) missed. `keys` must yield the same
+    /// row keys.
     #[inline]
     pub(crate) fn prefetch(&self, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
-        if self.watch.is_none() && self.table.borrow().expects_reads() {
+        if self.watch.is_none() && self.table.borrow().needs_batch_read() {
             // The later read of the row reports any error.
             let _ = self.read(|database, table| {
                 if database.reads_batches() {
@@ -393,7 +394,7 @@ impl Core {
     pub(crate) fn get(&self, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
         // Most reads find their row in memory.
         if matches!(self.specialized, Specialized::No) && self.watch.is_none() && self.database.is_open() {
-            let held = self.table.borrow_mut().held(key, out);
+            let held = self.table.borrow_mut().get_cached(key, out);
             return match held {
                 Ok(found) => Ok(found),
                 Err(hash) => self.read(|database, table| table.fetch(database, (key, hash), out)),
@@ -402,55 +403,55 @@ impl Core {
         read_rows!(self, |database, rows| HeldRows::get(rows, database, key, out))
     }
 
-    pub(crate) fn page(&self, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<Found>> {
+    pub(crate) fn page(&self, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<ScannedRow>> {
         read_rows!(self, |database, rows| HeldRows::page(
             rows, database, range, reverse, max_rows
         ))
     }
 
-    /// Returns the rows of one key in one segment; see [`HeldRows::of_group`].
-    pub(crate) fn of_group(
+    /// Returns the rows of one key in one segment; see [`HeldRows::rows_of_key`].
+    pub(crate) fn rows_of_key(
         &self,
         (segment, key): (i64, &[u8]),
         times: &Times,
         end: Suffix,
         reverse: bool,
-    ) -> Result<Option<Vec<Found>>> {
+    ) -> Result<Option<Vec<ScannedRow>>> {
         let mut buffer = self.key_buffer.take();
-        let group = Group {
+        let group = KeyInSegment {
             segment,
             key,
             end,
             buffer: &mut buffer,
         };
-        let found = read_rows!(self, |database, rows| HeldRows::of_group(
+        let found = read_rows!(self, |database, rows| HeldRows::rows_of_key(
             rows, database, group, times, reverse
         ));
         self.key_buffer.set(buffer);
         found
     }
 
-    /// Passes the rows of one key in one segment to `f`; see [`HeldRows::lend_group`].
-    pub(crate) fn lend_group(
+    /// Passes the rows of one key in one segment to `f`; see [`HeldRows::visit_rows_of_key`].
+    pub(crate) fn visit_rows_of_key(
         &self,
         (segment, key): (i64, &[u8]),
         end: Suffix,
         times: &Times,
         reverse: bool,
-        f: LendRow<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
         let mut buffer = self.key_buffer.take();
-        let group = Group {
+        let group = KeyInSegment {
             segment,
             key,
             end,
             buffer: &mut buffer,
         };
-        let lent = read_rows!(self, |database, rows| HeldRows::lend_group(
+        let visited = read_rows!(self, |database, rows| HeldRows::visit_rows_of_key(
             rows, database, group, times, reverse, f
         ));
         self.key_buffer.set(buffer);
-        lent
+        visited
     }
 
     /// Returns a page of about `max_rows` rows in key order, starting at a key. It is empty only at the end.
@@ -469,7 +470,7 @@ impl Core {
         })
     }
 
-    /// Lends the value and headers of the changelog record of a row.
+    /// Passes the value and headers of a row's changelog record to `f`.
     #[inline]
     fn as_logged<T>(
         &self,
@@ -502,7 +503,7 @@ impl Core {
     #[inline(never)]
     pub(crate) fn admit(&self, key: &[u8], value: Option<&[u8]>, timestamp: i64, headers: &Headers) -> Result<bool> {
         self.as_logged(value, headers, |value, headers| {
-            self.admitted(self.logger.admit(self.index, key, value, Some(timestamp), headers)?)
+            self.handle_admission(self.logger.admit(self.index, key, value, Some(timestamp), headers)?)
         })
     }
 
@@ -511,10 +512,10 @@ impl Core {
         if !self.spec.logging || key.len() + value.len() <= Admission::UNCHECKED_BYTES {
             return Ok(false);
         }
-        self.admitted(self.logger.admit(self.index, key, Some(value), None, headers)?)
+        self.handle_admission(self.logger.admit(self.index, key, Some(value), None, headers)?)
     }
 
-    fn admitted(&self, admission: Admission) -> Result<bool> {
+    fn handle_admission(&self, admission: Admission) -> Result<bool> {
         match admission {
             Admission::Accepted => Ok(false),
             Admission::Logged => {
@@ -596,14 +597,14 @@ impl Core {
     ) -> Result<()> {
         // The time index needs no update unless the row's timestamp decreases.
         let time = (timestamp, self.by_time.get().is_some());
-        if self.database.is_open() && self.table.borrow_mut().renew(row_key, value, time, context) {
+        if self.database.is_open() && self.table.borrow_mut().update_in_place(row_key, value, time, context) {
             return Ok(());
         }
         self.update_index(row_key, value, timestamp)?;
         self.database.with(self.index, |database| {
             self.table
                 .borrow_mut()
-                .put_waiting(database, row_key, value, timestamp, context)
+                .put_pending(database, row_key, value, timestamp, context)
         })
     }
 
@@ -615,20 +616,20 @@ impl Core {
         &self,
         mut f: Option<FlushTo<'_>>,
         mut refresh: Option<Refresh<'_>>,
-        beneath: &dyn CacheFlushTarget,
+        target: &dyn CacheFlushTarget,
     ) -> Result<u64> {
         let mut expired = 0;
-        let order = self.table.borrow().waiting_order();
+        let order = self.table.borrow().pending_order();
         let (mut row_key, mut value) = (Vec::new(), Vec::new());
         for position in order.into_iter().take(self.flush_limit.take().unwrap_or(usize::MAX)) {
-            let Some(update) = self.table.borrow_mut().take_waiting(position) else {
+            let Some(update) = self.table.borrow_mut().take_pending(position) else {
                 continue;
             };
             let timestamp = self.table.borrow_mut().row_of(&update, &mut row_key, &mut value);
             if let (Some(refresh), Some(timestamp)) = (&mut refresh, timestamp)
-                && refresh(beneath.logged(&row_key), &update.context, &mut value)?
+                && refresh(target.changelog_key(&row_key), &update.context, &mut value)?
             {
-                let (key, context) = (beneath.logged(&row_key), &update.context);
+                let (key, context) = (target.changelog_key(&row_key), &update.context);
                 if self.needs_admission(key, Some(&value), context) {
                     let logged_at = if self.spec.kind.is_timestamped() {
                         timestamp
@@ -640,10 +641,10 @@ impl Core {
                 self.table.borrow_mut().rewrite(&update, &value, timestamp);
             }
             let new = timestamp.map(|timestamp| (value.as_slice(), timestamp));
-            let old = update.old().filter(|_| beneath.shows(&row_key));
+            let old = update.old().filter(|_| target.is_visible(&row_key));
             let context = &update.context;
             if let Some(f) = f.as_mut().filter(|_| new.is_none() && old.is_none()) {
-                let key = beneath.logged(&row_key);
+                let key = target.changelog_key(&row_key);
                 if self.logged_ahead.get() {
                     self.log(key, None, context.timestamp, &context.headers)?;
                 }
@@ -659,12 +660,12 @@ impl Core {
                 }
                 continue;
             }
-            let kept = beneath.take(&row_key, new.is_some(), context)?;
+            let kept = target.apply_row(&row_key, new.is_some(), context)?;
             if !kept {
                 self.table.borrow_mut().expire(&row_key, self.cache_bytes.get());
                 expired += 1;
             }
-            let key = beneath.logged(&row_key);
+            let key = target.changelog_key(&row_key);
             let logged_at = new
                 .filter(|_| self.spec.kind.is_timestamped())
                 .map_or(context.timestamp, |(_, time)| time);
@@ -689,7 +690,7 @@ impl Core {
 
     /// Returns whether the record cache has unflushed updates.
     pub(crate) fn has_pending(&self) -> bool {
-        self.cached && !self.table.borrow().waiting_is_empty()
+        self.cached && !self.table.borrow().pending_is_empty()
     }
 
     /// Deletes the row under the record cache; see [`Table::delete_beneath_cache`].
@@ -722,9 +723,9 @@ impl Core {
         let expired = self.expired_below.borrow();
         let newly_expired = expired.as_deref().filter(|_| self.expiry_pending.take());
         rows!(self, |rows| HeldRows::committed(rows, newly_expired));
-        let uncounted = rows!(self, |rows| HeldRows::uncounted(rows));
-        self.database.set_uncounted(self.index, uncounted);
-        self.committed_observed.set(self.observed.get());
+        let uncounted_rows = rows!(self, |rows| HeldRows::uncounted_rows(rows));
+        self.database.set_uncounted_rows(self.index, uncounted_rows);
+        self.committed_max_timestamp_ms.set(self.max_timestamp_ms.get());
         self.mark_new_segments();
         if !self.has_pending() {
             self.logged_ahead.set(false);
@@ -749,11 +750,11 @@ impl Core {
         self.expired_below.take();
         self.expiry_pending.set(false);
         self.cached_segments.clear();
-        rows!(self, |rows| HeldRows::forget(rows));
+        rows!(self, |rows| HeldRows::reset(rows));
         self.database.recency(self.index, Recency::discard);
-        let mark = self.database.mark(self.index).unwrap_or_default();
-        self.observed.set(mark.observed);
-        self.committed_observed.set(mark.observed);
+        let checkpoint = self.database.checkpoint(self.index).unwrap_or_default();
+        self.max_timestamp_ms.set(checkpoint.max_timestamp_ms);
+        self.committed_max_timestamp_ms.set(checkpoint.max_timestamp_ms);
         let (row, log) = self.committed_sequences.get();
         self.staged_sequences.set((row, log));
         self.row_sequence.set(row);
@@ -767,7 +768,7 @@ impl Core {
 
 /// Returns the first sequence number for duplicates after a restart. Each number corresponds to a changelog record, so
 /// the next offset exceeds all numbers in use. Kafka Streams restarts at 0, where a duplicate can overwrite another.
-fn first_sequence(mark: Mark) -> i32 {
-    let offset = mark.offset.unwrap_or(0) & i64::from(i32::MAX);
+fn first_sequence(checkpoint: Checkpoint) -> i32 {
+    let offset = checkpoint.offset.unwrap_or(0) & i64::from(i32::MAX);
     i32::try_from(offset).unwrap_or(0)
 }

@@ -4,7 +4,7 @@ use std::{ops::Bound, rc::Rc};
 use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
     format::keys::hash_of,
-    rows::table::Found,
+    rows::table::ScannedRow,
     stores::core::{CacheFlushTarget, CachedUpdate, Core, Refresh},
 };
 
@@ -43,14 +43,14 @@ impl KeyValueStore {
     /// Prefetches the in-memory rows of upcoming keys, given in order. Returns `false` if the store ignores this hint.
     /// Other keys remain accessible.
     pub fn expect<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) -> bool {
-        self.core.expect(keys.map(hash_of))
+        self.core.announce_keys(keys.map(hash_of))
     }
     /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
     #[doc(hidden)]
     pub fn expect_reads<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) -> bool {
         let is_used = self.expect(keys.clone());
         if is_used {
-            self.core.prefetch(|lend| keys.for_each(lend));
+            self.core.prefetch(|visit| keys.for_each(visit));
         }
         is_used
     }
@@ -65,19 +65,19 @@ impl KeyValueStore {
             return Ok(self.get_with_headers(key, value)?.map(|(timestamp, _)| timestamp));
         }
         let found = self.core.get(key, value)?;
-        self.note_use(key, found.is_some());
+        self.record_use(key, found.is_some());
         Ok(found)
     }
     /// Like [`get`](Self::get), with the row's headers, which are empty if the store keeps none.
     pub fn get_with_headers(&self, key: &[u8], value: &mut Vec<u8>) -> Result<Option<(i64, Headers)>> {
         let found = self.core.get_with_headers(key, value)?;
-        self.note_use(key, found.is_some());
+        self.record_use(key, found.is_some());
         Ok(found)
     }
     /// Records a read in the LRU order, unless the record cache served it, as in Kafka Streams.
-    fn note_use(&self, key: &[u8], found: bool) {
-        let forgets = self.max_entries.is_some() && !self.core.is_read_only();
-        if forgets && found && self.core.read_missed_cache(key) {
+    fn record_use(&self, key: &[u8], found: bool) {
+        let tracks_recency = self.max_entries.is_some() && !self.core.is_read_only();
+        if tracks_recency && found && self.core.read_missed_cache(key) {
             self.core
                 .database
                 .recency(self.core.index, |recency| recency.touch(key));
@@ -126,7 +126,7 @@ impl KeyValueStore {
             if present {
                 recency.touch(key);
             } else {
-                recency.forget(key);
+                recency.remove(key);
             }
         });
         let eldest = || {
@@ -210,7 +210,7 @@ impl KeyValueStore {
 }
 
 impl CacheFlushTarget for KeyValueStore {
-    fn take(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool> {
+    fn apply_row(&self, row_key: &[u8], present: bool, context: &RecordContext) -> Result<bool> {
         if let Some(max) = self.max_entries {
             self.evict(max, row_key, present, context)?;
         }
@@ -251,7 +251,7 @@ impl Iterator for Rows {
 
     fn next(&mut self) -> Option<Self::Item> {
         let row = self.scan.next()?;
-        Some(row.and_then(|Found { key, value, timestamp }| {
+        Some(row.and_then(|ScannedRow { key, value, timestamp }| {
             let (value, headers) = self.scan.core.value_and_headers(value)?;
             Ok(Row {
                 key,
@@ -269,7 +269,7 @@ pub(crate) struct Scan {
     lo: Bound<Rc<[u8]>>,
     hi: Bound<Rc<[u8]>>,
     reverse: bool,
-    page: std::vec::IntoIter<Found>,
+    page: std::vec::IntoIter<ScannedRow>,
     page_rows: usize,
     done: bool,
 }
@@ -290,7 +290,7 @@ impl Scan {
 
 impl Scan {
     /// Wraps rows that have already been read.
-    pub(crate) fn of(core: Rc<Core>, rows: Vec<Found>) -> Self {
+    pub(crate) fn of(core: Rc<Core>, rows: Vec<ScannedRow>) -> Self {
         Self {
             page: rows.into_iter(),
             done: true,
@@ -300,7 +300,7 @@ impl Scan {
 }
 
 impl Iterator for Scan {
-    type Item = Result<Found>;
+    type Item = Result<ScannedRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
         if let Some(found) = self.page.next() {

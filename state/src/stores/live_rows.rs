@@ -20,7 +20,7 @@ pub struct LiveRows<T> {
     kind: StoreKind,
     rows: FxHashMap<u64, Row<T>>,
     by_offset: BTreeMap<i64, u64>,
-    observed: i64,
+    max_timestamp_ms: i64,
     max_rows: usize,
 }
 
@@ -31,7 +31,7 @@ impl<T> LiveRows<T> {
             kind,
             rows: FxHashMap::default(),
             by_offset: BTreeMap::new(),
-            observed: -1,
+            max_timestamp_ms: -1,
             max_rows: MAX_ROWS,
         }
     }
@@ -67,12 +67,12 @@ impl<T> LiveRows<T> {
             self.by_offset.remove(&row.offset);
         }
         if super::rewind::is_marker(record) {
-            self.observed = time;
+            self.max_timestamp_ms = time;
         }
         if record.value.is_none() {
             return;
         }
-        self.observed = self.observed.max(time);
+        self.max_timestamp_ms = self.max_timestamp_ms.max(time);
         let capacity = match self.kind {
             StoreKind::Lru { max_entries, .. } => max_entries,
             _ if note.is_some() => self.max_rows,
@@ -91,7 +91,8 @@ impl<T> LiveRows<T> {
     /// Returns the notes of the remaining rows, in the order of the changelog.
     pub fn notes(&self) -> impl Iterator<Item = &T> {
         let segments = Segments::of(&self.kind);
-        let is_alive = move |row: &&Row<T>| segments.is_none_or(|s| s.id(row.time) >= s.first_alive(self.observed));
+        let is_alive =
+            move |row: &&Row<T>| segments.is_none_or(|s| s.id(row.time) >= s.first_live_segment(self.max_timestamp_ms));
         let rows = self.by_offset.values().filter_map(|id| self.rows.get(id));
         rows.filter(is_alive).filter_map(|row| row.note.as_ref())
     }

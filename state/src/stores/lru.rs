@@ -12,69 +12,69 @@ use rustc_hash::FxHashMap;
 #[derive(Default)]
 pub(crate) struct Recency {
     clock: u64,
-    turn_of: FxHashMap<Arc<[u8]>, u64>,
-    by_turn: BTreeMap<u64, Arc<[u8]>>,
+    last_use_by_key: FxHashMap<Arc<[u8]>, u64>,
+    keys_by_last_use: BTreeMap<u64, Arc<[u8]>>,
     /// For each key used or evicted since the last commit, its position in the order at that commit.
-    before: FxHashMap<Arc<[u8]>, Option<u64>>,
-    /// The equivalent of `before` for a commit that is in flight.
-    staged: FxHashMap<Arc<[u8]>, Option<u64>>,
+    undo_log: FxHashMap<Arc<[u8]>, Option<u64>>,
+    /// The equivalent of `undo_log` for a commit that is in flight.
+    staged_undo_log: FxHashMap<Arc<[u8]>, Option<u64>>,
 }
 
 impl Recency {
     pub(crate) fn touch(&mut self, key: &[u8]) {
         self.clock += 1;
         let clock = self.clock;
-        let (key, turn) = self.take(key);
-        self.turn_of.insert(Arc::clone(&key), clock);
-        self.by_turn.insert(clock, Arc::clone(&key));
-        self.before.entry(key).or_insert(turn);
+        let (key, last_use) = self.take(key);
+        self.last_use_by_key.insert(Arc::clone(&key), clock);
+        self.keys_by_last_use.insert(clock, Arc::clone(&key));
+        self.undo_log.entry(key).or_insert(last_use);
     }
 
-    pub(crate) fn forget(&mut self, key: &[u8]) {
-        if let (key, Some(turn)) = self.take(key) {
-            self.before.entry(key).or_insert(Some(turn));
+    pub(crate) fn remove(&mut self, key: &[u8]) {
+        if let (key, Some(last_use)) = self.take(key) {
+            self.undo_log.entry(key).or_insert(Some(last_use));
         }
     }
 
     fn take(&mut self, key: &[u8]) -> (Arc<[u8]>, Option<u64>) {
-        let turn = self.turn_of.remove(key);
-        let known = turn.and_then(|turn| self.by_turn.remove(&turn));
-        (known.unwrap_or_else(|| key.into()), turn)
+        let last_use = self.last_use_by_key.remove(key);
+        let known = last_use.and_then(|last_use| self.keys_by_last_use.remove(&last_use));
+        (known.unwrap_or_else(|| key.into()), last_use)
     }
 
     /// Removes and returns the least recently used key if there are more than `max`. The caller deletes its row.
     pub(crate) fn evict_beyond(&mut self, max: usize) -> Option<Arc<[u8]>> {
-        if self.by_turn.len() <= max {
+        if self.keys_by_last_use.len() <= max {
             return None;
         }
-        let eldest = self.by_turn.values().next().cloned()?;
-        self.forget(&eldest);
+        let eldest = self.keys_by_last_use.values().next().cloned()?;
+        self.remove(&eldest);
         Some(eldest)
     }
 
     pub(crate) fn committed(&mut self) {
-        self.before.clear();
+        self.undo_log.clear();
     }
 
     pub(crate) fn stage(&mut self) {
-        self.staged = std::mem::take(&mut self.before);
+        self.staged_undo_log = std::mem::take(&mut self.undo_log);
     }
 
     pub(crate) fn confirm(&mut self) {
-        self.staged.clear();
+        self.staged_undo_log.clear();
     }
 
     pub(crate) fn discard(&mut self) {
-        for (key, turn) in std::mem::take(&mut self.before)
+        for (key, last_use) in std::mem::take(&mut self.undo_log)
             .into_iter()
-            .chain(std::mem::take(&mut self.staged))
+            .chain(std::mem::take(&mut self.staged_undo_log))
         {
-            if let Entry::Occupied(now) = self.turn_of.entry(Arc::clone(&key)) {
-                self.by_turn.remove(&now.remove());
+            if let Entry::Occupied(now) = self.last_use_by_key.entry(Arc::clone(&key)) {
+                self.keys_by_last_use.remove(&now.remove());
             }
-            if let Some(turn) = turn {
-                self.turn_of.insert(Arc::clone(&key), turn);
-                self.by_turn.insert(turn, key);
+            if let Some(last_use) = last_use {
+                self.last_use_by_key.insert(Arc::clone(&key), last_use);
+                self.keys_by_last_use.insert(last_use, key);
             }
         }
     }

@@ -7,14 +7,14 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 use crate::stores::core::Core;
 use crate::stores::suppress::{BufferValue, Values, encode};
 use crate::{RecordContext, Result, StateError, StoreIndex, UpdateContext};
 
 /// Kafka Streams' prefix for time-ordered rows.
 const PREFIX: u8 = 0;
-const TIME_ENDS: usize = 9;
+const KEY_OFFSET: usize = 9;
 const NUMBER_BYTES: usize = 4;
 
 /// A record whose grace period has elapsed.
@@ -60,7 +60,7 @@ impl RecordBuffer {
     /// Returns the highest timestamp that was written, or -1.
     #[doc(hidden)]
     pub fn observed_time(&self) -> i64 {
-        self.core.observed()
+        self.core.max_timestamp_ms()
     }
 
     /// Name of the store.
@@ -74,7 +74,7 @@ impl RecordBuffer {
     /// Fails if the changelog cannot be written.
     pub fn put(&self, key: &[u8], value: &[u8], context: &dyn UpdateContext, grace_ms: i64) -> Result<bool> {
         let time = context.timestamp();
-        if self.core.observed().saturating_sub(grace_ms) > time {
+        if self.core.max_timestamp_ms().saturating_sub(grace_ms) > time {
             return Ok(false);
         }
         let earliest = self.earliest()?;
@@ -110,7 +110,7 @@ impl RecordBuffer {
         grace_ms: i64,
         mut f: impl FnMut(Waited<'_>) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
-        let until = self.core.observed().saturating_sub(grace_ms);
+        let until = self.core.max_timestamp_ms().saturating_sub(grace_ms);
         self.release_until(until, |row| f(row).map(|()| true)).map(|_| ())
     }
 
@@ -124,7 +124,7 @@ impl RecordBuffer {
         until: i64,
         mut f: impl FnMut(Waited<'_>) -> std::result::Result<bool, E>,
     ) -> std::result::Result<bool, E> {
-        let mut page: VecDeque<Found> = VecDeque::new();
+        let mut page: VecDeque<ScannedRow> = VecDeque::new();
         // Usually one row is released and the next ends the loop.
         let mut page_rows = 2;
         loop {
@@ -162,7 +162,7 @@ impl RecordBuffer {
         }
     }
 
-    fn page(&self, from: i64, rows: usize) -> Result<Vec<Found>> {
+    fn page(&self, from: i64, rows: usize) -> Result<Vec<ScannedRow>> {
         let mut lo = Vec::new();
         row_start(from, &mut lo);
         let hi = [PREFIX + 1];
@@ -179,7 +179,7 @@ impl RecordBuffer {
     /// Returns the record key in the key of a row.
     #[doc(hidden)]
     pub fn key_in(row_key: &[u8]) -> Option<&[u8]> {
-        row_key.get(TIME_ENDS..row_key.len().saturating_sub(NUMBER_BYTES))
+        row_key.get(KEY_OFFSET..row_key.len().saturating_sub(NUMBER_BYTES))
     }
 
     /// Returns a lower bound for the times of the records, or `i64::MAX`.

@@ -291,7 +291,7 @@ impl Rekeying {
 impl Drop for Rekeying {
     fn drop(&mut self) {
         if let Some(database) = self.core.database.inner.borrow_mut().database_mut(self.core.index) {
-            database.drop_order(self.core.index.0 as usize);
+            database.drop_scan_index(self.core.index.0 as usize);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Rewinds the observed time of a window or session store after a record with a future timestamp.
+//! Rewinds the maximum timestamp of a window or session store after a record with a future timestamp.
 //!
-//! Restoration derives the observed time from the changelog keys, so the rewind is logged as a marker: a tombstone for
-//! a
-//! reserved key whose window is the new time. Readers that do not know the marker delete a row that does not exist.
+//! Restoration derives the maximum timestamp from the changelog keys, so the rewind is logged as a marker: a tombstone
+//! for a reserved key whose window is the new time. Readers that do not know the marker delete a row that does not
+//! exist.
 use std::ops::Bound;
 
 use crate::format::{PREFIX_BYTES, is_append_only, suffix_bytes};
@@ -17,9 +17,10 @@ pub(crate) fn is_marker(record: &ChangelogRecord<'_>) -> bool {
     record.value.is_none() && record.key.starts_with(MARKER)
 }
 
-/// Deletes the rows after `limit`, and rewinds the observed time to `to` or the newest remaining row, if that is later.
+/// Deletes the rows after `limit`, and rewinds the maximum timestamp to `to` or the newest remaining row, if that is
+/// later.
 pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
-    let Some(segments) = Segments::of(&core.spec.kind).filter(|_| core.observed() > limit) else {
+    let Some(segments) = Segments::of(&core.spec.kind).filter(|_| core.max_timestamp_ms() > limit) else {
         return Ok(());
     };
     let (mut newest, mut future) = (to, Vec::new());
@@ -46,5 +47,5 @@ pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
     let mut marker = [MARKER, &newest.to_be_bytes()].concat();
     marker.resize(MARKER.len() + suffix_bytes(&core.spec.kind), 0);
     core.log(&marker, None, limit, &headers)?;
-    core.set_observed(newest)
+    core.set_max_timestamp_ms(newest)
 }

@@ -6,32 +6,32 @@ use std::ops::Bound;
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 use crate::stores::core::{CacheFlushTarget, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
 /// Receives a row's two times, value and timestamp. Returns `false` to stop.
-pub(crate) type LendTimes<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
+pub(crate) type TimesVisitor<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
-/// The widest segment range that `lend_rows` visits in a cached store. A cached row can be any number of segments
+/// The widest segment range that `visit_rows` visits in a cached store. A cached row can be any number of segments
 /// ahead, and only a scan skips the empty ones in between.
-const MAX_LENT_SEGMENTS: i64 = 4;
+const MAX_VISITED_SEGMENTS: i64 = 4;
 const MAX_SCANNED_SEGMENTS: i64 = 1_024;
 
 impl Segments {
     /// Returns whether a row is visible: it has not expired, or is still in the record cache.
-    pub(crate) fn shows(&self, core: &Core, time: i64, row_key: &[u8]) -> bool {
-        time >= self.readable_from(core.observed()) || core.is_in_cache(row_key)
+    pub(crate) fn is_visible(&self, core: &Core, time: i64, row_key: &[u8]) -> bool {
+        time >= self.readable_from(core.max_timestamp_ms()) || core.is_in_cache(row_key)
     }
 
-    /// Advances the observed time for a new row and expires segments. Returns the row's segment, or `None` if the row
-    /// has expired.
-    pub(crate) fn take(&self, core: &Core, time: i64) -> Option<i64> {
-        let observed = core.observe(time);
-        let (segment, first) = (self.id(time), self.first_alive(observed));
+    /// Advances the maximum timestamp for a new row and expires segments. Returns the row's segment, or `None` if the
+    /// row has expired.
+    pub(crate) fn segment_for_write(&self, core: &Core, time: i64) -> Option<i64> {
+        let max_timestamp_ms = core.observe(time);
+        let (segment, first) = (self.id(time), self.first_live_segment(max_timestamp_ms));
         let alive = match core.spec.backend {
             // Kafka Streams' in-memory store expires exactly; the persistent one expires whole segments.
-            StoreBackend::InMemory => time >= self.readable_from(observed),
+            StoreBackend::InMemory => time >= self.readable_from(max_timestamp_ms),
             StoreBackend::Persistent => segment >= first,
         };
         if alive && first > 0 {
@@ -40,32 +40,32 @@ impl Segments {
         alive.then_some(segment)
     }
 
-    /// Flushes the record cache. Only then does the store's observed time advance.
+    /// Flushes the record cache. Only then does the store's maximum timestamp advance.
     pub(crate) fn flush(&self, core: &Core, f: Option<FlushTo<'_>>, refresh: Option<Refresh<'_>>) -> Result<u64> {
         core.flush(f, refresh, &InSegments { segments: self, core })
     }
 
     /// Passes the times, value and timestamp of a key's rows in a time range to `f` while it returns `true`. Returns
     /// `false` if the caller must scan; `f` may already have received some rows.
-    pub(crate) fn lend_rows(
+    pub(crate) fn visit_rows(
         &self,
         core: &Core,
         key: &[u8],
         (from, to): (i64, i64),
         reverse: bool,
-        f: LendTimes<'_>,
+        f: TimesVisitor<'_>,
     ) -> Result<bool> {
         // The callback cannot receive headers.
         if core.spec.keeps_headers() {
             return Ok(false);
         }
-        let observed = core.observed();
-        let readable = self.readable_from(observed);
-        // The record cache also exposes expired rows, and rows after the store's observed time.
+        let max_timestamp_ms = core.max_timestamp_ms();
+        let readable = self.readable_from(max_timestamp_ms);
+        // The record cache also exposes expired rows, and rows after the store's maximum timestamp.
         let latest = match core.is_cached() {
             true if from < readable => return Ok(false),
-            true => self.last_time(core.cached_segments.newest().max(self.id(observed.max(0)))),
-            false => observed,
+            true => self.last_time(core.cached_segments.newest().max(self.id(max_timestamp_ms.max(0)))),
+            false => max_timestamp_ms,
         };
         let (from, to) = (from.max(readable).max(0), to.min(latest));
         if from > to {
@@ -73,18 +73,18 @@ impl Segments {
         }
         let times = (Suffix::from_time(from), Suffix::to_time(to));
         let (first, last) = (self.id(from), self.id(to));
-        if core.is_cached() && last - first > MAX_LENT_SEGMENTS {
+        if core.is_cached() && last - first > MAX_VISITED_SEGMENTS {
             return Ok(false);
         }
         let mut more = true;
         for segment in 0..=last - first {
             let segment = if reverse { last - segment } else { first + segment };
             let end = Suffix::to_time(self.last_time(segment));
-            let lend = &mut |times: [i64; 2], value: &[u8], timestamp| {
+            let visit = &mut |times: [i64; 2], value: &[u8], timestamp| {
                 more = f(times, value, timestamp);
                 more
             };
-            let known = core.lend_group((segment, key), end, &times, reverse, lend)?;
+            let known = core.visit_rows_of_key((segment, key), end, &times, reverse, visit)?;
             if !known || !more {
                 return Ok(known);
             }
@@ -95,7 +95,12 @@ impl Segments {
     /// Returns the visible rows of all keys in a time range, in time order. Later calls must request later times.
     /// Returns `None` if the caller must scan, because the store has no time index or the record cache has rows of
     /// expired segments.
-    pub(crate) fn by_time(&self, core: &Core, (from, to): (i64, i64), seen_from: i64) -> Result<Option<Vec<Found>>> {
+    pub(crate) fn by_time(
+        &self,
+        core: &Core,
+        (from, to): (i64, i64),
+        seen_from: i64,
+    ) -> Result<Option<Vec<ScannedRow>>> {
         if !core.has_time_index() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
             return Ok(None);
         }
@@ -103,7 +108,7 @@ impl Segments {
         for segment in self.ids_to_scan(core, from, to, seen_from) {
             core.read(|database, table| table.rows_by_time(database, segment, (from, to), &mut found))?;
         }
-        let (seen_to, cached) = (core.observed(), core.is_cached());
+        let (seen_to, cached) = (core.max_timestamp_ms(), core.is_cached());
         found.retain(|row| {
             let time = self.time_of(row.key.get(PREFIX_BYTES..).unwrap_or_default());
             let alive = time.is_some_and(|time| (cached || time <= seen_to) && time >= seen_from);
@@ -114,7 +119,7 @@ impl Segments {
 
     /// Advances `from` to the first non-empty segment, if the range spans very many, as with an extended retention.
     fn skip_empty(&self, core: &Core, from: i64, readable_from: i64) -> i64 {
-        let span_ms = core.observed().saturating_sub(from.max(readable_from));
+        let span_ms = core.max_timestamp_ms().saturating_sub(from.max(readable_from));
         if span_ms / MAX_SCANNED_SEGMENTS <= self.first_time(1) {
             return from;
         }
@@ -130,16 +135,16 @@ impl Segments {
     /// range.
     pub(crate) fn ids_to_scan(&self, core: &Core, from: i64, to: i64, readable_from: i64) -> VecDeque<i64> {
         let from = self.skip_empty(core, from, readable_from);
-        let range = |first: i64, observed: i64| {
-            let (first, last) = (from.max(first), to.min(observed));
+        let range = |first: i64, max_timestamp_ms: i64| {
+            let (first, last) = (from.max(first), to.min(max_timestamp_ms));
             (first <= last).then(|| self.id(first)..=self.id(last))
         };
-        let observed = core.observed();
+        let max_timestamp_ms = core.max_timestamp_ms();
         if !core.is_cached() {
-            return range(readable_from, observed).into_iter().flatten().collect();
+            return range(readable_from, max_timestamp_ms).into_iter().flatten().collect();
         }
-        let alive = range(self.kept_from(observed).min(readable_from), observed);
-        let committed = core.committed_observed.get();
+        let alive = range(self.kept_from(max_timestamp_ms).min(readable_from), max_timestamp_ms);
+        let committed = core.committed_max_timestamp_ms.get();
         let alive_before = range(self.kept_from(committed), committed);
         let mut ids: BTreeSet<i64> = alive.into_iter().chain(alive_before).flatten().collect();
         if from <= to {
@@ -160,19 +165,19 @@ struct InSegments<'a> {
 
 impl InSegments<'_> {
     fn time(&self, row_key: &[u8]) -> i64 {
-        self.segments.time_of(self.logged(row_key)).unwrap_or_default()
+        self.segments.time_of(self.changelog_key(row_key)).unwrap_or_default()
     }
 }
 
 impl CacheFlushTarget for InSegments<'_> {
-    fn logged<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
+    fn changelog_key<'k>(&self, row_key: &'k [u8]) -> &'k [u8] {
         row_key.get(PREFIX_BYTES..).unwrap_or_default()
     }
-    fn shows(&self, row_key: &[u8]) -> bool {
-        self.time(row_key) >= self.segments.readable_from(self.core.observed())
+    fn is_visible(&self, row_key: &[u8]) -> bool {
+        self.time(row_key) >= self.segments.readable_from(self.core.max_timestamp_ms())
     }
-    fn take(&self, row_key: &[u8], _present: bool, _context: &RecordContext) -> Result<bool> {
-        Ok(self.segments.take(self.core, self.time(row_key)).is_some())
+    fn apply_row(&self, row_key: &[u8], _present: bool, _context: &RecordContext) -> Result<bool> {
+        Ok(self.segments.segment_for_write(self.core, self.time(row_key)).is_some())
     }
 }
 

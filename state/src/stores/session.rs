@@ -3,7 +3,7 @@ use std::rc::Rc;
 
 use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 use crate::rows::window_list::WindowList;
 use crate::stores::core::{CachedUpdate, Core};
 use crate::stores::window::{Keys, SegmentScans, segmented_store_methods, split_row_key};
@@ -54,7 +54,7 @@ impl SessionStore {
         latest_start: i64,
         reverse: bool,
     ) -> SessionRows {
-        let readable = self.segments.readable_from(self.core.observed());
+        let readable = self.segments.readable_from(self.core.max_timestamp_ms());
         let keys = Keys::between(lo, hi);
         let by_end = self.core.spec.backend == StoreBackend::InMemory;
         let rows = self.rows(keys, (earliest_end, i64::MAX), readable, latest_start, reverse);
@@ -81,7 +81,7 @@ impl SessionStore {
             true
         };
         let times = (earliest_end.max(0), i64::MAX);
-        if self.segments.lend_rows(&self.core, key, times, false, add)? {
+        if self.segments.visit_rows(&self.core, key, times, false, add)? {
             return Ok(());
         }
         list.clear();
@@ -109,14 +109,14 @@ impl SessionStore {
     }
 
     fn kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
-        let kept = self.kept_from(self.core.observed());
+        let kept = self.kept_from(self.core.max_timestamp_ms());
         let ends = (earliest_end.max(0), latest_end);
         let Some(found) = self.segments.by_time(&self.core, ends, kept)? else {
             return self
                 .rows(Keys { lo: None, hi: None }, ends, kept, i64::MAX, false)
                 .collect();
         };
-        let row = |found: Found| {
+        let row = |found: ScannedRow| {
             let (key, [end, start]) = split_row_key(&found.key, suffix_bytes(&self.core.spec.kind))?;
             let row = self.core.value_and_headers(found.value);
             Some(row.map(|(value, headers)| SessionRow {
@@ -164,7 +164,7 @@ impl SessionStore {
     pub fn get_with_headers(&self, key: &[u8], start: i64, end: i64, value: &mut Vec<u8>) -> Result<Option<Headers>> {
         value.clear();
         let found = self.with_row_key(key, start, end, |row_key| {
-            if self.segments.shows(&self.core, end, row_key) {
+            if self.segments.is_visible(&self.core, end, row_key) {
                 self.core.get_with_headers(row_key, value)
             } else {
                 Ok(None)
@@ -193,7 +193,7 @@ impl SessionStore {
             })?;
             return Ok(true);
         }
-        let segment = self.segments.take(&self.core, end);
+        let segment = self.segments.segment_for_write(&self.core, end);
         // The changelog key has no segment prefix.
         self.with_key_in(segment.unwrap_or_default(), key, (start, end), |row_key| {
             if segment.is_some() {

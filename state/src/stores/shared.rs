@@ -2,7 +2,7 @@
 use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::database::{Database, Mark};
+use crate::database::{Checkpoint, Database};
 use crate::stores::lru::Recency;
 use crate::{Result, StateError, StoreIndex};
 
@@ -11,7 +11,7 @@ pub(crate) trait CommittedState {
     fn database(&self, store: StoreIndex) -> Option<&dyn Database>;
     fn database_mut(&mut self, store: StoreIndex) -> Option<&mut dyn Database>;
     fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency>;
-    fn uncounted(&self, store: StoreIndex) -> Option<&AtomicU64>;
+    fn uncounted_rows(&self, store: StoreIndex) -> Option<&AtomicU64>;
 }
 
 pub(crate) struct DatabaseCell<D: ?Sized = dyn CommittedState> {
@@ -33,9 +33,9 @@ impl<D: CommittedState + ?Sized> DatabaseCell<D> {
     }
 
     /// Records how many committed rows of a store its database does not count.
-    pub(crate) fn set_uncounted(&self, store: StoreIndex, rows: u64) {
-        if let Some(uncounted) = self.inner.borrow().uncounted(store) {
-            uncounted.store(rows, Ordering::Relaxed);
+    pub(crate) fn set_uncounted_rows(&self, store: StoreIndex, rows: u64) {
+        if let Some(uncounted_rows) = self.inner.borrow().uncounted_rows(store) {
+            uncounted_rows.store(rows, Ordering::Relaxed);
         }
     }
 
@@ -44,7 +44,7 @@ impl<D: CommittedState + ?Sized> DatabaseCell<D> {
         self.inner.borrow_mut().recency(store).map(f)
     }
 
-    pub(crate) fn mark(&self, store: StoreIndex) -> Option<Mark> {
-        Some(self.inner.borrow().database(store)?.mark(store.0 as usize))
+    pub(crate) fn checkpoint(&self, store: StoreIndex) -> Option<Checkpoint> {
+        Some(self.inner.borrow().database(store)?.checkpoint(store.0 as usize))
     }
 }

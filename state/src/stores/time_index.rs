@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use crate::database::Mark;
+use crate::database::Checkpoint;
 use crate::format::{leading_time, row_time, small_bytes::Key};
 use crate::stores::core::Core;
 use crate::{Headers, KeyValueStore, LoggedHeaders, Result, StateError, StoreKind, StoreSpec};
@@ -21,9 +21,9 @@ const ENTRY_BYTES: usize = 64;
 /// The top bit of a time selects one of two independent timelines.
 const SECOND_TIMELINE: u64 = 1 << 63;
 /// The checkpoint of an index whose entries are not all stored. It matches no offset, so the index is rebuilt.
-pub(crate) const NOT_STORED: Mark = Mark {
+pub(crate) const NOT_STORED: Checkpoint = Checkpoint {
     offset: None,
-    observed: -2,
+    max_timestamp_ms: -2,
 };
 
 impl StoreSpec {
@@ -188,7 +188,7 @@ impl TimeIndex {
         if self.kept.get() != Kept::Unknown {
             return Ok(false);
         }
-        if self.core.database.mark(self.core.index) == Some(NOT_STORED) {
+        if self.core.database.checkpoint(self.core.index) == Some(NOT_STORED) {
             return Err(StateError::Poisoned);
         }
         let (mut entries, mut bytes) = (Vec::<Key>::new(), 0);
@@ -289,7 +289,7 @@ impl TimeIndex {
 impl Core {
     #[inline]
     fn time_of(&self, key: &[u8]) -> Result<Option<u64>> {
-        let held = self.table.borrow().held_time(key);
+        let held = self.table.borrow().cached_time(key);
         held.or_else(|hash| self.read(|database, table| table.fetch_time(database, (key, hash))))
     }
 }
@@ -359,7 +359,7 @@ impl KeyValueStore {
 
     /// Returns whether the record cache holds an update of the row.
     pub fn is_waiting(&self, key: &[u8]) -> bool {
-        self.core.table.borrow().is_waiting(key)
+        self.core.table.borrow().is_pending(key)
     }
 
     /// Deletes a row that is not [waiting](Self::is_waiting) and logs the tombstone, bypassing the record cache.

@@ -1,8 +1,9 @@
 //! Writes the changelog records that move a row to another partition.
 //!
-//! The destination may have a row with the same key, or get one from a third partition. So a row arrives under a *staged*
-//! key, which names its origin, and [`Rekeying::move_row`] merges it later. Rows that never replace each other get another
-//! sequence number instead. In both cases, sending a row twice writes the same record twice.
+//! The destination may have a row with the same key, or get one from a third partition. So a row arrives under a
+//! temporary (*staged*) key, which names its origin, and [`Rekeying::move_row`] merges it later. Rows that never
+//! replace each other get another sequence number instead. In both cases, sending a row twice writes the same record
+//! twice.
 use super::{
     rekey::{Rekeying, StoredKey},
     suppress, versioned,
@@ -10,19 +11,19 @@ use super::{
 use crate::{ChangeLogger, Headers, Result, StoreKind};
 
 /// The end of a staged key, after the four bytes of its origin. It is long and random, so that no ordinary key ends with it.
-const STAGED: &[u8] = b"\0staged:d41f6a09b7e3";
+const TRANSFER_SUFFIX: &[u8] = b"\0staged:d41f6a09b7e3";
 /// The key of the reload marker, a tombstone for a window at time zero that does not exist.
-const RELOAD: &[u8] = b"\xff\0millstream-reload\0\0\0\0\0\0\0\0\0\0\0\0\0";
+const RELOAD_MARKER_KEY: &[u8] = b"\xff\0millstream-reload\0\0\0\0\0\0\0\0\0\0\0\0\0";
 
 /// Returns the original key of a staged key, or `None` for an ordinary key.
 pub fn unstaged(key: &[u8]) -> Option<&[u8]> {
-    let (key, _origin) = key.strip_suffix(STAGED)?.split_last_chunk::<4>()?;
+    let (key, _origin) = key.strip_suffix(TRANSFER_SUFFIX)?.split_last_chunk::<4>()?;
     Some(key)
 }
 
 /// Returns whether a changelog key is the marker that forces the store to be restored from the beginning.
 pub fn is_reload_marker(key: &[u8]) -> bool {
-    key == RELOAD
+    key == RELOAD_MARKER_KEY
 }
 
 impl Rekeying {
@@ -38,8 +39,7 @@ impl Rekeying {
     }
 
     /// Makes every replica of a store with duplicates restore from the beginning. Rows that a task wrote are packed,
-    /// and
-    /// their sequence numbers can differ from those in the changelog, so a tombstone would not find them.
+    /// and their sequence numbers can differ from those in the changelog, so a tombstone would not find them.
     ///
     /// # Errors
     /// Fails if the changelog cannot be written.
@@ -47,7 +47,7 @@ impl Rekeying {
         if !Self::has_duplicates(&self.core.spec.kind) {
             return Ok(());
         }
-        changelog.log(self.core.index, RELOAD, None, None, None)
+        changelog.log(self.core.index, RELOAD_MARKER_KEY, None, None, None)
     }
 
     /// Writes a row to the changelog of another partition. Without an `origin`, it replaces a row with the same key.
@@ -66,7 +66,7 @@ impl Rekeying {
                 *number = (i32::from_be_bytes(*number).wrapping_add((origin + 1) << 20) & i32::MAX).to_be_bytes();
                 key
             }
-            Some(origin) => row.logged_key(&[&row.key[..], &origin.to_be_bytes(), STAGED].concat()),
+            Some(origin) => row.logged_key(&[&row.key[..], &origin.to_be_bytes(), TRANSFER_SUFFIX].concat()),
             None => row.logged_key(&row.key),
         };
         let headers = match (kind, &mut entry.value) {

@@ -8,7 +8,7 @@ use crate::StateError;
 pub(crate) struct Published {
     pub(crate) version: AtomicU64,
     /// Highest time put so far.
-    pub(crate) observed: AtomicI64,
+    pub(crate) max_timestamp_ms: AtomicI64,
 }
 
 pub(crate) struct Shared {
@@ -37,7 +37,7 @@ impl Watch {
         // Acquire: a reader that sees the version also sees the rows and the time written before it. A row read between
         // the write and the version increment is newer than its version, and is invalidated with it.
         let version = published.version.load(Ordering::Acquire);
-        (self.seen.replace(version) != version).then(|| published.observed.load(Ordering::Relaxed))
+        (self.seen.replace(version) != version).then(|| published.max_timestamp_ms.load(Ordering::Relaxed))
     }
 
     /// Wraps an error that reopening the task cannot fix.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use crate::format::keys::{Suffix, hash_of};
 use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 use crate::rows::window_list::WindowList;
 use crate::stores::core::{CachedUpdate, Core};
 use crate::stores::key_value::Scan;
@@ -32,19 +32,19 @@ macro_rules! segmented_store_methods {
         /// Returns the highest row time that was written, or -1.
         #[doc(hidden)]
         pub fn observed_time(&self) -> i64 {
-            self.core.observed()
+            self.core.max_timestamp_ms()
         }
 
-        /// Returns the lowest row time that can be read once `observed` was written.
+        /// Returns the lowest row time that can be read once `max_timestamp_ms` was written.
         #[doc(hidden)]
-        pub fn readable_from(&self, observed: i64) -> i64 {
-            self.segments.readable_from(observed)
+        pub fn readable_from(&self, max_timestamp_ms: i64) -> i64 {
+            self.segments.readable_from(max_timestamp_ms)
         }
 
         /// Like [`readable_from`](Self::readable_from), for the rows that have not been deleted.
         #[doc(hidden)]
-        pub fn kept_from(&self, observed: i64) -> i64 {
-            self.segments.kept_from(observed)
+        pub fn kept_from(&self, max_timestamp_ms: i64) -> i64 {
+            self.segments.kept_from(max_timestamp_ms)
         }
 
         /// Returns whether its rows keep headers.
@@ -155,7 +155,7 @@ impl WindowStore {
     /// ignores this hint. Other keys remain accessible.
     pub fn expect<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)>) -> bool {
         let hash = |(key, start)| self.with_row_key(key, start, 0, |row_key| hash_of(row_key));
-        self.core.expect(windows.map(hash))
+        self.core.announce_keys(windows.map(hash))
     }
 
     /// Like [`expect`](Self::expect) for rows that will be read: also reads those on disk, in one batch.
@@ -163,8 +163,8 @@ impl WindowStore {
     pub fn expect_reads<'k>(&self, windows: impl Iterator<Item = (&'k [u8], i64)> + Clone) -> bool {
         let is_used = self.expect(windows.clone());
         if is_used {
-            self.core.prefetch(|lend| {
-                windows.for_each(|(key, start)| self.with_row_key(key, start, 0, |row_key| lend(row_key)));
+            self.core.prefetch(|visit| {
+                windows.for_each(|(key, start)| self.with_row_key(key, start, 0, |row_key| visit(row_key)));
             });
         }
         is_used
@@ -193,7 +193,7 @@ impl WindowStore {
             _ => 0,
         };
         self.with_row_key(key, start, sequence, |row_key| {
-            if self.segments.shows(&self.core, start, row_key) {
+            if self.segments.is_visible(&self.core, start, row_key) {
                 self.core.get_with_headers(row_key, value)
             } else {
                 Ok(None)
@@ -235,7 +235,7 @@ impl WindowStore {
         let is_logged =
             self.core.needs_admission(key, value, context) && self.admit(key, value, (start, timestamp), context)?;
         if self.retain_duplicates && value.is_none() && self.core.spec.backend == StoreBackend::Persistent {
-            // With duplicates, a deletion is only logged and does not advance the observed time. (Kafka Streams'
+            // With duplicates, a deletion is only logged and does not advance the maximum timestamp. (Kafka Streams'
             // in-memory store does advance it.)
             self.log(key, None, start, context.timestamp(), context)?;
             return Ok(true);
@@ -252,7 +252,7 @@ impl WindowStore {
             })?;
             return Ok(true);
         }
-        let segment = self.segments.take(&self.core, start);
+        let segment = self.segments.segment_for_write(&self.core, start);
         let logged_at = if row_timestamp >= 0 && value.is_some() {
             timestamp
         } else {
@@ -263,12 +263,12 @@ impl WindowStore {
             self.log(key, value, start, logged_at, context)?;
             return Ok(segment.is_some());
         };
-        let times = (start, self.next(&self.core.row_sequence));
+        let times = (start, self.next_sequence(&self.core.row_sequence));
         self.with_key_in(segment, key, times, |row_key| {
             self.core.put(row_key, value, row_timestamp)?;
             let logged = row_key.get_mut(PREFIX_BYTES..).unwrap_or_default();
             if let Some(number) = logged.last_chunk_mut() {
-                *number = self.next(&self.core.log_sequence).to_be_bytes();
+                *number = self.next_sequence(&self.core.log_sequence).to_be_bytes();
             }
             if is_logged {
                 return Ok(());
@@ -289,7 +289,7 @@ impl WindowStore {
         let has_timestamp = self.core.spec.kind.is_timestamped() && timestamp >= 0 && value.is_some();
         let logged_at = if has_timestamp { timestamp } else { context.timestamp() };
         // Advances a copy: a rejected update uses no sequence number.
-        let sequence = self.next(&self.core.log_sequence.clone());
+        let sequence = self.next_sequence(&self.core.log_sequence.clone());
         self.with_row_key(key, start, sequence, |row_key| {
             let logged = row_key.get(PREFIX_BYTES..).unwrap_or_default();
             self.core.admit(logged, value, logged_at, context.headers())
@@ -304,13 +304,13 @@ impl WindowStore {
         timestamp: i64,
         context: &dyn UpdateContext,
     ) -> Result<()> {
-        self.with_row_key(key, start, self.next(&self.core.log_sequence), |row_key| {
+        self.with_row_key(key, start, self.next_sequence(&self.core.log_sequence), |row_key| {
             let logged = row_key.get(PREFIX_BYTES..).unwrap_or_default();
             self.core.log(logged, value, timestamp, context.headers())
         })
     }
 
-    fn next(&self, sequence: &Cell<i32>) -> i32 {
+    fn next_sequence(&self, sequence: &Cell<i32>) -> i32 {
         if !self.retain_duplicates {
             return 0;
         }
@@ -359,7 +359,7 @@ impl WindowStore {
             list.push(times, value, timestamp);
             !is_last(times[0])
         };
-        if self.segments.lend_rows(&self.core, key, (from, to), reverse, add)? {
+        if self.segments.visit_rows(&self.core, key, (from, to), reverse, add)? {
             return Ok(());
         }
         list.clear();
@@ -391,11 +391,11 @@ impl WindowStore {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn fetch_closed(self: &Rc<Self>, from: i64, to: i64) -> Result<Vec<WindowRow>> {
-        let readable = self.segments.readable_from(self.core.observed());
+        let readable = self.segments.readable_from(self.core.max_timestamp_ms());
         let Some(found) = self.segments.by_time(&self.core, (from.max(0), to), readable)? else {
             return self.fetch_range(None, None, from, to, false).collect();
         };
-        let row = |found: Found| {
+        let row = |found: ScannedRow| {
             let (key, [start, _]) = split_row_key(&found.key, suffix_bytes(&self.core.spec.kind))?;
             let row = self.core.value_and_headers(found.value);
             Some(row.map(|(value, headers)| WindowRow {
@@ -422,7 +422,7 @@ impl WindowStore {
             (_, RowOrder::ByStartOverAllKeys) => keys.lo.is_none() && keys.hi.is_none(),
         };
         let by_key = keys.single().is_some() || !by_start;
-        let readable = self.segments.readable_from(self.core.observed());
+        let readable = self.segments.readable_from(self.core.max_timestamp_ms());
         let scans = SegmentScans::new(
             Rc::clone(&self.core),
             self.segments,
@@ -509,7 +509,7 @@ impl SegmentScans {
         let times = if core.is_cached() {
             (from, to)
         } else {
-            (from.max(readable_from), to.min(core.observed()))
+            (from.max(readable_from), to.min(core.max_timestamp_ms()))
         };
         Self {
             suffix_bytes: suffix_bytes(&core.spec.kind),
@@ -525,13 +525,13 @@ impl SegmentScans {
     }
 
     /// Returns the rows of a single-key range if they are in memory.
-    fn known(&self, segment: i64) -> Result<Option<Scan>> {
+    fn scan_from_memory(&self, segment: i64) -> Result<Option<Scan>> {
         let Some(key) = self.keys.single() else {
             return Ok(None);
         };
         let times = (Suffix::from_time(self.times.0), Suffix::to_time(self.times.1));
         let end = Suffix::to_time(self.segments.last_time(segment));
-        let rows = self.core.of_group((segment, key), &times, end, self.reverse)?;
+        let rows = self.core.rows_of_key((segment, key), &times, end, self.reverse)?;
         Ok(rows.map(|rows| Scan::of(Rc::clone(&self.core), rows)))
     }
 
@@ -581,7 +581,7 @@ fn open_end(prefix: &[u8], hi: &[u8], end: Vec<u8>) -> Bound<Rc<[u8]>> {
 
 impl Iterator for SegmentScans {
     /// The key without segment and suffix, the suffix, the row.
-    type Item = Result<(Rc<[u8]>, [i64; 2], Found)>;
+    type Item = Result<(Rc<[u8]>, [i64; 2], ScannedRow)>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -591,7 +591,7 @@ impl Iterator for SegmentScans {
                 } else {
                     self.ids.pop_front()
                 }?;
-                match self.known(id) {
+                match self.scan_from_memory(id) {
                     Ok(rows) => self.current = Some(rows.unwrap_or_else(|| self.open(id))),
                     Err(error) => return Some(Err(error)),
                 }
@@ -654,7 +654,7 @@ impl WindowRows {
                 Err(error) => return Some(Err(error)),
             };
             if (self.from..=self.to).contains(&start) {
-                let Found { value, timestamp, .. } = found;
+                let ScannedRow { value, timestamp, .. } = found;
                 let row = self.scans.core.value_and_headers(value);
                 return Some(row.map(|(value, headers)| WindowRow {
                     key,

@@ -5,14 +5,14 @@
 //! no clock.
 use crate::{Result, TaskDatabase, TaskState};
 
-const NAME: &str = "whole-at-ms";
+const METADATA_KEY: &str = "whole-at-ms";
 /// The time is rewritten when it has changed by this much.
-const STEP_MS: u64 = 60_000;
+const WRITE_INTERVAL_MS: u64 = 60_000;
 
 /// The time that was last written.
-pub(crate) struct Written(std::cell::Cell<Option<i64>>);
+pub(crate) struct LastCompleteTime(std::cell::Cell<Option<i64>>);
 
-impl Written {
+impl LastCompleteTime {
     pub(crate) fn new(known: Option<i64>) -> Self {
         Self(std::cell::Cell::new(known))
     }
@@ -30,9 +30,10 @@ impl Written {
     }
 }
 
-/// Returns whether the time has changed by at least `STEP_MS`, in either direction, because a clock can be set back.
+/// Returns whether the time has changed by at least `WRITE_INTERVAL_MS`, in either direction, because a clock can be
+/// set back.
 fn has_moved(before_ms: Option<i64>, at_ms: i64) -> bool {
-    before_ms.is_none_or(|before| before.abs_diff(at_ms) >= STEP_MS)
+    before_ms.is_none_or(|before| before.abs_diff(at_ms) >= WRITE_INTERVAL_MS)
 }
 
 impl TaskDatabase {
@@ -42,11 +43,11 @@ impl TaskDatabase {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn whole_at_ms(&self) -> Result<Option<i64>> {
-        Ok(self.noted_whole()?.or(self.last_written_ms()))
+        Ok(self.stored_complete_time_ms()?.or(self.last_written_ms()))
     }
 
-    fn noted_whole(&self) -> Result<Option<i64>> {
-        let noted = self.note(NAME)?.and_then(|value| value.try_into().ok());
+    fn stored_complete_time_ms(&self) -> Result<Option<i64>> {
+        let noted = self.note(METADATA_KEY)?.and_then(|value| value.try_into().ok());
         Ok(noted.map(i64::from_be_bytes))
     }
 
@@ -55,19 +56,19 @@ impl TaskDatabase {
     /// # Errors
     /// Fails on a database error.
     pub fn set_whole_at_ms(&mut self, at_ms: i64) -> Result<()> {
-        if !has_moved(self.noted_whole()?, at_ms) {
+        if !has_moved(self.stored_complete_time_ms()?, at_ms) {
             return Ok(());
         }
-        self.write_note(NAME, &at_ms.to_be_bytes())
+        self.write_note(METADATA_KEY, &at_ms.to_be_bytes())
     }
 }
 
 impl TaskState {
     /// Marks the next commit's state as complete. Returns whether the time is written with it (about once a minute).
     pub fn is_whole_at_ms(&self, at_ms: i64) -> bool {
-        let changed = self.written_whole().needs_write(at_ms);
+        let changed = self.last_complete_time().needs_write(at_ms);
         if changed {
-            self.note(NAME, &at_ms.to_be_bytes());
+            self.note(METADATA_KEY, &at_ms.to_be_bytes());
         }
         changed
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::database::memory::SharedMemory;
-use crate::database::staged::Staged;
-use crate::database::{BatchWriter, Database, MakeReader, Mark, write_row};
+use crate::database::staged::StagedCommit;
+use crate::database::{BatchWriter, Checkpoint, Database, MakeReader, write_row};
 use crate::format::is_append_only;
 use crate::instance::engine::{StateEngine, TaskLock};
 use crate::rows::append_only::{self, unpacked};
@@ -31,14 +31,14 @@ pub struct TaskDatabase {
     /// Declared first, so that readers are locked out before the databases close.
     pub(crate) view_owner: Option<ViewOwner>,
     specs: Vec<StoreSpec>,
-    persistent: Staged,
-    memory: Staged,
+    persistent: StagedCommit,
+    memory: StagedCommit,
     /// The eviction order of each store. Only LRU stores use it.
     recency: Vec<Recency>,
     /// Per store: the rows that [`restore_later`](Self::restore_later) has buffered.
     loads: Vec<Option<Load>>,
     /// Per store: the number of rows that the database does not count because they are packed together.
-    pub(crate) uncounted: Arc<[AtomicU64]>,
+    pub(crate) uncounted_rows: Arc<[AtomicU64]>,
     poisoned: bool,
     directory: Option<PathBuf>,
     /// The modification time of its files before it was opened, in milliseconds since the epoch.
@@ -62,7 +62,7 @@ impl StateEngine {
         };
         let directory = self.task_dir(task).filter(|_| self.keeps(specs));
         directory.iter().for_each(|directory| Runs::remove_all(directory));
-        let mut database = TaskDatabase::new(specs, persistent, lock).found(directory, last_written_ms);
+        let mut database = TaskDatabase::new(specs, persistent, lock).with_directory(directory, last_written_ms);
         for pair in indexed(specs) {
             database.indexing(pair).repair()?;
         }
@@ -73,11 +73,11 @@ impl StateEngine {
 impl TaskDatabase {
     pub(crate) fn new(specs: &[StoreSpec], persistent: Box<dyn Database>, lock: TaskLock) -> Self {
         let memory = Box::new(SharedMemory::of(specs));
-        Self::of_both(specs, persistent, memory, Some(lock))
+        Self::from_parts(specs, persistent, memory, Some(lock))
     }
 
     /// Creates a task database from its persistent and in-memory parts. `lock` is `None` for a reader.
-    pub(crate) fn of_both(
+    pub(crate) fn from_parts(
         specs: &[StoreSpec],
         persistent: Box<dyn Database>,
         memory: Box<dyn Database>,
@@ -85,12 +85,12 @@ impl TaskDatabase {
     ) -> Self {
         Self {
             view_owner: None,
-            memory: Staged::new(memory),
+            memory: StagedCommit::new(memory),
             recency: specs.iter().map(|_| Recency::default()).collect(),
             loads: specs.iter().map(|_| None).collect(),
-            uncounted: specs.iter().map(|_| AtomicU64::new(0)).collect(),
+            uncounted_rows: specs.iter().map(|_| AtomicU64::new(0)).collect(),
             specs: specs.to_vec(),
-            persistent: Staged::new(persistent),
+            persistent: StagedCommit::new(persistent),
             poisoned: false,
             directory: None,
             last_written_ms: None,
@@ -99,7 +99,7 @@ impl TaskDatabase {
     }
 
     /// Sets the directory, and its modification time from before opening.
-    pub(crate) fn found(mut self, directory: Option<PathBuf>, last_written_ms: Option<i64>) -> Self {
+    pub(crate) fn with_directory(mut self, directory: Option<PathBuf>, last_written_ms: Option<i64>) -> Self {
         self.directory = directory;
         self.last_written_ms = last_written_ms;
         self
@@ -177,8 +177,8 @@ impl TaskDatabase {
     /// Returns the store's checkpointed changelog offset (next to read), or `None` to restore from the beginning.
     pub fn offset(&self, store: StoreIndex) -> Option<i64> {
         let buffered = self.loads.get(store.0 as usize).and_then(Option::as_ref);
-        let mark = buffered.map_or_else(|| self.of(store).mark(store.0 as usize), |load| load.mark);
-        mark.offset
+        let checkpoint = buffered.map_or_else(|| self.of(store).checkpoint(store.0 as usize), |load| load.checkpoint);
+        checkpoint.offset
     }
 
     /// Returns a store's committed rows in key order, regardless of their layout, for comparing databases.
@@ -219,27 +219,28 @@ impl TaskDatabase {
             return Ok(());
         };
         if let Some(pair) = self.index_pair(family) {
-            let mut rows = Load::new(Mark::default());
+            let mut rows = Load::new(Checkpoint::default());
             each_row(&spec, records, &mut 0, &mut |key, prefix, value| {
                 rows.push(key, prefix, value)
             })?;
-            self.indexing(pair).follow(&rows.newest(), Some(next_offset))?;
+            self.indexing(pair)
+                .index_restored_rows(&rows.newest(), Some(next_offset))?;
         }
         let database = self.of_mut(store);
-        let before = database.mark(family).observed;
-        let mut observed = before;
+        let before = database.checkpoint(family).max_timestamp_ms;
+        let mut max_timestamp_ms = before;
         database.apply(&mut |batch| {
-            each_row(&spec, records, &mut observed, &mut |key, prefix, value| {
+            each_row(&spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
                 write_row(batch, family, key, prefix, value);
             })?;
-            if let Some(end) = newly_expired(&spec, before, observed) {
+            if let Some(end) = newly_expired(&spec, before, max_timestamp_ms) {
                 batch.delete_below(family, &end);
             }
-            batch.mark(
+            batch.set_checkpoint(
                 family,
-                Mark {
+                Checkpoint {
                     offset: Some(next_offset),
-                    observed,
+                    max_timestamp_ms,
                 },
             );
             Ok(())
@@ -284,14 +285,14 @@ impl TaskDatabase {
         let (Some(spec), Some(buffered)) = (self.specs.get(family), self.loads.get_mut(family)) else {
             return Ok(());
         };
-        let load = buffered.get_or_insert_with(|| Load::new(self.persistent.mark(family)));
-        let mut observed = load.mark.observed;
-        each_row(spec, records, &mut observed, &mut |key, prefix, value| {
+        let load = buffered.get_or_insert_with(|| Load::new(self.persistent.checkpoint(family)));
+        let mut max_timestamp_ms = load.checkpoint.max_timestamp_ms;
+        each_row(spec, records, &mut max_timestamp_ms, &mut |key, prefix, value| {
             load.push(key, prefix, value);
         })?;
-        load.mark = Mark {
+        load.checkpoint = Checkpoint {
             offset: Some(next_offset),
-            observed,
+            max_timestamp_ms,
         };
         if load.bytes() >= self.persistent.base.load_bytes() {
             self.write_load(store, false)?;
@@ -315,30 +316,42 @@ impl TaskDatabase {
         let Some(mut load) = self.loads.get_mut(family).and_then(Option::take) else {
             return Ok(());
         };
-        let (mut earlier, newest) = (load.earlier.take(), load.newest());
-        if !all && newest.is_small() {
-            self.loads[family].insert(newest.compact()).earlier = earlier;
+        let (mut spilled_runs, newest) = (load.spilled_runs.take(), load.newest());
+        if !all && newest.is_mostly_replaced() {
+            self.loads[family].insert(newest.compact()).spilled_runs = spilled_runs;
             return Ok(());
         }
         match self.index_pair(family) {
             // Updating the index reads the rows that these replace, so an indexed store uses no scratch file.
-            Some(pair) => self.indexing(pair).follow(&newest, load.mark.offset)?,
-            None if !all && earlier.is_none() => earlier = self.directory().map(|path| Runs::new(path, family)),
+            Some(pair) => self
+                .indexing(pair)
+                .index_restored_rows(&newest, load.checkpoint.offset)?,
+            None if !all && spilled_runs.is_none() => {
+                spilled_runs = self.directory().map(|path| Runs::new(path, family))
+            }
             None => {}
         }
-        let (before, database) = (self.persistent.mark(family).observed, &mut self.persistent.base);
-        if let Some(mut runs) = earlier {
+        let (before, database) = (
+            self.persistent.checkpoint(family).max_timestamp_ms,
+            &mut self.persistent.base,
+        );
+        if let Some(mut runs) = spilled_runs {
             runs.add(&newest)?;
             if !all && !runs.is_full() {
-                self.loads[family].insert(Load::new(load.mark)).earlier = Some(runs);
+                self.loads[family].insert(Load::new(load.checkpoint)).spilled_runs = Some(runs);
                 return Ok(());
             }
-            database.load(family, &mut |take| runs.merge(take), runs.bytes() as usize, load.mark)?;
+            database.load(
+                family,
+                &mut |take| runs.merge(take),
+                runs.bytes() as usize,
+                load.checkpoint,
+            )?;
         } else {
-            database.load(family, &mut |take| newest.lend(take), load.bytes(), load.mark)?;
+            database.load(family, &mut |take| newest.write_to(take), load.bytes(), load.checkpoint)?;
         }
         let spec = self.specs.get(family);
-        let Some(end) = spec.and_then(|spec| newly_expired(spec, before, load.mark.observed)) else {
+        let Some(end) = spec.and_then(|spec| newly_expired(spec, before, load.checkpoint.max_timestamp_ms)) else {
             return Ok(());
         };
         self.persistent.apply(&mut |batch| {
@@ -360,14 +373,14 @@ impl TaskDatabase {
         let Some(recency) = self.recency.get_mut(family) else {
             return Ok(());
         };
-        let observed = self.memory.mark(family).observed;
+        let max_timestamp_ms = self.memory.checkpoint(family).max_timestamp_ms;
         self.memory.apply(&mut |batch| {
             for record in records {
                 row_of(spec, record.key, record, &mut |key, prefix, value| {
                     write_row(batch, family, key, prefix, value);
                 });
                 if record.value.is_none() {
-                    recency.forget(record.key);
+                    recency.remove(record.key);
                     continue;
                 }
                 // Rows from other partitions can arrive before the tombstones of those that leave, and must not evict any.
@@ -380,7 +393,13 @@ impl TaskDatabase {
                 }
             }
             let offset = Some(next_offset);
-            batch.mark(family, Mark { offset, observed });
+            batch.set_checkpoint(
+                family,
+                Checkpoint {
+                    offset,
+                    max_timestamp_ms,
+                },
+            );
             Ok(())
         })?;
         recency.committed();
@@ -404,8 +423,8 @@ impl TaskDatabase {
         if let Some(buffered) = self.loads.get_mut(store.0 as usize) {
             *buffered = None;
         }
-        if let Some(uncounted) = self.uncounted.get(store.0 as usize) {
-            uncounted.store(0, Ordering::Relaxed);
+        if let Some(uncounted_rows) = self.uncounted_rows.get(store.0 as usize) {
+            uncounted_rows.store(0, Ordering::Relaxed);
         }
         // Readers must be locked out before rows are cleared.
         let view_owner = self.view_owner.take();
@@ -488,7 +507,7 @@ impl TaskDatabase {
 
     pub(crate) fn missing_indexes(&self) -> Vec<(usize, usize)> {
         let mut pairs = indexed(&self.specs);
-        pairs.retain(|(_, index)| self.of(StoreIndex(*index as u32)).mark(*index) == NOT_STORED);
+        pairs.retain(|(_, index)| self.of(StoreIndex(*index as u32)).checkpoint(*index) == NOT_STORED);
         pairs
     }
 
@@ -500,7 +519,7 @@ impl TaskDatabase {
         self.persistent.bytes() + self.memory.bytes()
     }
 
-    pub(crate) fn lives_in_memory(&self, store: StoreIndex) -> bool {
+    pub(crate) fn is_store_in_memory(&self, store: StoreIndex) -> bool {
         self.is_in_memory(store)
     }
 }
@@ -514,13 +533,13 @@ fn restore_versions(
     next_offset: i64,
 ) -> Result<()> {
     let retention = Retention::of(&spec.kind);
-    let mut observed = database.mark(family).observed;
-    let known = retention.expired_below(observed);
+    let mut max_timestamp_ms = database.checkpoint(family).max_timestamp_ms;
+    let known = retention.expired_below(max_timestamp_ms);
     let mut table = Table::new(family, false, 0, usize::MAX);
     let mut row = Vec::new();
     for record in records {
-        observed = observed.max(record.timestamp);
-        if !rekey::restores(record, retention.oldest(observed), &mut table) {
+        max_timestamp_ms = max_timestamp_ms.max(record.timestamp);
+        if !rekey::restores(record, retention.oldest(max_timestamp_ms), &mut table) {
             continue;
         }
         let mut rows = Rows {
@@ -531,17 +550,17 @@ fn restore_versions(
         };
         rows.put(record.key, record.value, record.timestamp, &mut row)?;
     }
-    let end = retention.expired_below(observed);
+    let end = retention.expired_below(max_timestamp_ms);
     database.apply(&mut |batch| {
         if end > known {
             batch.delete_below(family, &end);
         }
         table.write(batch, Some(&end));
-        batch.mark(
+        batch.set_checkpoint(
             family,
-            Mark {
+            Checkpoint {
                 offset: Some(next_offset),
-                observed,
+                max_timestamp_ms,
             },
         );
         Ok(())
@@ -550,10 +569,10 @@ fn restore_versions(
 
 /// Returns the key after all windows and sessions that have expired since `before`, if any. A standby that only
 /// restores, possibly for months, must drop them too.
-fn newly_expired(spec: &StoreSpec, before: i64, observed: i64) -> Option<[u8; 8]> {
+fn newly_expired(spec: &StoreSpec, before: i64, max_timestamp_ms: i64) -> Option<[u8; 8]> {
     let segments = Segments::of(&spec.kind)?;
-    let first = segments.first_alive(observed);
-    (first > segments.first_alive(before)).then(|| first.to_be_bytes())
+    let first = segments.first_live_segment(max_timestamp_ms);
+    (first > segments.first_live_segment(before)).then(|| first.to_be_bytes())
 }
 
 fn malformed(spec: &StoreSpec) -> StateError {
@@ -563,10 +582,15 @@ fn malformed(spec: &StoreSpec) -> StateError {
 }
 
 /// Receives a row's key, value prefix and value, which is `None` for a deletion.
-type TakeRow<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
+type RowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8], Option<&[u8]>);
 
-/// Converts changelog records to rows for `f`. In segmented stores, advances `observed` to their times.
-fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i64, f: TakeRow<'_>) -> Result<()> {
+/// Converts changelog records to rows for `f`. In segmented stores, advances `max_timestamp_ms` to their times.
+fn each_row(
+    spec: &StoreSpec,
+    records: &[ChangelogRecord<'_>],
+    max_timestamp_ms: &mut i64,
+    f: RowVisitor<'_>,
+) -> Result<()> {
     let segments = Segments::of(&spec.kind);
     let may_be_chunk = is_append_only(&spec.kind);
     for record in records {
@@ -574,19 +598,19 @@ fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i6
             Some(segments) => {
                 let time = segments.time_of(record.key).ok_or_else(|| malformed(spec))?;
                 if is_marker(record) {
-                    *observed = time;
+                    *max_timestamp_ms = time;
                     continue;
                 }
                 if may_be_chunk && !append_only::is_row(record.key) {
                     return Err(malformed(spec));
                 }
-                *observed = (*observed).max(time);
+                *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 row_of(spec, &segments.row_key(record.key, time), record, f);
             }
             None => {
                 if spec.kind == StoreKind::RecordBuffer {
                     let time = record_buffer::time_of(record.key).ok_or_else(|| malformed(spec))?;
-                    *observed = (*observed).max(time);
+                    *max_timestamp_ms = (*max_timestamp_ms).max(time);
                 }
                 row_of(spec, record.key, record, f);
             }
@@ -595,7 +619,7 @@ fn each_row(spec: &StoreSpec, records: &[ChangelogRecord<'_>], observed: &mut i6
     Ok(())
 }
 
-fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: TakeRow<'_>) {
+fn row_of(spec: &StoreSpec, key: &[u8], record: &ChangelogRecord<'_>, f: RowVisitor<'_>) {
     let kept = record.value.filter(|_| spec.keeps_headers()).map(|value| {
         let mut row = value.to_vec();
         keep_headers(record.headers.unwrap_or(&Headers::new()), &mut row);
@@ -635,7 +659,7 @@ impl CommittedState for Option<TaskDatabase> {
     fn recency(&mut self, store: StoreIndex) -> Option<&mut Recency> {
         self.as_mut()?.recency(store)
     }
-    fn uncounted(&self, store: StoreIndex) -> Option<&AtomicU64> {
-        self.as_ref()?.uncounted.get(store.0 as usize)
+    fn uncounted_rows(&self, store: StoreIndex) -> Option<&AtomicU64> {
+        self.as_ref()?.uncounted_rows.get(store.0 as usize)
     }
 }

@@ -44,7 +44,7 @@ impl GlobalReader {
         clean_budget_bytes: usize,
     ) -> (Rc<SharedDatabase>, Vec<Core>) {
         let [persistent, memory] = &self.rows;
-        let database = TaskDatabase::of_both(&self.specs, persistent(), memory(), None);
+        let database = TaskDatabase::from_parts(&self.specs, persistent(), memory(), None);
         let database = Rc::new(SharedDatabase::new(database));
         let stores = (0..).zip(self.specs.iter().take(self.len()));
         let cores = stores.map(|(index, spec)| {
@@ -141,7 +141,7 @@ impl GlobalState {
 
     /// Returns when the state was last complete, in milliseconds since the epoch, if known.
     pub fn whole_at_ms(&self) -> Option<i64> {
-        self.state.written_whole().get()
+        self.state.last_complete_time().get()
     }
 
     /// Sets a partition's position as part of the next commit.
@@ -178,9 +178,9 @@ impl GlobalState {
     pub fn commit(&self) -> Result<()> {
         let dirty = self.state.dirty();
         self.state.commit(&[])?;
-        for (store, observed) in dirty {
+        for (store, max_timestamp_ms) in dirty {
             if let Some(published) = self.shared.stores.get(store.0 as usize) {
-                published.observed.store(observed, Ordering::Relaxed);
+                published.max_timestamp_ms.store(max_timestamp_ms, Ordering::Relaxed);
                 published.version.fetch_add(1, Ordering::Release);
             }
         }
@@ -228,7 +228,7 @@ impl Published {
     fn new() -> Self {
         Self {
             version: AtomicU64::new(0),
-            observed: AtomicI64::new(-1),
+            max_timestamp_ms: AtomicI64::new(-1),
         }
     }
 }

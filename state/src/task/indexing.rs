@@ -4,19 +4,20 @@
 //! index, or a crash came between the two writes, and the index is rebuilt.
 use std::ops::Bound;
 
-use crate::database::{Database, Mark};
+use crate::database::{Checkpoint, Database};
 use crate::format::{leading_time, row_time};
 use crate::stores::time_index::{NOT_STORED, write_entry};
-use crate::task::load::{Load, Newest};
+use crate::task::load::{Load, NewestRows};
 use crate::{Result, StoreSpec};
 
 const PAGE_ROWS: usize = 1_024;
 
-/// Returns the checkpoint of an index. The store's offset is kept in `observed`, because the index has no changelog.
-pub(super) fn index_mark(offset: Option<i64>) -> Mark {
-    Mark {
+/// Returns the checkpoint of an index. The store's offset is kept in `max_timestamp_ms`, because the index has no
+/// changelog.
+pub(super) fn index_checkpoint(offset: Option<i64>) -> Checkpoint {
+    Checkpoint {
         offset: None,
-        observed: offset.unwrap_or(-1),
+        max_timestamp_ms: offset.unwrap_or(-1),
     }
 }
 
@@ -32,7 +33,7 @@ pub(super) struct Indexing<'a> {
 
 impl<'a> Indexing<'a> {
     pub(super) fn new(database: &'a mut dyn Database, spec: &StoreSpec, (store, index): (usize, usize)) -> Self {
-        let (timestamped, entries) = (spec.kind.is_timestamped(), Load::new(Mark::default()));
+        let (timestamped, entries) = (spec.kind.is_timestamped(), Load::new(Checkpoint::default()));
         Self {
             database,
             store,
@@ -45,8 +46,8 @@ impl<'a> Indexing<'a> {
 
     /// Rebuilds the index unless it is known to match its store.
     pub(super) fn repair(mut self) -> Result<()> {
-        let offset = self.database.mark(self.store).offset;
-        if offset.is_some() && self.database.mark(self.index) == index_mark(offset) {
+        let offset = self.database.checkpoint(self.store).offset;
+        if offset.is_some() && self.database.checkpoint(self.index) == index_checkpoint(offset) {
             return Ok(());
         }
         if !self
@@ -66,13 +67,13 @@ impl<'a> Indexing<'a> {
             let Some((last, _)) = rows.pop() else { break };
             last_key = Some(last);
         }
-        self.database.drop_order(self.store);
-        self.write(index_mark(offset))
+        self.database.drop_scan_index(self.store);
+        self.write(index_checkpoint(offset))
     }
 
     /// Indexes restored rows before they are written. Removes the entries of replaced rows, because a standby replica
     /// never consumes them.
-    pub(super) fn follow(mut self, rows: &Newest<'_>, offset: Option<i64>) -> Result<()> {
+    pub(super) fn index_restored_rows(mut self, rows: &NewestRows<'_>, offset: Option<i64>) -> Result<()> {
         let mut old = Vec::new();
         for (key, row) in rows.iter() {
             if self.database.get(self.store, key, &mut old)? {
@@ -82,7 +83,7 @@ impl<'a> Indexing<'a> {
                 self.push(key, row, true)?;
             }
         }
-        self.write(index_mark(offset))
+        self.write(index_checkpoint(offset))
     }
 
     fn push(&mut self, key: &[u8], row: &[u8], is_present: bool) -> Result<()> {
@@ -98,10 +99,14 @@ impl<'a> Indexing<'a> {
         self.write(NOT_STORED)
     }
 
-    fn write(&mut self, mark: Mark) -> Result<()> {
-        let entries = std::mem::replace(&mut self.entries, Load::new(Mark::default()));
+    fn write(&mut self, checkpoint: Checkpoint) -> Result<()> {
+        let entries = std::mem::replace(&mut self.entries, Load::new(Checkpoint::default()));
         let sorted = entries.newest();
-        self.database
-            .load(self.index, &mut |take| sorted.lend(take), entries.bytes(), mark)
+        self.database.load(
+            self.index,
+            &mut |take| sorted.write_to(take),
+            entries.bytes(),
+            checkpoint,
+        )
     }
 }

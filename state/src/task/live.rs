@@ -3,15 +3,15 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::database::{MakeReader, Mark};
+use crate::database::{Checkpoint, MakeReader};
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::stores::rewind::rewind;
 use crate::stores::time_index::{NOT_STORED, TimeIndex, indexed};
-use crate::task::age::Written;
+use crate::task::age::LastCompleteTime;
 use crate::task::committed::SharedDatabase;
 use crate::task::global::GlobalReader;
-use crate::task::indexing::index_mark;
+use crate::task::indexing::index_checkpoint;
 use crate::task::notes::PendingNotes;
 use crate::{
     ChangeLogger, CommittedView, KeyValueStore, RecordBuffer, Result, SessionStore, StateError, StoreIndex, StoreKind,
@@ -19,18 +19,20 @@ use crate::{
 };
 
 /// The default row cache size of a store.
-const CLEAN_BYTES: usize = 2 << 20;
+const DEFAULT_ROW_CACHE_BYTES: usize = 2 << 20;
 /// The minimum row cache size of a store, which is enough for its hot keys.
-const MIN_CLEAN_BYTES: usize = 64 << 10;
+const MIN_ROW_CACHE_BYTES: usize = 64 << 10;
 
 /// A time index is read in order, so a small part of its store's row cache is enough.
-const INDEX_SHARE: usize = 8;
+const INDEX_CACHE_DIVISOR: usize = 8;
 /// The default memory budget for an instance's persistent stores.
 pub const STATE_MEMORY_BYTES: usize = 64 << 20;
 
 /// Returns one store's share of the row cache.
-fn clean_share(row_cache_bytes: usize, cache_share: usize, stores: usize) -> usize {
-    (row_cache_bytes / stores.max(1)).max(cache_share).max(MIN_CLEAN_BYTES)
+fn row_cache_share(row_cache_bytes: usize, cache_share: usize, stores: usize) -> usize {
+    (row_cache_bytes / stores.max(1))
+        .max(cache_share)
+        .max(MIN_ROW_CACHE_BYTES)
 }
 
 pub(crate) enum Handle {
@@ -55,9 +57,9 @@ impl Handle {
     }
 }
 
-struct Checkpoint {
+struct StoreCheckpoint {
     in_memory: bool,
-    mark: Mark,
+    checkpoint: Checkpoint,
 }
 
 struct Inner {
@@ -68,7 +70,7 @@ struct Inner {
     globals: Option<Rc<SharedDatabase>>,
     global_cores: Vec<Rc<Core>>,
     notes: PendingNotes,
-    whole: Written,
+    last_complete_time: LastCompleteTime,
 }
 
 /// A task's memory budgets and its access to global stores.
@@ -96,7 +98,7 @@ impl TaskState {
         let stores = database.specs().len();
         let options = TaskOptions {
             cache_bytes,
-            row_cache_bytes: CLEAN_BYTES * stores,
+            row_cache_bytes: DEFAULT_ROW_CACHE_BYTES * stores,
             globals: None,
         };
         Self::with(database, logger, options)
@@ -105,13 +107,13 @@ impl TaskState {
     /// Like [`new`](Self::new), with more options.
     pub fn with(database: TaskDatabase, logger: Rc<dyn ChangeLogger>, options: TaskOptions<'_>) -> Self {
         let specs = database.specs().to_vec();
-        let whole = Written::new(database.whole_at_ms().unwrap_or_default());
+        let last_complete_time = LastCompleteTime::new(database.whole_at_ms().unwrap_or_default());
         let indexed = indexed(&specs);
         let own = specs.len() - indexed.len();
         let stores = (own + options.globals.map_or(0, GlobalReader::len)).max(1);
         let database = Rc::new(SharedDatabase::new(database));
         let share = options.cache_bytes / own.max(1);
-        let clean = clean_share(options.row_cache_bytes, share, stores);
+        let clean = row_cache_share(options.row_cache_bytes, share, stores);
         let mut cores = Vec::with_capacity(specs.len());
         let mut handles = HashMap::new();
         for (index, spec) in (0..).zip(specs) {
@@ -129,7 +131,7 @@ impl TaskState {
             handles.insert(name, Handle::of(core));
         }
         for (store, index) in indexed {
-            cores[index].share_memory(0, clean / INDEX_SHARE);
+            cores[index].share_memory(0, clean / INDEX_CACHE_DIVISOR);
             cores[store]
                 .by_time
                 .get_or_init(|| Box::new(TimeIndex::new(Rc::clone(&cores[index]))));
@@ -152,7 +154,7 @@ impl TaskState {
                 globals,
                 global_cores,
                 notes: PendingNotes::default(),
-                whole,
+                last_complete_time,
             }),
         }
     }
@@ -165,14 +167,14 @@ impl TaskState {
         &self.inner.notes
     }
 
-    pub(crate) fn written_whole(&self) -> &Written {
-        &self.inner.whole
+    pub(crate) fn last_complete_time(&self) -> &LastCompleteTime {
+        &self.inner.last_complete_time
     }
 
     /// Returns the stores with uncommitted rows, and their highest times.
     pub(crate) fn dirty(&self) -> Vec<(StoreIndex, i64)> {
         let dirty = self.inner.cores.iter().filter(|core| core.is_dirty());
-        dirty.map(|core| (core.index, core.observed())).collect()
+        dirty.map(|core| (core.index, core.max_timestamp_ms())).collect()
     }
 
     /// Returns reader factories for the persistent and the in-memory database.
@@ -203,11 +205,11 @@ impl TaskState {
         let indexes = || self.inner.cores.iter().filter_map(|core| core.by_time.get());
         let own = (self.inner.cores.len() - indexes().count()).max(1);
         let share = cache_bytes / own;
-        let clean = clean_share(row_cache_bytes, share, own + self.inner.global_cores.len());
+        let clean = row_cache_share(row_cache_bytes, share, own + self.inner.global_cores.len());
         for core in self.inner.cores.iter().chain(&self.inner.global_cores) {
             core.share_memory(share, clean);
         }
-        indexes().for_each(|index| index.core.share_memory(0, clean / INDEX_SHARE));
+        indexes().for_each(|index| index.core.share_memory(0, clean / INDEX_CACHE_DIVISOR));
     }
 
     /// Enlarges the row cache of the task's own stores until [`return_row_cache`](Self::return_row_cache).
@@ -227,8 +229,8 @@ impl TaskState {
         for core in &self.inner.cores {
             let mut table = core.table.borrow_mut();
             table.set_clean_budget(core.clean_budget_bytes());
-            if !table.is_dirty() && table.waiting_updates() == 0 {
-                table.forget();
+            if !table.is_dirty() && table.pending_count() == 0 {
+                table.reset();
             }
         }
     }
@@ -326,14 +328,14 @@ impl TaskState {
         database.with_mut(|database| {
             database.stage(&|memory, batch| {
                 let stores = cores.iter().zip(&checkpoints);
-                for (core, checkpoint) in stores.filter(|(_, checkpoint)| checkpoint.in_memory == memory) {
+                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == memory) {
                     core.write(batch);
-                    let observed = core.observed();
-                    batch.mark(
+                    let max_timestamp_ms = core.max_timestamp_ms();
+                    batch.set_checkpoint(
                         core.index.0 as usize,
-                        Mark {
-                            observed,
-                            ..checkpoint.mark
+                        Checkpoint {
+                            max_timestamp_ms,
+                            ..of_store.checkpoint
                         },
                     );
                 }
@@ -359,16 +361,16 @@ impl TaskState {
     }
 
     /// Returns the last checkpoint of each store, advanced to these offsets. Read before the database is borrowed for writing.
-    fn checkpoints(&self, offsets: &[(StoreIndex, i64)]) -> Result<Vec<Checkpoint>> {
+    fn checkpoints(&self, offsets: &[(StoreIndex, i64)]) -> Result<Vec<StoreCheckpoint>> {
         self.inner.database.with_mut(|database| {
-            let checkpoint = |core: &Rc<Core>| {
-                let mut mark = database.of(core.index).mark(core.index.0 as usize);
+            let of_store = |core: &Rc<Core>| {
+                let mut checkpoint = database.of(core.index).checkpoint(core.index.0 as usize);
                 let known = offsets.iter().find(|(index, _)| *index == core.index);
-                mark.offset = known.map(|(_, offset)| *offset).or(mark.offset);
-                let in_memory = database.lives_in_memory(core.index);
-                Checkpoint { in_memory, mark }
+                checkpoint.offset = known.map(|(_, offset)| *offset).or(checkpoint.offset);
+                let in_memory = database.is_store_in_memory(core.index);
+                StoreCheckpoint { in_memory, checkpoint }
             };
-            Ok(self.inner.cores.iter().map(checkpoint).collect())
+            Ok(self.inner.cores.iter().map(of_store).collect())
         })
     }
 
@@ -376,13 +378,13 @@ impl TaskState {
     fn write(&self, offsets: &[(StoreIndex, i64)], with_overlay: bool) -> Result<()> {
         let cores = &self.inner.cores;
         let mut checkpoints = self.checkpoints(offsets)?;
-        for (core, checkpoint) in cores.iter().zip(&mut checkpoints).filter(|_| with_overlay) {
-            checkpoint.mark.observed = core.observed();
+        for (core, of_store) in cores.iter().zip(&mut checkpoints).filter(|_| with_overlay) {
+            of_store.checkpoint.max_timestamp_ms = core.max_timestamp_ms();
         }
         for (store, core) in cores.iter().enumerate() {
             if let Some(index) = core.by_time.get() {
-                checkpoints[index.core.index.0 as usize].mark = match index.is_stored(with_overlay) {
-                    true => index_mark(checkpoints[store].mark.offset),
+                checkpoints[index.core.index.0 as usize].checkpoint = match index.is_stored(with_overlay) {
+                    true => index_checkpoint(checkpoints[store].checkpoint.offset),
                     false => NOT_STORED,
                 };
             }
@@ -390,11 +392,11 @@ impl TaskState {
         self.inner.database.with_mut(|database| {
             database.apply(&mut |memory, batch| {
                 let stores = cores.iter().zip(&checkpoints);
-                for (core, checkpoint) in stores.filter(|(_, checkpoint)| checkpoint.in_memory == memory) {
+                for (core, of_store) in stores.filter(|(_, of_store)| of_store.in_memory == memory) {
                     if with_overlay {
                         core.write(batch);
                     }
-                    batch.mark(core.index.0 as usize, checkpoint.mark);
+                    batch.set_checkpoint(core.index.0 as usize, of_store.checkpoint);
                 }
                 if !memory {
                     self.inner.notes.write(batch);
@@ -406,7 +408,7 @@ impl TaskState {
         Ok(())
     }
 
-    /// Rewinds window and session stores whose observed time is after `limit` to `to`, and deletes their rows after
+    /// Rewinds window and session stores whose maximum timestamp is after `limit` to `to`, and deletes their rows after
     /// `limit`. Call this only before the first write.
     ///
     /// # Errors
@@ -455,7 +457,7 @@ impl TaskState {
     #[doc(hidden)]
     pub fn cached_updates(&self, store: StoreIndex) -> usize {
         let core = self.inner.cores.get(store.0 as usize);
-        core.map_or(0, |core| core.table.borrow().waiting_updates())
+        core.map_or(0, |core| core.table.borrow().pending_count())
     }
 
     /// Returns the budget of a store's record cache.

@@ -2,7 +2,7 @@
 //! individual writes.
 use std::mem::size_of;
 
-use crate::database::{Mark, RowSink};
+use crate::database::{Checkpoint, RowSink};
 use crate::task::runs::Runs;
 
 /// The size of a row's header, which holds the lengths of its key and value.
@@ -18,25 +18,25 @@ type Place = (u64, usize);
 /// The rows of one store in changelog order.
 pub(crate) struct Load {
     /// The checkpoint that includes these rows.
-    pub(crate) mark: Mark,
+    pub(crate) checkpoint: Checkpoint,
     /// Earlier rows that were spilled to the scratch file and are not in the database yet.
-    pub(super) earlier: Option<Runs>,
+    pub(super) spilled_runs: Option<Runs>,
     /// Concatenated rows: lengths, key and value.
     bytes: Vec<u8>,
     rows: usize,
     /// The length of the prefix common to all keys.
-    in_common: usize,
+    common_prefix_bytes: usize,
 }
 
 impl Load {
-    /// `mark` is the checkpoint of the rows already written.
-    pub(crate) fn new(mark: Mark) -> Self {
+    /// `checkpoint` is the checkpoint of the rows already written.
+    pub(crate) fn new(checkpoint: Checkpoint) -> Self {
         Self {
-            mark,
-            earlier: None,
+            checkpoint,
+            spilled_runs: None,
             bytes: Vec::new(),
             rows: 0,
-            in_common: 0,
+            common_prefix_bytes: 0,
         }
     }
 
@@ -47,9 +47,9 @@ impl Load {
 
     /// Adds a row whose value is the concatenation of `prefix` and `value`, or a deletion if `value` is `None`.
     pub(crate) fn push(&mut self, key: &[u8], prefix: &[u8], value: Option<&[u8]>) {
-        self.in_common = match self.rows {
+        self.common_prefix_bytes = match self.rows {
             0 => key.len(),
-            _ => common(self.key(0), key).min(self.in_common),
+            _ => common_prefix_len(self.key(0), key).min(self.common_prefix_bytes),
         };
         let length = |bytes: usize| u32::try_from(bytes).unwrap_or(DELETED - 1);
         let value_length = value.map_or(DELETED, |value| length(prefix.len() + value.len()));
@@ -90,41 +90,41 @@ impl Load {
     }
 
     /// Finds the last row of each key, in key order.
-    pub(crate) fn newest(&self) -> Newest<'_> {
+    pub(crate) fn newest(&self) -> NewestRows<'_> {
         let mut places: Vec<Place> = Vec::with_capacity(self.rows);
         let mut at = 0;
         while let Some((key, value)) = self.lengths(at) {
-            places.push((head(self.key(at), self.in_common), at));
+            places.push((head(self.key(at), self.common_prefix_bytes), at));
             at += HEAD_BYTES + key + value.unwrap_or(0);
         }
         places.sort_unstable_by(|(a, first), (b, second)| {
             let by_key = a.cmp(b).then_with(|| self.key(*first).cmp(self.key(*second)));
             by_key.then(first.cmp(second))
         });
-        places.dedup_by(|later, earlier| {
-            let replaces = later.0 == earlier.0 && self.key(later.1) == self.key(earlier.1);
+        places.dedup_by(|later, spilled_runs| {
+            let replaces = later.0 == spilled_runs.0 && self.key(later.1) == self.key(spilled_runs.1);
             if replaces {
-                earlier.1 = later.1;
+                spilled_runs.1 = later.1;
             }
             replaces
         });
-        Newest { load: self, places }
+        NewestRows { load: self, places }
     }
 }
 
 /// The newest row of each key.
-pub(crate) struct Newest<'a> {
+pub(crate) struct NewestRows<'a> {
     load: &'a Load,
     places: Vec<Place>,
 }
 
-impl Newest<'_> {
+impl NewestRows<'_> {
     /// Iterates over the distinct keys in order, each with its value or `None` for a deletion.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.places.iter().map(|(_, at)| self.load.row(*at))
     }
 
-    pub(super) fn lend(&self, take: RowSink<'_>) -> crate::Result<()> {
+    pub(super) fn write_to(&self, take: RowSink<'_>) -> crate::Result<()> {
         self.iter().try_for_each(|(key, value)| take(key, value))
     }
 
@@ -137,19 +137,19 @@ impl Newest<'_> {
     }
 
     /// Returns whether most rows were replaced, so that the rest can stay buffered.
-    pub(crate) fn is_small(&self) -> bool {
+    pub(crate) fn is_mostly_replaced(&self) -> bool {
         self.places.len() < self.load.rows / 4
     }
 
     /// Returns a copy without the replaced rows.
     pub(crate) fn compact(&self) -> Load {
-        let mut load = Load::new(self.load.mark);
+        let mut load = Load::new(self.load.checkpoint);
         self.iter().for_each(|(key, value)| load.push(key, &[], value));
         load
     }
 }
 
-fn common(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
@@ -180,7 +180,7 @@ mod tests {
     fn newest_row_per_key_is_returned_in_order() {
         for seed in 0..200 {
             let mut number = numbers(seed);
-            let mut load = Load::new(Mark::default());
+            let mut load = Load::new(Checkpoint::default());
             let mut expected: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
             let start = vec![b'k'; number(12) as usize];
             for _ in 0..number(60) {
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn prefix_precedes_value() {
-        let mut load = Load::new(Mark::default());
+        let mut load = Load::new(Checkpoint::default());
         load.push(b"k", b"time", Some(b"value"));
         load.push(b"gone", b"time", None);
         let newest = load.newest();

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use crate::database::RowSink;
-use crate::task::load::{DELETED, Newest};
+use crate::task::load::{DELETED, NewestRows};
 use crate::{Result, StateError};
 
 /// The size limit of the scratch file. It bounds how long a merge occupies the state updater, and how much work a crash
@@ -57,7 +57,7 @@ impl Runs {
         self.bytes() >= MAX_BYTES || self.runs.len() >= MAX_RUNS
     }
 
-    pub(crate) fn add(&mut self, rows: &Newest<'_>) -> Result<()> {
+    pub(crate) fn add(&mut self, rows: &NewestRows<'_>) -> Result<()> {
         let start = self.bytes();
         let write = || {
             let file = File::options()

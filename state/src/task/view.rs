@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use crate::database::{BatchWriter, Database, KeyRange, Mark, RawRow};
+use crate::database::{BatchWriter, Checkpoint, Database, KeyRange, RawRow};
 use crate::stores::core::Core;
 use crate::task::committed::SharedDatabase;
 use crate::task::live::Handle;
@@ -80,7 +80,7 @@ impl Drop for ViewOwner {
 pub struct CommittedView {
     specs: Arc<[StoreSpec]>,
     /// Per store: the number of rows that the database does not count.
-    uncounted: Arc<[AtomicU64]>,
+    uncounted_rows: Arc<[AtomicU64]>,
     shared: Arc<SharedReaders>,
 }
 
@@ -125,12 +125,12 @@ impl CommittedView {
             return None;
         }
         let [on_disk, in_memory] = [0, 1].map(|which| -> Box<dyn Database> {
-            Box::new(Borrowed {
+            Box::new(BorrowedDatabase {
                 shared: Arc::clone(&self.shared),
                 which,
             })
         });
-        let database = TaskDatabase::of_both(&self.specs, on_disk, in_memory, None);
+        let database = TaskDatabase::from_parts(&self.specs, on_disk, in_memory, None);
         let database = Rc::new(SharedDatabase::new(database));
         let core = Core::new(spec.clone(), index, database, Rc::new(NoChangelog), 0, 0).into_read_only();
         match Handle::of(Rc::new(core)) {
@@ -167,7 +167,7 @@ impl CommittedView {
             let store = Arc::clone(&spec.name);
             let rows = rows
                 + self
-                    .uncounted
+                    .uncounted_rows
                     .get(family)
                     .map_or(0, |rows| rows.load(Ordering::Relaxed));
             Ok(StoreSize {
@@ -200,12 +200,12 @@ impl SharedReaders {
 }
 
 /// One of the databases, borrowed separately for each read.
-struct Borrowed {
+struct BorrowedDatabase {
     shared: Arc<SharedReaders>,
     which: usize,
 }
 
-impl Borrowed {
+impl BorrowedDatabase {
     fn with<T>(&self, read: impl FnOnce(&dyn Database) -> Result<T>) -> Result<T> {
         self.shared.with(self.which, read)
     }
@@ -215,7 +215,7 @@ fn read_only_error<T>() -> Result<T> {
     Err(StateError::Database("a view of committed rows is read-only".into()))
 }
 
-impl Database for Borrowed {
+impl Database for BorrowedDatabase {
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.with(|database| database.get(family, key, out))
     }
@@ -224,22 +224,23 @@ impl Database for Borrowed {
         self.with(|database| database.page(family, range, reverse, max_rows))
     }
 
-    fn page_of_group(
+    fn page_with_prefix(
         &self,
         family: usize,
         group: (&[u8], usize),
         range: KeyRange<'_>,
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
-        self.with(|database| database.page_of_group(family, group, range, max_rows))
+        self.with(|database| database.page_with_prefix(family, group, range, max_rows))
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.with(|database| database.approximate_count(family))
     }
 
-    fn mark(&self, family: usize) -> Mark {
-        self.with(|database| Ok(database.mark(family))).unwrap_or_default()
+    fn checkpoint(&self, family: usize) -> Checkpoint {
+        self.with(|database| Ok(database.checkpoint(family)))
+            .unwrap_or_default()
     }
 
     fn apply(&mut self, _: &mut dyn FnMut(&mut dyn BatchWriter) -> Result<()>) -> Result<()> {
@@ -270,7 +271,7 @@ impl TaskDatabase {
         self.view_owner = Some(view_owner);
         Some(CommittedView {
             specs: self.specs().into(),
-            uncounted: Arc::clone(&self.uncounted),
+            uncounted_rows: Arc::clone(&self.uncounted_rows),
             shared,
         })
     }

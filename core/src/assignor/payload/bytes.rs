@@ -6,17 +6,17 @@ type Result<T> = std::result::Result<T, PayloadError>;
 
 /// A cursor over a payload.
 pub(super) struct Reader<'a> {
-    left: &'a [u8],
+    remaining: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        Self { left: bytes }
+        Self { remaining: bytes }
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
-        let (first, left) = self.left.split_first_chunk().ok_or(PayloadError::Short)?;
-        self.left = left;
+        let (first, remaining) = self.remaining.split_first_chunk().ok_or(PayloadError::Short)?;
+        self.remaining = remaining;
         Ok(*first)
     }
 
@@ -41,8 +41,8 @@ impl<'a> Reader<'a> {
     }
 
     pub(super) fn slice(&mut self, length: usize) -> Result<&'a [u8]> {
-        let (first, left) = self.left.split_at_checked(length).ok_or(PayloadError::Short)?;
-        self.left = left;
+        let (first, remaining) = self.remaining.split_at_checked(length).ok_or(PayloadError::Short)?;
+        self.remaining = remaining;
         Ok(first)
     }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
 use super::{
-    CommittedMetadata, Held, OffsetMetadata,
+    CommittedMetadata, HeldCount, OffsetMetadata,
     envelope::{ENTRY_BYTES, HEAD_BYTES},
-    names::{self, earlier},
+    names::{self, legacy},
     packed,
 };
 use crate::task::{
@@ -55,7 +55,7 @@ impl OffsetMetadata {
 
     fn read(&mut self, name: String, value: i64) {
         match name.as_str() {
-            names::SIGNATURE | earlier::SIGNATURE => self.signature = Some(value),
+            names::SIGNATURE | legacy::SIGNATURE => self.signature = Some(value),
             names::TABLE => {
                 self.table = Some(TableMarker {
                     in_source: value & 1 != 0,
@@ -67,10 +67,10 @@ impl OffsetMetadata {
             names::MOVE_PHASE => self.move_phase = MovePhase::ALL.into_iter().find(|phase| *phase as i64 == value),
             names::HISTORY => self.history_phase = HistoryPhase::ALL.into_iter().find(|phase| *phase as i64 == value),
             names::MOVE_LIMIT => self.move_limit = Some(value),
-            names::SEEN => self.seen = Some(value),
-            names::STAMPED => self.stamped = Some(value),
+            names::SEEN => self.max_fetched_ms = Some(value),
+            names::STAMPED => self.last_stamp_ms = Some(value),
             names::HELD => {
-                self.work.held = Some(Held {
+                self.work.held = Some(HeldCount {
                     records: value.cast_unsigned() >> 16,
                     subtopology: value as u16,
                 });
@@ -95,15 +95,15 @@ impl OffsetMetadata {
             self.operators.clocks.parts.insert(part, value);
         } else if let Some(text) = name.strip_prefix(names::MERGE) {
             self.checkpoint = self.checkpoint.or(Checkpoint::from_bytes(&bytes(text), value));
-        } else if let Some(text) = name.strip_prefix(earlier::LINEAGE) {
+        } else if let Some(text) = name.strip_prefix(legacy::LINEAGE) {
             let leader_epoch = i32::try_from(value).ok().filter(|epoch| *epoch >= 0);
             let lineage = Lineage::from_bytes(&bytes(text)).map(|lineage| Lineage {
                 leader_epoch,
                 ..lineage
             });
-            self.earlier.lineages.extend(lineage);
-        } else if let Some(store) = name.strip_prefix(earlier::LOGGED) {
-            let hashes = &mut self.earlier.logged.hashes;
+            self.legacy.lineages.extend(lineage);
+        } else if let Some(store) = name.strip_prefix(legacy::LOGGED) {
+            let hashes = &mut self.legacy.logged.hashes;
             match store.strip_prefix('*').map(bytes) {
                 Some(bytes) => hashes.extend(bytes.as_chunks().0.iter().copied().map(u32::from_be_bytes)),
                 None => hashes.extend([Lineage::hash(store)]),
@@ -147,7 +147,7 @@ impl OffsetMetadata {
     fn entries(&self) -> Vec<(String, i64)> {
         let (work, operators) = (&self.work, &self.operators);
         let table = |table: TableMarker| i64::from(table.in_source) | (i64::from(table.switched) << 1);
-        let held = |held: Held| (held.records << 16).cast_signed() | i64::from(held.subtopology);
+        let held = |held: HeldCount| (held.records << 16).cast_signed() | i64::from(held.subtopology);
         let pending = |pending: Pending| (i64::from(pending.open_stage) << 1) | i64::from(pending.is_due);
         let fixed = [
             (names::TABLE, self.table.map(table)),
@@ -156,8 +156,8 @@ impl OffsetMetadata {
             (names::MOVE_PHASE, self.move_phase.map(|phase| phase as i64)),
             (names::MOVE_LIMIT, self.move_limit),
             (names::HISTORY, self.history_phase.map(|phase| phase as i64)),
-            (names::SEEN, self.seen),
-            (names::STAMPED, self.stamped),
+            (names::SEEN, self.max_fetched_ms),
+            (names::STAMPED, self.last_stamp_ms),
             (names::HELD, work.held.map(held)),
             (names::PENDING, work.pending.map(pending)),
             (names::DUE, work.next_due),

@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
 use super::{
     names,
-    packed::{number, put_number},
+    packed::{read_varint, write_varint},
     take,
 };
 
@@ -39,7 +39,7 @@ const FIXED_NAMES: [&str; 12] = [
     names::STREAM_TIME,
 ];
 /// The sizes of a checkpoint's fields.
-const FIELDS: [usize; 8] = [8, 8, 4, 8, 8, 8, 8, 8];
+const CHECKPOINT_FIELD_BYTES: [usize; 8] = [8, 8, 4, 8, 8, 8, 8, 8];
 
 /// The bases of delta encoding: zero, the partition time and the previous value. A value is stored as a varint
 /// relative to the nearest base, or in eight bytes if none is near.
@@ -53,7 +53,7 @@ impl Bases {
         let short = distances.filter(|(_, distance)| distance.unsigned_abs() < 1 << 48);
         if let Some((form, distance)) = short.min_by_key(|(_, distance)| distance.unsigned_abs()) {
             bytes.push((form << 6) | name);
-            put_number(distance, bytes);
+            write_varint(distance, bytes);
         } else {
             bytes.push((Self::PLAIN << 6) | name);
             bytes.extend(value.to_be_bytes());
@@ -64,7 +64,7 @@ impl Bases {
     fn read(&mut self, rest: &mut &[u8]) -> Option<(u8, i64)> {
         let [tag] = take(rest)?;
         self.0[2] = match self.0.get(usize::from(tag >> 6)) {
-            Some(base) => base.wrapping_add(number(rest)?),
+            Some(base) => base.wrapping_add(read_varint(rest)?),
             None => i64::from_be_bytes(take(rest)?),
         };
         Some((tag & NAME_MASK, self.0[2]))
@@ -85,13 +85,13 @@ pub(super) fn write(partition_time: i64, entries: &[(String, i64)], bytes: &mut 
         } else if let Some(checkpoint) = checkpoint_in(name) {
             bases.write(CHECKPOINT, *value, bytes);
             let mut rest = checkpoint.into_iter().map(i64::from);
-            for size in FIELDS {
+            for size in CHECKPOINT_FIELD_BYTES {
                 let field = rest.by_ref().take(size).fold(0, |high, byte| (high << 8) | byte);
                 bases.write(0, field, bytes);
             }
         } else {
             bases.write(TEXT, *value, bytes);
-            put_number(name.len() as i64, bytes);
+            write_varint(name.len() as i64, bytes);
             bytes.extend(name.as_bytes());
         }
     }
@@ -99,7 +99,7 @@ pub(super) fn write(partition_time: i64, entries: &[(String, i64)], bytes: &mut 
 
 fn checkpoint_in(name: &str) -> Option<Vec<u8>> {
     let bytes = STANDARD_NO_PAD.decode(name.strip_prefix(names::MERGE)?).ok()?;
-    (bytes.len() == FIELDS.iter().sum::<usize>()).then_some(bytes)
+    (bytes.len() == CHECKPOINT_FIELD_BYTES.iter().sum::<usize>()).then_some(bytes)
 }
 
 pub(super) fn read(partition_time: i64, rest: &mut &[u8]) -> Option<Vec<(String, i64)>> {
@@ -108,7 +108,7 @@ pub(super) fn read(partition_time: i64, rest: &mut &[u8]) -> Option<Vec<(String,
         let (form, value) = bases.read(rest)?;
         let name = match form {
             TEXT => {
-                let length = usize::try_from(number(rest)?).ok()?;
+                let length = usize::try_from(read_varint(rest)?).ok()?;
                 str::from_utf8(rest.split_off(..length)?).ok()?.to_owned()
             }
             HASHED => {
@@ -117,7 +117,7 @@ pub(super) fn read(partition_time: i64, rest: &mut &[u8]) -> Option<Vec<(String,
             }
             CHECKPOINT => {
                 let mut checkpoint = Vec::new();
-                for size in FIELDS {
+                for size in CHECKPOINT_FIELD_BYTES {
                     checkpoint.extend_from_slice(&bases.read(rest)?.1.to_be_bytes()[8 - size..]);
                 }
                 names::MERGE.to_owned() + &STANDARD_NO_PAD.encode(checkpoint)

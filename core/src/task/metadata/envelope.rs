@@ -7,11 +7,11 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 
 use super::{compact, names, take};
 
-const LATEST: u8 = 2;
+const LATEST_VERSION: u8 = 2;
 /// Millstream's own version, with [`compact`] entries. Its base64 text starts with `T`.
-const COMPACT: u8 = b'M';
+const COMPACT_VERSION: u8 = b'M';
 /// The broker's default `offset.metadata.max.bytes`.
-pub(super) const LIMIT: usize = 4096;
+pub(super) const MAX_METADATA_BYTES: usize = 4096;
 /// The number of bytes before the first entry.
 pub(super) const HEAD_BYTES: usize = 13;
 /// The size of an entry without its name.
@@ -40,19 +40,19 @@ impl CommittedMetadata {
     /// that is not enough, the least important entries are omitted.
     pub fn encode(&self) -> String {
         let whole = write(self.partition_time, &self.processors);
-        if whole.len() <= LIMIT {
+        if whole.len() <= MAX_METADATA_BYTES {
             return whole;
         }
         let shorter = |(name, value): &(String, i64)| (names::shortened(name), *value);
         let mut processors: Vec<(String, i64)> = self.processors.iter().map(shorter).collect();
         processors.sort();
         let short = write(self.partition_time, &processors);
-        if short.len() <= LIMIT {
+        if short.len() <= MAX_METADATA_BYTES {
             return short;
         }
         processors.retain(|(name, _)| !names::is_estimable(name));
         let short = write(self.partition_time, &processors);
-        if short.len() <= LIMIT {
+        if short.len() <= MAX_METADATA_BYTES {
             return short;
         }
         if crate::log_throttle::left_out("offset metadata is full").is_some() {
@@ -77,10 +77,14 @@ impl CommittedMetadata {
     }
 
     pub(super) fn encode_compact(&self) -> String {
-        let mut bytes = [&[COMPACT][..], &self.partition_time.to_be_bytes()].concat();
+        let mut bytes = [&[COMPACT_VERSION][..], &self.partition_time.to_be_bytes()].concat();
         compact::write(self.partition_time, &self.processors, &mut bytes);
         let text = STANDARD.encode(bytes);
-        if text.len() <= LIMIT { text } else { self.encode() }
+        if text.len() <= MAX_METADATA_BYTES {
+            text
+        } else {
+            self.encode()
+        }
     }
 
     /// Returns a processor's value, stored under either its name or its hash.
@@ -105,7 +109,7 @@ impl CommittedMetadata {
 
 fn write(partition_time: i64, processors: &[(String, i64)]) -> String {
     let mut bytes = Vec::with_capacity(16);
-    bytes.push(LATEST);
+    bytes.push(LATEST_VERSION);
     bytes.extend(partition_time.to_be_bytes());
     // The broker's size limit keeps lengths far below `i32::MAX`.
     if let (false, Ok(count)) = (processors.is_empty(), i32::try_from(processors.len())) {
@@ -125,9 +129,9 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
     let mut processors = Vec::new();
     match version {
         1 => {}
-        &COMPACT => processors = compact::read(partition_time, &mut rest)?,
-        &LATEST if rest.is_empty() => {}
-        &LATEST => {
+        &COMPACT_VERSION => processors = compact::read(partition_time, &mut rest)?,
+        &LATEST_VERSION if rest.is_empty() => {}
+        &LATEST_VERSION => {
             let count = i32::from_be_bytes(take(&mut rest)?);
             for _ in 0..count {
                 let length = usize::try_from(i32::from_be_bytes(take(&mut rest)?)).ok()?;
@@ -196,7 +200,7 @@ mod tests {
             processors,
         }
         .encode();
-        assert!(text.len() <= LIMIT, "{}", text.len());
+        assert!(text.len() <= MAX_METADATA_BYTES, "{}", text.len());
         let read = CommittedMetadata::decode(&text);
         assert_eq!(read.partition_time, 3);
         for n in 0..60 {

@@ -37,12 +37,12 @@ pub(super) struct OffsetMetadata {
     pub(super) table: Option<TableMarker>,
     /// With ordering, the highest time fetched, processed or not. All instances read it to find the horizon, the time
     /// up to which the source partitions are complete.
-    pub(super) seen: Option<i64>,
+    pub(super) max_fetched_ms: Option<i64>,
     /// With ordering, the time of the last stamp of a source partition.
-    pub(super) stamped: Option<i64>,
+    pub(super) last_stamp_ms: Option<i64>,
     pub(super) checkpoint: Option<Checkpoint>,
     /// Repeated on every input of the task, because readers of any release treat an offset without it as unfinished.
-    pub(super) work: Work,
+    pub(super) work: UnfinishedWork,
     /// Whether all stored keys of the task are known to have the current encoding.
     pub(super) keys_checked: bool,
     /// Whether the repartition topics of the task are partitioned by the key bytes of the input records.
@@ -52,18 +52,18 @@ pub(super) struct OffsetMetadata {
     /// During a move of rows, the offset of the first record that has the new partitioning.
     pub(super) move_limit: Option<i64>,
     /// Stored only with the first input of the task, unless rows are moving.
-    pub(super) operators: Operators,
+    pub(super) operators: OperatorValues,
     /// The positions of the changelogs, by [store](LogPosition::of_store). Only on the last input of the task.
     pub(super) changelogs: Vec<LogPosition>,
     /// A number that identifies the commit.
     pub(super) signature: Option<i64>,
-    pub(super) earlier: Earlier,
+    pub(super) legacy: LegacyEntries,
 }
 
 /// The progress of a task that its offsets do not show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Work {
-    pub(super) held: Option<Held>,
+pub(super) struct UnfinishedWork {
+    pub(super) held: Option<HeldCount>,
     pub(super) pending: Option<Pending>,
     /// A lower bound for the clock time of the next due work.
     pub(super) next_due: Option<i64>,
@@ -73,14 +73,14 @@ pub(super) struct Work {
 
 /// The number of records that the async operators of a task hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Held {
+pub(super) struct HeldCount {
     pub(super) records: u64,
     pub(super) subtopology: u16,
 }
 
 /// The values of a task's operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Operators {
+pub(super) struct OperatorValues {
     pub(super) clocks: Clocks,
     /// The values that Kafka Streams also commits, the marks of migrations, and unknown entries.
     pub(super) named: Vec<(String, i64)>,
@@ -88,7 +88,7 @@ pub(super) struct Operators {
 
 /// What earlier releases have committed in entries that are no longer written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Earlier {
+pub(super) struct LegacyEntries {
     /// There can be several, because Kafka Streams copies the entries of all partitions of a task to each partition.
     pub(super) lineages: Vec<Lineage>,
     pub(super) logged: LoggedStores,
@@ -97,7 +97,7 @@ pub(super) struct Earlier {
 impl OffsetMetadata {
     /// Returns each lineage with the position that it was committed for.
     pub(super) fn lineages(&self) -> impl Iterator<Item = (&Lineage, LogPosition)> {
-        let all = self.lineage.iter().chain(&self.earlier.lineages);
+        let all = self.lineage.iter().chain(&self.legacy.lineages);
         all.filter_map(|lineage| Some((lineage, *lineage.logs.first()?)))
     }
 }
@@ -110,15 +110,15 @@ impl CommittedMetadata {
         let original = OffsetMetadata::decode(text);
         let mut metadata = original.clone();
         for (store, topic) in discarded {
-            let names = [LogPosition::of_store(store, None, 0).name, Lineage::hash(topic)];
-            let lineages = metadata.lineage.iter_mut().chain(&mut metadata.earlier.lineages);
+            let names = [LogPosition::of_store(store, None, 0).name_hash, Lineage::hash(topic)];
+            let lineages = metadata.lineage.iter_mut().chain(&mut metadata.legacy.lineages);
             for logs in lineages
                 .map(|lineage| &mut lineage.logs)
                 .chain([&mut metadata.changelogs])
             {
-                logs.retain(|log| !names.contains(&log.name));
+                logs.retain(|log| !names.contains(&log.name_hash));
             }
-            metadata.earlier.logged.hashes.remove(&Lineage::hash(store));
+            metadata.legacy.logged.hashes.remove(&Lineage::hash(store));
         }
         outdated.remove_marks(&mut metadata.operators.named);
         outdated
@@ -129,7 +129,7 @@ impl CommittedMetadata {
     }
 }
 
-impl Operators {
+impl OperatorValues {
     /// Combines the values of two inputs. As in Kafka Streams, the higher one is the newer one.
     pub(super) fn merge(&mut self, other: &Self) {
         self.clocks.merge(&other.clocks);
@@ -142,7 +142,7 @@ impl Operators {
     }
 
     /// Returns the entries that are not marks and belong to none of these processors.
-    pub(super) fn unknown(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
+    pub(super) fn unknown_entries(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
         let is_known = |name: &String| {
             let mut known = processors.iter().map(|(known, _)| known);
             TaskGraph::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)

@@ -7,7 +7,7 @@
 use crate::dsl::fnv::hash64;
 
 /// No store or processor name starts with this character.
-const SHORT: char = '#';
+const SHORT_PREFIX: char = '#';
 pub(super) const RESERVED: &str = "millstream-";
 
 pub(super) const SIGNATURE: &str = "#c";
@@ -30,7 +30,7 @@ pub(super) const REWOUND: &str = "#went-back";
 pub(super) const STREAM_TIME: &str = "#time";
 
 /// Entries that only earlier releases write.
-pub(super) mod earlier {
+pub(super) mod legacy {
     pub(in super::super) const SIGNATURE: &str = "millstream-commit";
     /// A prefix that is followed by a lineage in base64. The value is the leader epoch, or -1.
     pub(in super::super) const LINEAGE: &str = "millstream-logs/";
@@ -56,11 +56,11 @@ pub(super) enum ClockPart {
 
 /// Returns the entry name for a part of a clock, or for a mark.
 pub(super) fn hashed(letter: u8, hash: u32) -> String {
-    format!("{SHORT}{}{hash:08x}", char::from(letter))
+    format!("{SHORT_PREFIX}{}{hash:08x}", char::from(letter))
 }
 
 pub(super) fn letter_and_hash(name: &str) -> Option<(u8, u32)> {
-    let (letter, hash) = name.strip_prefix(SHORT)?.split_at_checked(1)?;
+    let (letter, hash) = name.strip_prefix(SHORT_PREFIX)?.split_at_checked(1)?;
     let (letter, hash) = (letter.bytes().next()?, u32::from_str_radix(hash, 16).ok()?);
     (hashed(letter, hash) == name).then_some((letter, hash))
 }
@@ -79,18 +79,18 @@ pub(super) fn is_estimable(name: &str) -> bool {
 
 /// Returns the entry name for a word: eight bytes of the [packed](super::packed) fields.
 pub(super) fn word(index: usize) -> String {
-    format!("{SHORT}{index}")
+    format!("{SHORT_PREFIX}{index}")
 }
 
 pub(super) fn word_index(name: &str) -> Option<usize> {
-    let index = usize::from(name.strip_prefix(SHORT)?.parse::<u16>().ok()?);
+    let index = usize::from(name.strip_prefix(SHORT_PREFIX)?.parse::<u16>().ok()?);
     (word(index) == name).then_some(index)
 }
 
 /// Replaces the name of a processor by its hash.
 pub(super) fn shortened(name: &str) -> String {
-    match name.starts_with(RESERVED) || name.starts_with(SHORT) {
+    match name.starts_with(RESERVED) || name.starts_with(SHORT_PREFIX) {
         true => name.to_owned(),
-        false => format!("{SHORT}{:016x}", hash64(name)),
+        false => format!("{SHORT_PREFIX}{:016x}", hash64(name)),
     }
 }

@@ -29,13 +29,13 @@ pub(super) fn write(metadata: &OffsetMetadata, room: usize) -> Vec<i64> {
     let mut flags = 0;
     if !metadata.changelogs.is_empty() {
         flags |= CHANGELOGS;
-        put_number(metadata.changelogs.len() as i64, &mut bytes);
+        write_varint(metadata.changelogs.len() as i64, &mut bytes);
         metadata.changelogs.iter().for_each(|log| put_log(log, &mut bytes));
     }
     if let Some(gaps) = metadata.checkpoint.and_then(|checkpoint| checkpoint.gaps) {
         flags |= GAPS;
-        put_number(gaps.0, &mut bytes);
-        put_number(gaps.1, &mut bytes);
+        write_varint(gaps.0, &mut bytes);
+        write_varint(gaps.1, &mut bytes);
     }
     if let Some(lineage) = &metadata.lineage {
         flags |= put_lineage(lineage, room * 8, &mut bytes);
@@ -56,16 +56,17 @@ pub(super) fn checksum(metadata: &OffsetMetadata, bytes: &[u8]) -> u32 {
 
 /// Writes the lineage, and returns the flags of the sections written.
 fn put_lineage(lineage: &Lineage, max_bytes: usize, bytes: &mut Vec<u8>) -> u8 {
-    let has_own_coverage = matches!(&lineage.logs[..], [own, next, ..] if *next == own.covering(next.offset));
+    let has_own_coverage =
+        matches!(&lineage.logs[..], [own, next, ..] if *next == own.with_committed_partition_count(next.offset));
     bytes.extend(lineage.cluster.to_be_bytes());
-    put_number(lineage.generation, bytes);
-    put_number(lineage.leader_epoch.map_or(-1, i64::from), bytes);
+    write_varint(lineage.generation, bytes);
+    write_varint(lineage.leader_epoch.map_or(-1, i64::from), bytes);
     let count_at = bytes.len();
     bytes.push(0);
     for (n, log) in lineage.logs.iter().enumerate().take(u8::MAX.into()) {
         let before = bytes.len();
         match n {
-            1 if has_own_coverage => put_number(log.offset, bytes),
+            1 if has_own_coverage => write_varint(log.offset, bytes),
             _ => put_log(log, bytes),
         }
         if n >= MIN_LOGS && bytes.len() > max_bytes {
@@ -82,12 +83,12 @@ fn put_lineage(lineage: &Lineage, max_bytes: usize, bytes: &mut Vec<u8>) -> u8 {
 }
 
 fn put_log(log: &LogPosition, bytes: &mut Vec<u8>) {
-    bytes.extend(log.name.to_be_bytes());
+    bytes.extend(log.name_hash.to_be_bytes());
     bytes.extend(log.id.map_or(0, LogId::bits).to_be_bytes());
-    put_number(log.offset, bytes);
+    write_varint(log.offset, bytes);
 }
 
-pub(super) fn put_number(number: i64, bytes: &mut Vec<u8>) {
+pub(super) fn write_varint(number: i64, bytes: &mut Vec<u8>) {
     let mut rest = ((number << 1) ^ (number >> 63)).cast_unsigned();
     while rest >= 0x80 {
         bytes.push(rest as u8 | 0x80);
@@ -105,10 +106,10 @@ pub(super) fn read(words: impl Iterator<Item = i64>, metadata: &mut OffsetMetada
     }
     let [flags] = take(rest)?;
     if flags & CHANGELOGS != 0 {
-        metadata.changelogs = (0..number(rest)?).map(|_| log(rest)).collect::<Option<_>>()?;
+        metadata.changelogs = (0..read_varint(rest)?).map(|_| log(rest)).collect::<Option<_>>()?;
     }
     if flags & GAPS != 0 {
-        metadata.checkpoint.as_mut()?.gaps = Some((number(rest)?, number(rest)?));
+        metadata.checkpoint.as_mut()?.gaps = Some((read_varint(rest)?, read_varint(rest)?));
     }
     if flags & LINEAGE != 0 {
         metadata.lineage = Some(lineage(rest, flags & OWN_COVERAGE != 0)?);
@@ -119,14 +120,14 @@ pub(super) fn read(words: impl Iterator<Item = i64>, metadata: &mut OffsetMetada
 fn lineage(rest: &mut &[u8], has_own_coverage: bool) -> Option<Lineage> {
     let mut lineage = Lineage {
         cluster: u32::from_be_bytes(take(rest)?),
-        generation: number(rest)?,
-        leader_epoch: i32::try_from(number(rest)?).ok().filter(|epoch| *epoch >= 0),
+        generation: read_varint(rest)?,
+        leader_epoch: i32::try_from(read_varint(rest)?).ok().filter(|epoch| *epoch >= 0),
         logs: Vec::new(),
     };
     let [count] = take(rest)?;
     for _ in 0..count {
         let next = match lineage.logs[..] {
-            [own] if has_own_coverage => own.covering(number(rest)?),
+            [own] if has_own_coverage => own.with_committed_partition_count(read_varint(rest)?),
             _ => log(rest)?,
         };
         lineage.logs.push(next);
@@ -136,13 +137,13 @@ fn lineage(rest: &mut &[u8], has_own_coverage: bool) -> Option<Lineage> {
 
 fn log(rest: &mut &[u8]) -> Option<LogPosition> {
     Some(LogPosition {
-        name: u32::from_be_bytes(take(rest)?),
+        name_hash: u32::from_be_bytes(take(rest)?),
         id: LogId::from_bits(u32::from_be_bytes(take(rest)?)),
-        offset: number(rest)?,
+        offset: read_varint(rest)?,
     })
 }
 
-pub(super) fn number(rest: &mut &[u8]) -> Option<i64> {
+pub(super) fn read_varint(rest: &mut &[u8]) -> Option<i64> {
     let mut bits = 0_u64;
     for shift in (0..64).step_by(7) {
         let [byte] = take(rest)?;

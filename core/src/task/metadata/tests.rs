@@ -11,9 +11,9 @@ use proptest::{
 };
 
 use super::{
-    Clocks, CommittedMetadata, Held, OffsetMetadata, Operators, Work,
+    Clocks, CommittedMetadata, HeldCount, OffsetMetadata, OperatorValues, UnfinishedWork,
     codec::TARGET_LENGTH,
-    envelope::LIMIT,
+    envelope::MAX_METADATA_BYTES,
     names,
     packed::{MIN_LOGS, checksum},
 };
@@ -27,8 +27,8 @@ fn number() -> impl Strategy<Value = i64> {
 }
 
 fn log() -> impl Strategy<Value = LogPosition> {
-    (any::<u32>(), 0..3_u32, number()).prop_map(|(name, id, offset)| LogPosition {
-        name,
+    (any::<u32>(), 0..3_u32, number()).prop_map(|(name_hash, id, offset)| LogPosition {
+        name_hash,
         id: LogId::from_bits(id),
         offset,
     })
@@ -54,7 +54,8 @@ prop_compose! {
         covered in option::of(number()),
         others in vec(log(), 0..20),
     ) -> Lineage {
-        let logs = [own].into_iter().chain(covered.map(|count| own.covering(count))).chain(others).collect();
+        let covered = covered.map(|count| own.with_committed_partition_count(count));
+        let logs = [own].into_iter().chain(covered).chain(others).collect();
         Lineage { cluster, generation, logs, leader_epoch }
     }
 }
@@ -65,10 +66,10 @@ prop_compose! {
         pending in any::<Option<(bool, u32)>>(),
         next_due in option::of(number()),
         rewound in option::of(number()),
-    ) -> Work {
-        let held = held.map(|(records, subtopology)| Held { records, subtopology });
+    ) -> UnfinishedWork {
+        let held = held.map(|(records, subtopology)| HeldCount { records, subtopology });
         let pending = pending.map(|(is_due, open_stage)| Pending { is_due, open_stage });
-        Work { held, pending, next_due, rewound }
+        UnfinishedWork { held, pending, next_due, rewound }
     }
 }
 
@@ -77,10 +78,10 @@ prop_compose! {
         stream_time in option::of(number()),
         saved in btree_map("[a-z]{1,9}/0", clock(), 0..4),
         named in btree_map("[a-z]{1,9}|#future|millstream-future", number(), 0..4),
-    ) -> Operators {
+    ) -> OperatorValues {
         let mut clocks = Clocks::at(stream_time);
         saved.iter().for_each(|(id, clock)| clocks.insert(id, *clock));
-        Operators { clocks, named: named.into_iter().collect() }
+        OperatorValues { clocks, named: named.into_iter().collect() }
     }
 }
 
@@ -89,7 +90,7 @@ prop_compose! {
         partition_time in option::of(0..i64::MAX),
         lineage in option::of(lineage()),
         table in any::<Option<(bool, bool)>>(),
-        (seen, stamped, signature) in any::<(Option<i64>, Option<i64>, Option<i64>)>(),
+        (max_fetched_ms, last_stamp_ms, signature) in any::<(Option<i64>, Option<i64>, Option<i64>)>(),
         checkpoint in option::of((vec(0..0x80_u8, 60), number(), option::of((number(), number())))),
         work in work(),
         ((keys_checked, by_input), phase, move_limit) in (any::<(bool, bool)>(), 0..7_usize, option::of(number())),
@@ -101,8 +102,8 @@ prop_compose! {
             lineage,
             history_phase: crate::task::order::HistoryPhase::ALL.get(phase % 3).copied(),
             table: table.map(|(in_source, switched)| TableMarker { in_source, switched }),
-            seen,
-            stamped,
+            max_fetched_ms,
+            last_stamp_ms,
             checkpoint: checkpoint.and_then(|(bytes, read, gaps)| {
                 let mut checkpoint = Checkpoint::from_bytes(&bytes, read)?;
                 checkpoint.gaps = gaps;
@@ -220,7 +221,7 @@ fn clocks_that_exceed_the_broker_limit_are_left_to_the_estimate() {
     (0..200).for_each(|n| metadata.operators.clocks.insert(&format!("store-{n}/0"), clock));
     metadata.operators.named.push(("sales".into(), 5));
     let text = metadata.encode();
-    assert!(text.len() <= LIMIT);
+    assert!(text.len() <= MAX_METADATA_BYTES);
     assert_eq!(
         CommittedMetadata::value_of(&OffsetMetadata::decode(&text).operators.named, "sales"),
         Some(5)

@@ -1,6 +1,6 @@
 //! Metadata that earlier versions have committed. It must stay readable, so the texts never change.
 
-use super::{CommittedMetadata, Held, OffsetMetadata};
+use super::{CommittedMetadata, HeldCount, OffsetMetadata};
 use crate::{
     dsl::engine::SavedClock,
     task::{Lineage, LogId, LogPosition, LoggedStores, Pending, TableMarker, order::processed_below},
@@ -68,12 +68,12 @@ fn releases_4763476_and_cd8736c_are_read() {
 fn a_source_of_release_3e764761_is_read() {
     let metadata = OffsetMetadata::decode(SOURCE);
     assert_eq!(
-        [metadata.partition_time, metadata.seen, metadata.stamped],
+        [metadata.partition_time, metadata.max_fetched_ms, metadata.last_stamp_ms],
         [Some(LAST_MS); 3]
     );
     assert_eq!(
         metadata.work.held,
-        Some(Held {
+        Some(HeldCount {
             records: 2,
             subtopology: 0
         })
@@ -168,7 +168,7 @@ fn the_packed_fields_never_change() {
             cluster: 1,
             generation: 2,
             leader_epoch: Some(3),
-            logs: vec![own, own.covering(4)],
+            logs: vec![own, own.with_committed_partition_count(4)],
         }),
         changelogs: vec![LogPosition::of_store("counts", None, 5)],
         ..OffsetMetadata::default()

@@ -4,13 +4,13 @@ use super::stamp::{Stamp, WriterId};
 use crate::task::metadata::{OffsetMetadata, take};
 
 /// The position of a record in the output of a merge. The last element is its offset.
-pub(super) type Place = (Stamp, WriterId, i64);
+pub(super) type MergePosition = (Stamp, WriterId, i64);
 
 /// Describes, in constant size, which records after the committed offset have been processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::task) struct Checkpoint {
     /// A record has been processed if it is not after this place and its offset is below `skip_below`.
-    pub(super) released: Place,
+    pub(super) released: MergePosition,
     pub(super) skip_below: i64,
     /// The next offset to read.
     pub(in crate::task) read: i64,
@@ -89,5 +89,5 @@ pub fn has_checkpoint(metadata: &str, cluster: u32) -> bool {
 }
 
 pub fn time_seen(metadata: &str) -> Option<i64> {
-    OffsetMetadata::decode(metadata).seen
+    OffsetMetadata::decode(metadata).max_fetched_ms
 }

@@ -81,7 +81,7 @@ impl Task {
     }
 
     /// Advances the warm start after the promises were updated. Returns whether an input took over from its history.
-    pub(super) fn follow_history(&mut self) -> bool {
+    pub(super) fn advance_warm_start(&mut self) -> bool {
         let Some(order) = &mut self.order else { return false };
         let Some(warm_start) = &order.warm_start else {
             return false;

@@ -46,13 +46,13 @@ impl InputOrder {
     }
 
     /// Adds the ordering state to the metadata of the input's offset.
-    pub(in crate::task) fn describe(&self, metadata: &mut OffsetMetadata) {
+    pub(in crate::task) fn add_to_metadata(&self, metadata: &mut OffsetMetadata) {
         match self {
             Self::Unordered => return,
-            Self::Source(source) => metadata.stamped = Some(source.time),
+            Self::Source(source) => metadata.last_stamp_ms = Some(source.time),
             Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
         }
-        metadata.seen = Some(self.seen());
+        metadata.max_fetched_ms = Some(self.max_fetched_ms());
     }
 
     /// Prepares to read the partition again from `position`.
@@ -89,7 +89,7 @@ impl Input {
         match &mut self.order {
             InputOrder::Merge(merge) => {
                 merge.add(&*records)?;
-                self.merge_has_read(None);
+                self.on_merge_read(None);
                 return Ok(());
             }
             InputOrder::Source(source) if !records.is_empty() => {
@@ -98,7 +98,7 @@ impl Input {
                 self.position.get_or_insert(records.get(0).offset);
                 let last = records.get(records.len() - 1);
                 // An extractor error is reported later, when the record is processed.
-                let time = source.see_ahead(
+                let time = source.observe_timestamp_ahead(
                     graph
                         .extract_timestamp(self.source, &last, self.partition_time)
                         .unwrap_or(-1),
@@ -119,28 +119,28 @@ impl Input {
         match &mut self.order {
             InputOrder::Merge(merge) => {
                 merge.reached_end(position);
-                self.merge_has_read(Some(position));
+                self.on_merge_read(Some(position));
             }
             InputOrder::Source(source) if source.scan == Scan::Ahead => {}
             _ => self.reached_end(position),
         }
     }
 
-    fn merge_has_read(&mut self, end: Option<i64>) {
+    fn on_merge_read(&mut self, end: Option<i64>) {
         (self.absence, self.log.origin, self.end) = (None, Origin::Processing, end);
         // The checkpoint has changed, even if the offset has not.
         self.recommit = true;
-        self.follow_merge();
+        self.sync_position_with_merge();
     }
 
-    pub(super) fn follow_merge(&mut self) {
+    pub(super) fn sync_position_with_merge(&mut self) {
         if let InputOrder::Merge(merge) = &self.order {
             self.position = self.position.max(merge.position());
         }
     }
 
     /// Returns the number of fetched records that have not been processed.
-    pub(in crate::task) fn waiting(&self) -> u64 {
+    pub(in crate::task) fn unprocessed_count(&self) -> u64 {
         match &self.order {
             InputOrder::Merge(merge) => merge.held(),
             _ => self.buffered() as u64,

@@ -54,12 +54,12 @@ pub(super) struct Lane {
 }
 
 /// The turn of a lane's first buffered record (`head`), and the earliest turn that a future record can have (`bound`).
-pub(super) struct Outlook {
+pub(super) struct LaneOutlook {
     pub(super) head: Turn,
     pub(super) bound: Turn,
 }
 
-impl Outlook {
+impl LaneOutlook {
     #[inline]
     pub(super) fn may_proceed(&self, slack_ms: i64) -> bool {
         self.head != Turn::NEVER
@@ -99,7 +99,7 @@ impl Lane {
     }
 
     #[inline]
-    pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<Outlook> {
+    pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<LaneOutlook> {
         let (mut head, mut bound) = (Turn::NEVER, Turn::NEVER);
         for (place, n) in self.inputs.iter().enumerate() {
             let input = &mut inputs[*n];
@@ -124,7 +124,7 @@ impl Lane {
                 }
             }
         }
-        Ok(Outlook { head, bound })
+        Ok(LaneOutlook { head, bound })
     }
 }
 
@@ -164,7 +164,7 @@ pub(super) fn process(
     let timestamp = timestamp.map_err(|e| at_record(*e, &input.partition, offset, task))?;
     merge.pop(offset, bytes).map_err(|e| buffer_failed(e, task))?;
     input.partition_time = input.partition_time.max(timestamp);
-    input.arrived += 1;
+    input.fetched_count += 1;
     fail_point("process.record");
     graph
         .punctuate_stream_time()

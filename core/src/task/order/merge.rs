@@ -16,8 +16,8 @@ use rustc_hash::FxHashMap;
 use super::{
     checkpoint::Checkpoint,
     milestone::Milestone,
-    queue::{ChunkStore, Held, Queue},
-    recovery::Search,
+    queue::{ChunkStore, Queue, QueuedRecord},
+    recovery::CheckpointSearch,
     stamp::{Content, Stamp, Stamped, WriterId},
 };
 use crate::{
@@ -35,7 +35,7 @@ struct Writer {
     /// Stamps are raised to this one, so that the records of a writer never overtake each other.
     highest: Stamp,
     promise: Stamp,
-    promised_at: i64,
+    promise_offset: i64,
     idle_time: Option<i64>,
 }
 
@@ -56,9 +56,9 @@ pub(in crate::task) struct Merge {
     /// The offsets without a record, from the committed offset on.
     gaps: VecDeque<Range<i64>>,
     /// Set while the topic is searched for a lost checkpoint. Nothing is merged meanwhile.
-    pub(super) search: Option<Search>,
+    pub(super) search: Option<CheckpointSearch>,
     /// The number of processed records when the checkpoint was last written to the topic.
-    pub(super) logged_at: u64,
+    pub(super) logged_record_count: u64,
     idle_time: Milestone,
     pub(super) seen: i64,
     /// The number of records without a stamp since this counter was last reset.
@@ -83,7 +83,7 @@ impl Merge {
             },
             gaps: VecDeque::new(),
             search: None,
-            logged_at: 0,
+            logged_record_count: 0,
             idle_time: Milestone::default(),
             seen: -1,
             unstamped_records: 0,
@@ -101,10 +101,11 @@ impl Merge {
     }
 
     pub(super) fn restart(&mut self, position: Option<i64>, checkpoint: Checkpoint) {
-        let (tasks, search, logged_at) = (std::mem::take(&mut self.tasks), self.search, self.logged_at);
+        let (tasks, search, logged_record_count) =
+            (std::mem::take(&mut self.tasks), self.search, self.logged_record_count);
         *self = Self::new(self.store.clone(), position, checkpoint);
-        (self.search, self.logged_at) = (search, logged_at);
-        self.wait_for(&tasks);
+        (self.search, self.logged_record_count) = (search, logged_record_count);
+        self.set_expected_writers(&tasks);
     }
 
     /// Forgets that offsets from `end` on were read, and returns whether any were. A [`rewind`](Self::rewind) must follow.
@@ -119,7 +120,7 @@ impl Merge {
     }
 
     /// Sets the number of tasks of each writer number.
-    pub(super) fn wait_for(&mut self, tasks: &[i32]) {
+    pub(super) fn set_expected_writers(&mut self, tasks: &[i32]) {
         if self.tasks == tasks {
             return;
         }
@@ -171,7 +172,7 @@ impl Merge {
         let n = self.writer(stamped.writer);
         let writer = &mut self.writers[n];
         if stamped.stamp > writer.promise {
-            (writer.promise, writer.promised_at) = (stamped.stamp, record.offset);
+            (writer.promise, writer.promise_offset) = (stamped.stamp, record.offset);
         }
         match stamped.content {
             Content::Value(value) => record.value = value,
@@ -285,7 +286,7 @@ impl Merge {
     }
 
     #[inline]
-    pub(super) fn head(&self) -> Option<Held<'_>> {
+    pub(super) fn head(&self) -> Option<QueuedRecord<'_>> {
         match self.overdue.is_empty() {
             true => self
                 .heads
@@ -337,7 +338,7 @@ impl Merge {
         let times = self.writers.iter().filter(|w| w.is_expected).map(|w| w.idle_time);
         if let Some(time) = times.min().flatten() {
             let processed = self.processed_below();
-            self.idle_time.approach((time, self.current.read), processed);
+            self.idle_time.advance((time, self.current.read), processed);
         }
         self.idle_time.reached
     }
@@ -348,7 +349,9 @@ impl Merge {
             .writers
             .iter()
             .filter(|w| (w.is_expected || self.tasks.is_empty()) && w.promise > self.current.floor);
-        let position = promises.map(|w| w.promised_at).fold(self.processed_below(), i64::min);
+        let position = promises
+            .map(|w| w.promise_offset)
+            .fold(self.processed_below(), i64::min);
         (position >= 0).then_some(position)
     }
 

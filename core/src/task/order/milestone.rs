@@ -16,7 +16,7 @@ impl Default for Milestone {
 }
 
 impl Milestone {
-    pub(super) fn approach(&mut self, newest: (i64, i64), position: i64) {
+    pub(super) fn advance(&mut self, newest: (i64, i64), position: i64) {
         for (time, offset) in self.pending.take().into_iter().chain([newest]) {
             if position >= offset {
                 self.reached = self.reached.max(time);

@@ -37,7 +37,7 @@ pub use stamper::Stamper;
 #[deprecated(note = "renamed to `BlockedTask`")]
 pub type Holdup = BlockedTask;
 use {
-    lane::{Lane, Outlook},
+    lane::{Lane, LaneOutlook},
     merge::Merge,
     source::Source,
     stamp::Stamp,
@@ -67,9 +67,9 @@ pub(super) struct TaskOrder {
     slack_ms: i64,
     collector: Rc<TaskCollector>,
     /// The highest time seen for which a commit has been requested.
-    published: i64,
+    published_ms: i64,
     /// The wall-clock time, if `rewind_stream_time` is set. Later stamps are not used to advance the clocks.
-    distrusted_after: Option<i64>,
+    max_trusted_ms: Option<i64>,
     warm_start: Option<history::WarmStart>,
 }
 
@@ -78,9 +78,9 @@ impl TaskOrder {
     ///
     /// Stamps never decrease. After a rewind they are still in the future, so record timestamps are used instead.
     #[inline(always)]
-    fn clock_limit(&self, lane: &Lane, outlook: &Outlook, inputs: &[Input]) -> u128 {
+    fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> u128 {
         let limit = outlook.limit(self.slack_ms);
-        let Some(wall_ms) = self.distrusted_after.filter(|wall_ms| limit.time() > *wall_ms) else {
+        let Some(wall_ms) = self.max_trusted_ms.filter(|wall_ms| limit.time() > *wall_ms) else {
             return limit.0;
         };
         let head = lane
@@ -135,8 +135,8 @@ impl Task {
                     .unwrap_or(0);
                 // A partition that was not ordered before this deployment has no stamp, but the clock must reach its time.
                 let unstamped =
-                    Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::IMPLAUSIBLE_MS);
-                let stamped = input.metadata().stamped.or(unstamped);
+                    Some(input.partition_time).filter(|time| time.saturating_sub(wall_ms) <= source::MAX_AHEAD_MS);
+                let stamped = input.metadata().last_stamp_ms.or(unstamped);
                 let time = stamped.unwrap_or(-1).min(input.partition_time.max(0));
                 InputOrder::Source(Box::new(Source::new(Stamp::origin(rank, id.partition), time, wall_ms)))
             };
@@ -146,8 +146,8 @@ impl Task {
             lanes,
             slack_ms: i64::try_from(slack.as_millis()).unwrap_or(i64::MAX),
             collector: collector.clone(),
-            published: -1,
-            distrusted_after: self.time.is_rewound().then_some(wall_ms),
+            published_ms: -1,
+            max_trusted_ms: self.time.is_rewound().then_some(wall_ms),
             warm_start: None,
         }));
     }
@@ -198,7 +198,7 @@ impl Task {
             }
         }
         if done > 0 {
-            self.inputs.iter_mut().for_each(Input::follow_merge);
+            self.inputs.iter_mut().for_each(Input::sync_position_with_merge);
         }
         Ok(done)
     }

@@ -32,9 +32,9 @@ impl Task {
         let Some(order) = &mut self.order else { return Ok(false) };
         for input in &mut self.inputs {
             input.follow(horizon, now.wall_ms);
-            input.warn(&self.name);
+            input.log_warnings(&self.name);
         }
-        order.distrusted_after = order.distrusted_after.and(Some(now.wall_ms));
+        order.max_trusted_ms = order.max_trusted_ms.and(Some(now.wall_ms));
         let mut is_ready = false;
         for index in 0..order.lanes.len() {
             let outlook = order.lanes[index].outlook(&mut self.inputs, &self.graph, &self.name)?;
@@ -46,7 +46,7 @@ impl Task {
                 let (is_due, due) = due.map_err(|e| failure(*e, &self.name))?;
                 is_ready |= is_due && !self.graph.is_full();
                 if !is_injected("PromisePassesDueWork")
-                    && order.distrusted_after.is_none_or(|wall| lane.promise.time() <= wall)
+                    && order.max_trusted_ms.is_none_or(|wall| lane.promise.time() <= wall)
                 {
                     lane.promise = lane.promise.min(Stamp(due));
                 }
@@ -60,7 +60,7 @@ impl Task {
             }
             let may_proceed = outlook.may_proceed(order.slack_ms);
             is_ready |= may_proceed && lane.blocked.is_some();
-            if may_proceed || lane.inputs.iter().all(|n| self.inputs[*n].waiting() == 0) {
+            if may_proceed || lane.inputs.iter().all(|n| self.inputs[*n].unprocessed_count() == 0) {
                 lane.blocked = None;
                 continue;
             }
@@ -92,7 +92,7 @@ impl Task {
                     .update(|(_, stamp)| (lane.number, stamp.max(earliest)));
             }
         }
-        Ok(self.follow_history() || is_ready)
+        Ok(self.advance_warm_start() || is_ready)
     }
 
     /// Seeks back to the position of each input whose scan or checkpoint search has ended. A scan ends once the
@@ -118,9 +118,9 @@ impl Task {
     pub fn newly_seen(&mut self) -> Option<i64> {
         let order = self.order.as_mut()?;
         let input = self.inputs.iter_mut().max_by_key(|input| input.order.seen())?;
-        order.published = Some(input.order.seen()).filter(|seen| *seen > order.published)?;
+        order.published_ms = Some(input.order.seen()).filter(|seen| *seen > order.published_ms)?;
         input.recommit = true;
-        Some(order.published)
+        Some(order.published_ms)
     }
 
     /// Sends a marker to all partitions for each promise that has risen. Returns whether any marker was sent.
@@ -176,7 +176,7 @@ impl Task {
             task: self.name.clone(),
             topic: input.partition.topic.clone(),
             writer: feeder.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
-            records: lane.inputs.iter().map(|n| self.inputs[*n].waiting()).sum(),
+            records: lane.inputs.iter().map(|n| self.inputs[*n].unprocessed_count()).sum(),
             lasting: now.saturating_sub(since),
         })
     }
@@ -195,13 +195,13 @@ impl Input {
             InputOrder::Source(source) => {
                 source.wall_ms = wall_ms;
                 if let Some((end, position)) = horizon.ends.get(&self.partition).zip(self.position) {
-                    source.complete.approach((horizon.time, *end), position);
+                    source.complete.advance((horizon.time, *end), position);
                 }
             }
             InputOrder::Merge(merge) => {
                 if let Some(tasks) = horizon.writers.get(&self.partition.topic) {
-                    merge.wait_for(tasks);
-                    self.follow_merge();
+                    merge.set_expected_writers(tasks);
+                    self.sync_position_with_merge();
                 }
             }
         }
@@ -218,7 +218,7 @@ impl Input {
         }
     }
 
-    fn warn(&mut self, task: &Arc<str>) {
+    fn log_warnings(&mut self, task: &Arc<str>) {
         let (topic, partition) = (&*self.partition.topic, self.partition.partition);
         let warn = |count: &mut u64, offset: Option<i64>, delay_ms: Option<i64>, message: &str| {
             if *count > 0 && log_throttle::left_out(&format!("{topic} {message}")).is_some() {

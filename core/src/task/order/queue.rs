@@ -26,22 +26,22 @@ pub trait StoredChunk {
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// The first chunk. The head record starts at `at`, unless the queue is empty.
+    /// The first chunk. The head record starts at `head_offset`, unless the queue is empty.
     front: Vec<u8>,
-    at: usize,
+    head_offset: usize,
     middle: VecDeque<Box<dyn StoredChunk>>,
     back: Vec<u8>,
 }
 
 /// A record in a queue.
-pub(super) struct Held<'a> {
+pub(super) struct QueuedRecord<'a> {
     record: RawRecord<'a>,
     headers: &'a [u8],
     /// The encoded size.
     pub(super) bytes: usize,
 }
 
-impl Held<'_> {
+impl QueuedRecord<'_> {
     #[inline]
     pub(super) fn record(&self) -> RawRecord<'_> {
         RawRecord {
@@ -60,7 +60,7 @@ impl Held<'_> {
     }
 }
 
-impl HeaderSource for Held<'_> {
+impl HeaderSource for QueuedRecord<'_> {
     fn len(&self) -> usize {
         self.headers().count()
     }
@@ -104,14 +104,14 @@ impl Queue {
     /// Returns the stamp and the offset of the head.
     #[inline]
     pub(super) fn peek(&self) -> Option<(Stamp, i64)> {
-        let rest = &mut self.front.get(self.at..)?;
+        let rest = &mut self.front.get(self.head_offset..)?;
         Some((Stamp(u128::from_ne_bytes(take(rest)?)), i64::from_ne_bytes(take(rest)?)))
     }
 
     #[inline]
-    pub(super) fn head(&self) -> Option<Held<'_>> {
-        let rest = &mut self.front.get(self.at + size_of::<Stamp>()..)?;
-        Some(Held {
+    pub(super) fn head(&self) -> Option<QueuedRecord<'_>> {
+        let rest = &mut self.front.get(self.head_offset + size_of::<Stamp>()..)?;
+        Some(QueuedRecord {
             record: RawRecord {
                 offset: i64::from_ne_bytes(take(rest)?),
                 timestamp: i64::from_ne_bytes(take(rest)?),
@@ -121,16 +121,16 @@ impl Queue {
                 headers: RawHeaders::None,
             },
             headers: read_part(rest)??,
-            bytes: self.front.len() - self.at - rest.len(),
+            bytes: self.front.len() - self.head_offset - rest.len(),
         })
     }
 
     /// Removes the head record, whose encoded size is `bytes`.
     #[inline]
     pub(super) fn pop(&mut self, bytes: usize) -> io::Result<()> {
-        self.at += bytes;
-        if self.at >= self.front.len() {
-            self.at = 0;
+        self.head_offset += bytes;
+        if self.head_offset >= self.front.len() {
+            self.head_offset = 0;
             self.front.clear();
             self.front.shrink_to(2 * CHUNK_BYTES);
             match self.middle.pop_front() {

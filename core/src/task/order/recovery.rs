@@ -22,14 +22,14 @@ use crate::{
 /// The header that carries a checkpoint. Its value is `cluster(4) read(8)`, followed by the other fields.
 const HEADER: &str = "millstream-checkpoint";
 /// The writer ID of the markers in which a reader stores its checkpoint.
-const READER: WriterId = WriterId {
+const READER_WRITER_ID: WriterId = WriterId {
     number: u16::MAX,
     partition: u16::MAX,
 };
 
 /// A scan of a partition for its last checkpoint.
 #[derive(Clone, Copy)]
-pub(super) struct Search {
+pub(super) struct CheckpointSearch {
     cluster: u32,
     read: i64,
     /// The high watermark when the task was opened.
@@ -37,7 +37,7 @@ pub(super) struct Search {
     found: Option<Checkpoint>,
 }
 
-impl Search {
+impl CheckpointSearch {
     pub(super) fn scan(&mut self, records: &dyn RecordBatch) {
         let headers = Headers::new();
         for record in (0..records.len()).map(|n| records.get(n)) {
@@ -45,7 +45,7 @@ impl Search {
             if record
                 .value
                 .and_then(Stamped::read)
-                .is_some_and(|stamped| stamped.writer == READER)
+                .is_some_and(|stamped| stamped.writer == READER_WRITER_ID)
             {
                 record.headers.read_into(&headers);
                 headers.for_each(|name, value| {
@@ -88,7 +88,7 @@ pub(super) fn open(input: &Input, logs: &TaskLogs, store: Rc<dyn ChunkStore>) ->
         return Merge::new(store, Some(offset), checkpoint.translated((own.offset, offset), end));
     }
     let mut merge = Merge::new(store, Some(offset), Checkpoint::default());
-    merge.search = (offset < end).then_some(Search {
+    merge.search = (offset < end).then_some(CheckpointSearch {
         cluster: logs.opened.cluster,
         read: offset,
         end,
@@ -121,7 +121,7 @@ impl Task {
             let InputOrder::Merge(merge) = &mut input.order else {
                 continue;
             };
-            if std::mem::replace(&mut merge.logged_at, input.arrived) == input.arrived {
+            if std::mem::replace(&mut merge.logged_record_count, input.fetched_count) == input.fetched_count {
                 continue;
             }
             let checkpoint = merge.checkpoint();
@@ -132,7 +132,7 @@ impl Task {
                 let marker = order
                     .collector
                     .stamper
-                    .encode(READER, Stamp::default(), Content::Marker(-1));
+                    .encode(READER_WRITER_ID, Stamp::default(), Content::Marker(-1));
                 order.collector.send_to_input(&input.partition, &marker, &headers)?;
                 has_written = true;
             }

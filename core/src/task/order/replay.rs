@@ -51,7 +51,7 @@ impl SourceStamps {
     /// Returns the stamp that a task gives to the next record of the partition.
     #[inline]
     pub fn in_arrival_order(&mut self, timestamp: i64) -> u128 {
-        self.source.time = self.source.see(timestamp);
+        self.source.time = self.source.observe_timestamp(timestamp);
         self.in_time_order(self.source.time)
     }
 
@@ -115,7 +115,7 @@ impl ReplayTask {
         }
         let open = |ReplayInput { partition, source, .. }| {
             let mut merge = Merge::new(store.clone(), Some(0), Checkpoint::default());
-            merge.wait_for(&[0]);
+            merge.set_expected_writers(&[0]);
             let mut input = Input::new(partition, source, None, (OffsetReset::Earliest, None));
             input.by_pattern = graph.sources()[source.0 as usize].is_pattern();
             input.order = InputOrder::Merge(Box::new(merge));

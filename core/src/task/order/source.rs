@@ -4,7 +4,7 @@ use super::{milestone::Milestone, stamp::Stamp};
 
 /// A timestamp this far ahead of both the clock and its partition does not advance the stamps, because they can never
 /// decrease.
-pub(super) const IMPLAUSIBLE_MS: i64 = 24 * 60 * 60 * 1000;
+pub(super) const MAX_AHEAD_MS: i64 = 24 * 60 * 60 * 1000;
 /// The limit for the first timestamp of a partition, which tests often take from another clock.
 const YEAR_3000_MS: i64 = 32_503_680_000_000;
 
@@ -55,7 +55,7 @@ impl Source {
 
     /// Returns the time of the stamp for a record with this timestamp.
     #[inline]
-    pub(super) fn see(&mut self, timestamp: i64) -> i64 {
+    pub(super) fn observe_timestamp(&mut self, timestamp: i64) -> i64 {
         // A partition without a time of its own is compared with the rest of the input, once that is known.
         let known = if self.time > 0 {
             self.time
@@ -64,7 +64,7 @@ impl Source {
         };
         let is_implausible = match known {
             ..=0 => timestamp > YEAR_3000_MS,
-            time => timestamp.saturating_sub(time.max(self.wall_ms)) > IMPLAUSIBLE_MS,
+            time => timestamp.saturating_sub(time.max(self.wall_ms)) > MAX_AHEAD_MS,
         };
         let time = if is_implausible {
             self.time
@@ -76,8 +76,8 @@ impl Source {
     }
 
     /// Records the timestamp of a record beyond the head.
-    pub(super) fn see_ahead(&mut self, timestamp: i64) -> i64 {
-        if timestamp.saturating_sub(self.seen.max(self.wall_ms)) <= IMPLAUSIBLE_MS {
+    pub(super) fn observe_timestamp_ahead(&mut self, timestamp: i64) -> i64 {
+        if timestamp.saturating_sub(self.seen.max(self.wall_ms)) <= MAX_AHEAD_MS {
             self.seen = self.seen.max(timestamp);
         }
         self.seen.min(timestamp)
@@ -85,7 +85,7 @@ impl Source {
 
     #[inline]
     pub(super) fn stamp(&mut self, timestamp: i64, offset: i64) -> Stamp {
-        Stamp::new(self.see(timestamp), self.origin, offset)
+        Stamp::new(self.observe_timestamp(timestamp), self.origin, offset)
     }
 
     #[inline]

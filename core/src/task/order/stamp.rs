@@ -6,7 +6,7 @@
 use crate::task::metadata::take;
 
 const MAGIC: [u8; 3] = [0xf7, b'O', 1];
-const TRAILER: usize = 24;
+const TRAILER_BYTES: usize = 24;
 const OFFSET_BITS: u32 = 38;
 const ONE_TOPIC: u128 = 1 << (16 + OFFSET_BITS);
 
@@ -126,7 +126,7 @@ impl<'a> Stamped<'a> {
 
     #[inline]
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
-        let (value, trailer) = bytes.split_last_chunk::<TRAILER>()?;
+        let (value, trailer) = bytes.split_last_chunk::<TRAILER_BYTES>()?;
         let mut rest = trailer.strip_suffix(&MAGIC)?;
         Some(Self {
             stamp: Stamp::read(&mut rest)?,

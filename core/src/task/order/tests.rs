@@ -67,7 +67,7 @@ fn merged(records: &[(u16, i64)], steps: &[u8], slack: i64) -> Vec<usize> {
     let mut merge = Merge::new(store.clone(), Some(0), Checkpoint::default());
     let (mut next, mut released) = (0, Vec::new());
     for step in steps.iter().chain(&[1; 70]).chain(&[19; 70]) {
-        merge.wait_for(&[WRITERS.into()]);
+        merge.set_expected_writers(&[WRITERS.into()]);
         let passes = |head: (Stamp, WriterId)| head < merge.bound() || head.0.time() - merge.bound().0.time() < slack;
         if *step == 0 {
             next = merge.position().unwrap() as usize;

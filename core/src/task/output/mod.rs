@@ -34,8 +34,8 @@ pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
 
 /// A topic handle that is valid for the current producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Resolved {
-    generation: u32,
+pub(super) struct ResolvedTopic {
+    producer_generation: u32,
     /// The version of [`KnownCounts`] that `partitions` reflects.
     counts_version: u32,
     pub(super) handle: TopicHandle,
@@ -50,10 +50,10 @@ pub struct Output {
     wait_for_room: RefCell<Box<dyn FnMut() -> bool>>,
     pub(super) exactly_once: bool,
     /// Changelog records that the next flush sends last.
-    pub(super) released: RefCell<Vec<super::held_changes::Released>>,
-    next_release: Cell<Duration>,
+    pub(super) released_changes: RefCell<Vec<super::held_changes::ReleasedChanges>>,
+    next_release_at: Cell<Duration>,
     /// Incremented for each new producer, which invalidates topic handles.
-    generation: Cell<u32>,
+    producer_generation: Cell<u32>,
     in_transaction: Cell<bool>,
     error: RefCell<Option<ClusterError>>,
     changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
@@ -61,7 +61,7 @@ pub struct Output {
     handles: RefCell<FxHashMap<String, TopicHandle>>,
     /// The highest acknowledged offset of each partition that is not a changelog.
     last_offsets: RefCell<FxHashMap<(TopicHandle, i32), i64>>,
-    sent: Cell<u64>,
+    sent_count: Cell<u64>,
     dead_letter_topics: Vec<Arc<str>>,
     dead_letters: Cell<u64>,
     rejections: Rejections,
@@ -88,16 +88,16 @@ impl Output {
             factory: RefCell::new(factory),
             wait_for_room: RefCell::new(wait_for_room),
             exactly_once,
-            released: RefCell::default(),
-            next_release: Cell::default(),
-            generation: Cell::new(0),
+            released_changes: RefCell::default(),
+            next_release_at: Cell::default(),
+            producer_generation: Cell::new(0),
             in_transaction: Cell::new(false),
             error: RefCell::new(None),
             changelogs: RefCell::default(),
             acknowledged: RefCell::default(),
             handles: RefCell::default(),
             last_offsets: RefCell::default(),
-            sent: Cell::new(0),
+            sent_count: Cell::new(0),
             dead_letter_topics: Vec::new(),
             dead_letters: Cell::new(0),
             rejections: Rejections::default(),
@@ -121,21 +121,22 @@ impl Output {
     /// have succeeded.
     pub fn renew(&self) -> Result<()> {
         self.collect_acknowledged();
-        self.overlap.lose();
+        self.overlap.discard_held_output();
         // Drop the old producer first: two incarnations must never coexist.
         *self.producer.borrow_mut() = None;
-        self.generation.set(self.generation.get().wrapping_add(1));
+        self.producer_generation
+            .set(self.producer_generation.get().wrapping_add(1));
         self.in_transaction.set(false);
         self.changelogs.borrow_mut().clear();
         self.handles.take();
         self.last_offsets.take();
-        self.released.take();
+        self.released_changes.take();
         *self.error.borrow_mut() = None;
         *self.producer.borrow_mut() = Some((self.factory.borrow_mut())()?);
         Ok(())
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut dyn Producer) -> Result<T>) -> Result<T> {
+    fn with_producer<T>(&self, f: impl FnOnce(&mut dyn Producer) -> Result<T>) -> Result<T> {
         match self.producer.borrow_mut().as_mut() {
             Some(producer) => f(producer.as_mut()),
             None => Err(no_producer()),
@@ -143,31 +144,31 @@ impl Output {
     }
 
     #[inline]
-    pub(super) fn resolve(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
-        let current = (self.generation.get(), self.counts.counts_version());
+    pub(super) fn resolve(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
+        let current = (self.producer_generation.get(), self.counts.counts_version());
         match cache.get() {
-            Some(resolved) if (resolved.generation, resolved.counts_version) == current => Ok(resolved),
-            _ => self.resolve_again(cache, name),
+            Some(resolved) if (resolved.producer_generation, resolved.counts_version) == current => Ok(resolved),
+            _ => self.resolve_uncached(cache, name),
         }
     }
 
     #[cold]
-    fn resolve_again(&self, cache: &Cell<Option<Resolved>>, name: &str) -> Result<Resolved> {
-        let (generation, counts_version) = (self.generation.get(), self.counts.counts_version());
-        if let Some(resolved) = cache.get().filter(|r| r.generation == generation) {
+    fn resolve_uncached(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
+        let (producer_generation, counts_version) = (self.producer_generation.get(), self.counts.counts_version());
+        if let Some(resolved) = cache.get().filter(|r| r.producer_generation == producer_generation) {
             return Ok(self.refresh_partition_count(
                 cache,
                 name,
-                Resolved {
+                ResolvedTopic {
                     counts_version,
                     ..resolved
                 },
             ));
         }
-        let found = self.with(|p| {
+        let found = self.with_producer(|p| {
             let handle = p.topic(name)?;
-            Ok(Resolved {
-                generation,
+            Ok(ResolvedTopic {
+                producer_generation,
                 counts_version,
                 handle,
                 partitions: p.partition_count(handle)?,
@@ -181,53 +182,58 @@ impl Output {
         }))?;
         cache.set(Some(resolved));
         self.handles.borrow_mut().insert(name.to_owned(), resolved.handle);
-        self.counts.learn(name, resolved.partitions);
+        self.counts.set_count(name, resolved.partitions);
         Ok(resolved)
     }
 
     /// Refreshes the partition count after some topic has grown. On failure, the old count is kept until the next
     /// refresh.
-    fn refresh_partition_count(&self, cache: &Cell<Option<Resolved>>, name: &str, mut resolved: Resolved) -> Resolved {
-        match self.with(|p| p.partition_count_now(resolved.handle)) {
+    fn refresh_partition_count(
+        &self,
+        cache: &Cell<Option<ResolvedTopic>>,
+        name: &str,
+        mut resolved: ResolvedTopic,
+    ) -> ResolvedTopic {
+        match self.with_producer(|p| p.partition_count_now(resolved.handle)) {
             Ok(partitions) => resolved.partitions = partitions,
             Err(error) => tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later"),
         }
-        self.counts.learn(name, resolved.partitions);
+        self.counts.set_count(name, resolved.partitions);
         cache.set(Some(resolved));
         resolved
     }
 
     /// Registers a topic partition as the changelog of a store.
-    pub(super) fn register_changelog(&self, topic: Resolved, partition: i32, task: TaskId, store: StoreIndex) {
+    pub(super) fn register_changelog(&self, topic: ResolvedTopic, partition: i32, task: TaskId, store: StoreIndex) {
         self.changelogs
             .borrow_mut()
             .insert((topic.handle, partition), (task, store));
     }
 
-    /// Like [`send`](Self::send), but for a record that has not been [admitted](Self::admit) yet.
+    /// Like [`send`](Self::send), but for a record whose [size](Self::check_size_or_probe) has not been checked yet.
     pub(super) fn send_to_sink(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         let is_large = record.payload_bytes() > Admission::UNCHECKED_BYTES;
-        if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.admit(topic, record)? {
+        if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.check_size_or_probe(topic, record)? {
             return Ok(());
         }
         self.send(topic, record)
     }
 
     /// Fails with `Refused` if the record is too large. Returns whether it was already sent as a probe.
-    pub(super) fn admit(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
+    pub(super) fn check_size_or_probe(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
         if !self.rejections.is_empty()
             && let Verdict::Refused(error) = self.rejections.look_up(topic, record)
         {
             return Err(error);
         }
-        let Some(size) = self.with(|p| self.limits.borrow_mut().check(topic, record, p))? else {
+        let Some(size) = self.with_producer(|p| self.limits.borrow_mut().check(topic, record, p))? else {
             return Ok(false);
         };
         self.await_commit()?;
         self.ensure_begun()?;
-        self.drain()?;
+        self.await_acknowledgements()?;
         self.limits.borrow_mut().begin_probe(size);
-        let sent = self.queue(record).and_then(|()| self.drain());
+        let sent = self.enqueue(record).and_then(|()| self.await_acknowledgements());
         self.limits.borrow_mut().end_probe(topic, sent.is_ok());
         sent.map(|()| true)
     }
@@ -240,7 +246,7 @@ impl Output {
         }
         self.ensure_begun()?;
         if self.rejections.is_empty() {
-            return self.queue(record);
+            return self.enqueue(record);
         }
         self.send_after_rejection(topic, record)
     }
@@ -248,12 +254,12 @@ impl Output {
     #[cold]
     fn send_after_rejection(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         match self.rejections.look_up(topic, record) {
-            Verdict::NotRejected => self.queue(record),
+            Verdict::NotRejected => self.enqueue(record),
             Verdict::Refused(error) => Err(error),
             Verdict::Suspect => {
-                self.drain()?;
-                self.queue(record)?;
-                self.drain()?;
+                self.await_acknowledgements()?;
+                self.enqueue(record)?;
+                self.await_acknowledgements()?;
                 self.rejections.clear_suspect(topic, record);
                 Ok(())
             }
@@ -261,9 +267,9 @@ impl Output {
     }
 
     /// Waits until all records are acknowledged.
-    fn drain(&self) -> Result<()> {
+    fn await_acknowledgements(&self) -> Result<()> {
         for _ in 0..MAX_ACK_WAITS {
-            if let Step::Done(()) = self.track_error(self.with(|p| p.poll_flush()))? {
+            if let Step::Done(()) = self.track_error(self.with_producer(|p| p.poll_flush()))? {
                 return Ok(());
             }
             self.wait()?;
@@ -281,11 +287,11 @@ impl Output {
     }
 
     #[inline(always)]
-    fn queue(&self, record: &ProducerRecord<'_>) -> Result<()> {
+    fn enqueue(&self, record: &ProducerRecord<'_>) -> Result<()> {
         loop {
-            match self.with(|p| p.send(record)) {
+            match self.with_producer(|p| p.send(record)) {
                 Ok(Sent::Queued) => {
-                    self.sent.set(self.sent.get() + 1);
+                    self.sent_count.set(self.sent_count.get() + 1);
                     return Ok(());
                 }
                 Ok(Sent::Full) => self.wait_for_space()?,
@@ -297,7 +303,7 @@ impl Output {
     /// Waits for buffer space. It polls delivery reports first, because only that frees space.
     #[cold]
     fn wait_for_space(&self) -> Result<()> {
-        self.track_error(self.with(|p| p.serve()))?;
+        self.track_error(self.with_producer(|p| p.serve()))?;
         self.wait()
     }
 
@@ -311,13 +317,13 @@ impl Output {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Refused) {
             return error;
         }
-        let refused = self.with(|p| Ok(p.take_refused())).unwrap_or_default();
+        let refused = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
         if !refused.is_empty() {
             self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
         }
         let too_large = refused.first().filter(|_| error.code == MESSAGE_TOO_LARGE);
-        if too_large.is_some_and(|record| self.limits.borrow_mut().learn(&record.partition.topic))
-            || self.rejections.learn(refused)
+        if too_large.is_some_and(|record| self.limits.borrow_mut().record_too_large(&record.partition.topic))
+            || self.rejections.remember(refused)
         {
             tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
             error.class = ErrorClass::AbortTransaction;
@@ -338,7 +344,7 @@ impl Output {
 
     #[cold]
     fn begin(&self) -> Result<()> {
-        self.track_error(self.with(|p| p.begin_transaction()))?;
+        self.track_error(self.with_producer(|p| p.begin_transaction()))?;
         self.in_transaction.set(true);
         Ok(())
     }
@@ -363,51 +369,57 @@ impl Output {
         if self.exactly_once {
             return self.in_transaction();
         }
-        !self.released.borrow().is_empty() || !matches!(self.with(|p| p.poll_flush()), Ok(Step::Done(())))
+        !self.released_changes.borrow().is_empty()
+            || !matches!(self.with_producer(|p| p.poll_flush()), Ok(Step::Done(())))
     }
 
     /// Returns whether tasks may release held changelog records outside a commit. It returns true at most every 250 ms,
     /// because waiting for acknowledgements cuts batches short.
     pub fn accepts_changes(&self, now: Duration) -> bool {
-        let is_due = now >= self.next_release.get() && self.released.borrow().is_empty() && self.rejections.is_empty();
+        let is_due = now >= self.next_release_at.get()
+            && self.released_changes.borrow().is_empty()
+            && self.rejections.is_empty();
         if is_due {
-            self.next_release.set(now + Duration::from_millis(250));
+            self.next_release_at.set(now + Duration::from_millis(250));
         }
         is_due
     }
 
     /// Sends the released changelog records of the next rank, if all earlier records are acknowledged.
     pub fn send_released(&self) -> Result<()> {
-        if !self.released.borrow().is_empty()
-            && matches!(self.track_error(self.with(|p| p.poll_flush()))?, Step::Done(()))
+        if !self.released_changes.borrow().is_empty()
+            && matches!(
+                self.track_error(self.with_producer(|p| p.poll_flush()))?,
+                Step::Done(())
+            )
         {
-            super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))?;
+            super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))?;
         }
         Ok(())
     }
 
     /// Polls delivery reports, and fails if a record could not be delivered.
     pub fn serve(&self) -> Result<()> {
-        match self.track_error(self.with(|p| p.serve())) {
+        match self.track_error(self.with_producer(|p| p.serve())) {
             Err(e) if e.class == ErrorClass::Retry => Ok(()),
             other => other,
         }
     }
 
     pub fn poll_init_transactions(&self) -> Result<Step<()>> {
-        self.with(|p| p.poll_init_transactions())
+        self.with_producer(|p| p.poll_init_transactions())
     }
 
     pub fn poll_flush(&self) -> Result<Step<()>> {
         if let Some(error) = self.error() {
             return Err(error);
         }
-        let step = self.track_error(self.with(|p| p.poll_flush()))?;
+        let step = self.track_error(self.with_producer(|p| p.poll_flush()))?;
         if matches!(step, Step::Done(())) && !self.exactly_once {
-            if super::held_changes::send_next(&self.released, |topic, record| self.send(topic, record))? {
+            if super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))? {
                 return self.poll_flush();
             }
-            self.rejections.forget();
+            self.rejections.clear();
             self.limits.borrow_mut().committed();
         }
         Ok(step)
@@ -417,9 +429,9 @@ impl Output {
         if let Some(awaited) = self.overlap.take_outcome() {
             return awaited.map(Step::Done);
         }
-        let step = self.track_error(self.with(|p| p.poll_commit(offsets, identity)))?;
+        let step = self.track_error(self.with_producer(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
-            self.rejections.forget();
+            self.rejections.clear();
             self.limits.borrow_mut().committed();
             self.in_transaction.set(false);
         }
@@ -432,7 +444,7 @@ impl Output {
     }
 
     pub fn poll_abort(&self) -> Result<Step<()>> {
-        let step = self.with(|p| p.poll_abort())?;
+        let step = self.with_producer(|p| p.poll_abort())?;
         if matches!(step, Step::Done(())) {
             self.in_transaction.set(false);
         }
@@ -478,7 +490,7 @@ impl Output {
         self.collect_acknowledged();
         self.acknowledged.borrow_mut().clear();
         self.last_offsets.borrow_mut().clear();
-        self.released.take();
+        self.released_changes.take();
     }
 
     /// Adds a topic whose records are dead letters: they are counted, and their size is always checked.
@@ -503,7 +515,7 @@ impl Output {
 
     /// Returns the number of records passed to the producer.
     pub fn records_sent(&self) -> u64 {
-        self.sent.get()
+        self.sent_count.get()
     }
 }
 

@@ -50,8 +50,8 @@ impl Overlap {
         self.outcome.take()
     }
 
-    pub(super) fn lose(&self) {
-        let had_records = self.records.take().memory > 0;
+    pub(super) fn discard_held_output(&self) {
+        let had_records = self.records.take().memory_bytes > 0;
         self.outcome.take();
         self.phase.update(|phase| match phase {
             Phase::Off => Phase::Off,
@@ -77,14 +77,14 @@ impl Output {
     }
 
     pub fn held_bytes(&self) -> usize {
-        self.overlap.records.borrow().memory
+        self.overlap.records.borrow().memory_bytes
     }
 
     /// Sends the held records after a successful commit. If that fails, the work that produced them must be aborted.
     pub fn end_overlap(&self) -> Result<()> {
         match self.overlap.phase.take() {
             Phase::Off | Phase::Released => Ok(()),
-            Phase::Holding => self.release(),
+            Phase::Holding => self.send_held_output(),
             Phase::Lost if is_injected(Mutant::HeldOutputForgotten) => Ok(()),
             Phase::Lost => Err(abort_error(
                 "the producer was replaced while a transaction was committed",
@@ -94,7 +94,7 @@ impl Output {
 
     /// Drops the held records.
     pub fn cancel_overlap(&self) {
-        self.overlap.lose();
+        self.overlap.discard_held_output();
         self.overlap.phase.take();
     }
 
@@ -103,7 +103,7 @@ impl Output {
         let bytes = record.payload_bytes();
         if bytes > Admission::UNCHECKED_BYTES {
             // An oversized record must be rejected now, so that the production handler sees it.
-            self.with(|producer| producer.measure(record, usize::MAX))?;
+            self.with_producer(|producer| producer.measure(record, usize::MAX))?;
         }
         if self.held_bytes() + bytes > self.overlap.limit_bytes.get() {
             return self.await_commit().map(|()| false);
@@ -136,7 +136,7 @@ impl Output {
                     }
                     self.collect_acknowledged();
                     self.overlap.phase.set(Phase::Released);
-                    return self.release();
+                    return self.send_held_output();
                 }
                 Err(error) => {
                     self.overlap.outcome.set(Some(Err(error)));
@@ -147,11 +147,11 @@ impl Output {
         failed()
     }
 
-    fn release(&self) -> Result<()> {
+    fn send_held_output(&self) -> Result<()> {
         let mut records = self.overlap.records.take();
         let sent = records.iter().try_for_each(|record| {
             self.ensure_begun()?;
-            self.queue(&record)
+            self.enqueue(&record)
         });
         records.clear();
         self.overlap.records.replace(records);

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use rustc_hash::FxHasher;
 
 use super::grouped::Grouped;
-use crate::database::{KeyRange, Mark, RawRow};
+use crate::database::{Checkpoint, KeyRange, RawRow};
 use crate::format::small_bytes::{Key, Value};
 
 pub(super) const SHARDS: usize = 64;
@@ -33,7 +33,7 @@ pub(super) struct Family {
     rows: Rows,
     /// All keys in order. Built by the first range query.
     order: OnceLock<BTreeSet<Key>>,
-    pub(super) mark: Mark,
+    pub(super) checkpoint: Checkpoint,
 }
 
 pub(super) fn shard_of(key: &[u8]) -> usize {
@@ -50,7 +50,7 @@ impl Family {
                 None => Rows::Single(vec![Shard::default(); SHARDS]),
             },
             order: OnceLock::new(),
-            mark: Mark::default(),
+            checkpoint: Checkpoint::default(),
         }
     }
 
@@ -137,7 +137,7 @@ impl Family {
         }
     }
 
-    pub(super) fn drop_order(&mut self) {
+    pub(super) fn drop_scan_index(&mut self) {
         self.order.take();
     }
 
@@ -157,7 +157,7 @@ impl Family {
     }
 
     /// Returns the first rows of a range whose keys consist of `group` and a suffix of `suffix_bytes`.
-    pub(super) fn page_of_group(
+    pub(super) fn page_with_prefix(
         &self,
         (group, suffix_bytes): (&[u8], usize),
         range: KeyRange<'_>,
@@ -180,7 +180,7 @@ mod tests {
     fn group_reads_match_model() {
         let range = (Bound::Included(&b"a00"[..]), Bound::Included(&b"a99"[..]));
         let keys = |family: &Family| -> Vec<String> {
-            let rows = family.page_of_group((b"a", 2), range, 100);
+            let rows = family.page_with_prefix((b"a", 2), range, 100);
             let text = |(key, _): &RawRow| String::from_utf8_lossy(key).into_owned();
             rows.iter().map(text).collect()
         };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::family::Family;
-use super::{BatchWriter, Database, KeyRange, MakeReader, Mark, RawRow, is_valid_range};
+use super::{BatchWriter, Checkpoint, Database, KeyRange, MakeReader, RawRow, is_valid_range};
 use crate::format::small_bytes::{Key, Value};
 use crate::format::suffix_bytes;
 use crate::{Result, StoreSpec};
@@ -53,7 +53,7 @@ impl MemoryDatabase {
                 FamilyChange::Put(key, value) => family.put(key, value),
                 FamilyChange::Delete(key) => family.delete(&key),
                 FamilyChange::DeleteBelow(end) => family.delete_below(&end),
-                FamilyChange::Mark(mark) => family.mark = mark,
+                FamilyChange::Checkpoint(checkpoint) => family.checkpoint = checkpoint,
             }
         }
     }
@@ -70,7 +70,7 @@ enum FamilyChange {
     Put(Key, Value),
     Delete(Key),
     DeleteBelow(Key),
-    Mark(Mark),
+    Checkpoint(Checkpoint),
 }
 
 /// Buffers a batch, so that a failure halfway through changes nothing.
@@ -88,8 +88,8 @@ impl BatchWriter for Changes {
     fn delete_below(&mut self, family: usize, end: &[u8]) {
         self.0.push(Change::Of(family, FamilyChange::DeleteBelow(end.into())));
     }
-    fn mark(&mut self, family: usize, mark: Mark) {
-        self.0.push(Change::Of(family, FamilyChange::Mark(mark)));
+    fn set_checkpoint(&mut self, family: usize, checkpoint: Checkpoint) {
+        self.0.push(Change::Of(family, FamilyChange::Checkpoint(checkpoint)));
     }
     fn note(&mut self, name: &str, value: &[u8]) {
         self.0.push(Change::Note(name.into(), value.into()));
@@ -97,9 +97,9 @@ impl BatchWriter for Changes {
 }
 
 impl Database for MemoryDatabase {
-    fn drop_order(&mut self, family: usize) {
+    fn drop_scan_index(&mut self, family: usize) {
         if let Some(family) = self.families.get_mut(family) {
-            family.drop_order();
+            family.drop_scan_index();
         }
     }
 
@@ -119,7 +119,7 @@ impl Database for MemoryDatabase {
         Ok(family.page(range, reverse, max_rows))
     }
 
-    fn page_of_group(
+    fn page_with_prefix(
         &self,
         family: usize,
         group: (&[u8], usize),
@@ -127,15 +127,17 @@ impl Database for MemoryDatabase {
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
         let family = self.families.get(family).filter(|_| is_valid_range(range));
-        Ok(family.map_or_else(Vec::new, |family| family.page_of_group(group, range, max_rows)))
+        Ok(family.map_or_else(Vec::new, |family| family.page_with_prefix(group, range, max_rows)))
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
         Ok(self.families.get(family).map_or(0, |f| f.len() as u64))
     }
 
-    fn mark(&self, family: usize) -> Mark {
-        self.families.get(family).map_or(Mark::default(), |f| f.mark)
+    fn checkpoint(&self, family: usize) -> Checkpoint {
+        self.families
+            .get(family)
+            .map_or(Checkpoint::default(), |f| f.checkpoint)
     }
 
     fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {
@@ -180,8 +182,8 @@ impl SharedMemory {
 }
 
 impl Database for SharedMemory {
-    fn drop_order(&mut self, family: usize) {
-        self.write().drop_order(family);
+    fn drop_scan_index(&mut self, family: usize) {
+        self.write().drop_scan_index(family);
     }
 
     fn get(&self, family: usize, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
@@ -192,22 +194,22 @@ impl Database for SharedMemory {
         self.read().page(family, range, reverse, max_rows)
     }
 
-    fn page_of_group(
+    fn page_with_prefix(
         &self,
         family: usize,
         group: (&[u8], usize),
         range: KeyRange<'_>,
         max_rows: usize,
     ) -> Result<Vec<RawRow>> {
-        self.read().page_of_group(family, group, range, max_rows)
+        self.read().page_with_prefix(family, group, range, max_rows)
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.read().approximate_count(family)
     }
 
-    fn mark(&self, family: usize) -> Mark {
-        self.read().mark(family)
+    fn checkpoint(&self, family: usize) -> Checkpoint {
+        self.read().checkpoint(family)
     }
 
     fn note(&self, name: &str) -> Result<Option<Vec<u8>>> {

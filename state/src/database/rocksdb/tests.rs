@@ -100,7 +100,7 @@ impl Fixture {
         self.database = None;
         let mut database = RocksDatabase::open(self.dir.path(), &specs(), &self.budget).unwrap();
         if !heads {
-            let (families, marks) = (database.families.clone(), database.marks.clone());
+            let (families, checkpoints) = (database.families.clone(), database.checkpoints.clone());
             drop(database);
             let names = DB::list_cf(&Options::default(), self.dir.path()).unwrap();
             let options = || self.budget.family_options(false);
@@ -113,7 +113,7 @@ impl Fixture {
                 path: self.dir.path().to_owned(),
                 family_options: families.iter().map(|_| options()).collect(),
                 families,
-                marks,
+                checkpoints,
                 account: None,
                 poisoned: false,
             };
@@ -167,20 +167,20 @@ impl Fixture {
             }
             let rows = &mut changes.iter().map(|(key, value)| (&key[..], value.as_deref()));
             let offset = rows.size_hint().0 as i64;
-            let mark = Mark {
+            let checkpoint = Checkpoint {
                 offset: Some(offset),
-                observed: -1,
+                max_timestamp_ms: -1,
             };
             let database = self.database.as_mut().unwrap();
             database
                 .load(
                     family,
                     &mut |take| rows.try_for_each(|(key, value)| take(key, value)),
-                    FILE_BYTES,
-                    mark,
+                    MIN_INGEST_BYTES,
+                    checkpoint,
                 )
                 .unwrap();
-            assert_eq!(database.mark(family), mark);
+            assert_eq!(database.checkpoint(family), checkpoint);
             for (key, value) in changes {
                 match value {
                     Some(value) => self.models[family].insert(key, value),

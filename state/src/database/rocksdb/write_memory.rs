@@ -1,9 +1,9 @@
 //! The memory budget of all memtables in the process, and the choice of the one to flush when it is exceeded.
 //!
 //! The memtable with the largest product of size and age is flushed. RocksDB's `WriteBufferManager` flushes the
-//! writer's
-//! memtable, and a choice by size alone never selects an idle task. Either way, idle tasks would keep their memory and
-//! busy ones would write tiny files. Usage counts bytes written, not reserved, so nearly empty memtables cost little.
+//! writer's memtable, and a choice by size alone never selects an idle task. Either way, idle tasks would keep their
+//! memory and busy ones would write tiny files. Usage counts bytes written, not reserved, so nearly empty memtables
+//! cost little.
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -53,9 +53,9 @@ impl Family {
 
 /// The bytes that a batch adds to each family.
 #[derive(Default)]
-pub(super) struct Added(Vec<usize>);
+pub(super) struct AddedBytes(Vec<usize>);
 
-impl Added {
+impl AddedBytes {
     pub(super) fn row(&mut self, family: usize, bytes: usize) {
         if let Some(added) = self.0.get_mut(family) {
             *added += bytes + ROW_OVERHEAD;
@@ -149,12 +149,12 @@ impl Account {
     }
 
     /// Returns zeroed counters for the next batch.
-    pub(super) fn new_counters(&self) -> Added {
-        Added(vec![0; self.families.len()])
+    pub(super) fn new_counters(&self) -> AddedBytes {
+        AddedBytes(vec![0; self.families.len()])
     }
 
     /// Accounts for a written batch.
-    pub(super) fn add(&self, added: &Added) {
+    pub(super) fn add(&self, added: &AddedBytes) {
         // Update the total first, because a concurrent flush subtracts the family's bytes from both.
         let all: usize = added.0.iter().sum();
         let used = self.memory.used.fetch_add(all, Relaxed) + all;
@@ -201,7 +201,7 @@ impl Account {
         let mut options = FlushOptions::default();
         options.set_wait(backlog::waiting_memtables(&database, &family.name) > PAUSE_AT_MEMTABLES);
         let flushed = database.flush_cf_opt(handle, &options);
-        self.forget(family);
+        self.release_bytes(family);
         self.has_flushed.store(true, Relaxed);
         // The owner's next write fails too, and the error is handled there.
         if let Err(error) = flushed {
@@ -209,7 +209,7 @@ impl Account {
         }
     }
 
-    fn forget(&self, family: &Family) {
+    fn release_bytes(&self, family: &Family) {
         let bytes = family.bytes.swap(0, Relaxed);
         self.memory.used.fetch_sub(bytes, Relaxed);
     }
@@ -217,7 +217,7 @@ impl Account {
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.families.iter().for_each(|family| self.forget(family));
+        self.families.iter().for_each(|family| self.release_bytes(family));
         self.memory.filters_left.fetch_add(self.filter_bytes, Relaxed);
     }
 }

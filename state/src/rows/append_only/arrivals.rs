@@ -5,46 +5,46 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use smallvec::SmallVec;
 
-use super::at::At;
 use super::log::{Row, each_row};
+use super::time_and_sequence::TimeAndSequence;
 use crate::format::keys::{hash_of, is_same};
 
 /// The sentinel position that means "no row".
 const NONE: u32 = u32::MAX;
 
 /// Suffixes and values of rows.
-pub(super) type Found<'r> = SmallVec<[(At, &'r [u8]); 8]>;
+pub(super) type FoundRows<'r> = SmallVec<[(TimeAndSequence, &'r [u8]); 8]>;
 
 #[derive(Default)]
 pub(super) struct Arrivals {
     /// The rows in log format.
     bytes: Vec<u8>,
-    places: Vec<Place>,
+    entries: Vec<RowEntry>,
     /// The position of each key's last row.
     last: HashTable<u32>,
 }
 
-struct Place {
+struct RowEntry {
     /// The hash of the key.
     hash: u64,
     /// The highest time of this row and the earlier rows of its key.
-    highest: u64,
+    max_time: u64,
     /// The offset of the row in the buffer.
-    at: u32,
+    offset: u32,
     /// The position of the key's previous row, or [`NONE`].
-    before: u32,
+    previous: u32,
 }
 
-fn row<'r>(bytes: &'r [u8], place: &Place) -> Option<Row<'r>> {
-    Row::read(bytes.get(place.at as usize..)?)
+fn row<'r>(bytes: &'r [u8], entry: &RowEntry) -> Option<Row<'r>> {
+    Row::read(bytes.get(entry.offset as usize..)?)
 }
 
 impl Arrivals {
     /// Creates an empty instance with room for the rows of `other`.
-    pub(super) fn like(other: &Self) -> Self {
+    pub(super) fn with_capacity_of(other: &Self) -> Self {
         Self {
             bytes: Vec::with_capacity(other.bytes.len()),
-            places: Vec::with_capacity(other.places.len()),
+            entries: Vec::with_capacity(other.entries.len()),
             last: HashTable::with_capacity(other.last.len()),
         }
     }
@@ -58,51 +58,56 @@ impl Arrivals {
         let hash = hash_of(row.key);
         // The offset and the position fit into a `u32`, because a run is far smaller than 4 GiB.
         let number = |number: usize| u32::try_from(number).unwrap_or(NONE);
-        let (at, position) = (number(self.bytes.len()), number(self.places.len()));
+        let (offset, position) = (number(self.bytes.len()), number(self.entries.len()));
         row.write(&mut self.bytes);
-        let (bytes, places) = (&self.bytes, &self.places);
-        let at_place = |position: &u32| places.get(*position as usize);
-        let is_it = |position: &u32| at_place(position).is_some_and(|place| is_of(bytes, place, (row.key, hash)));
-        let hash_at = |position: &u32| at_place(position).map_or(0, |place| place.hash);
-        let before = match self.last.entry(hash, is_it, hash_at) {
+        let (bytes, entries) = (&self.bytes, &self.entries);
+        let entry_at = |position: &u32| entries.get(*position as usize);
+        let is_it = |position: &u32| entry_at(position).is_some_and(|entry| has_key(bytes, entry, (row.key, hash)));
+        let hash_at = |position: &u32| entry_at(position).map_or(0, |entry| entry.hash);
+        let previous = match self.last.entry(hash, is_it, hash_at) {
             Entry::Occupied(mut last) => std::mem::replace(last.get_mut(), position),
             Entry::Vacant(free) => {
                 free.insert(position);
                 NONE
             }
         };
-        let highest = at_place(&before).map_or(0, |place| place.highest);
-        self.places.push(Place {
+        let max_time = entry_at(&previous).map_or(0, |entry| entry.max_time);
+        self.entries.push(RowEntry {
             hash,
-            highest: highest.max(row.at.time()),
-            at,
-            before,
+            max_time: max_time.max(row.suffix.time()),
+            offset,
+            previous,
         });
     }
 
     /// Appends a key's rows within an inclusive suffix range to `found`, last arrival first.
-    pub(super) fn find<'r>(&'r self, (key, hash): (&[u8], u64), (lo, hi): (At, At), found: &mut Found<'r>) {
-        let at_place = |position: u32| self.places.get(position as usize);
-        let is_it = |position: &u32| at_place(*position).is_some_and(|place| is_of(&self.bytes, place, (key, hash)));
+    pub(super) fn find<'r>(
+        &'r self,
+        (key, hash): (&[u8], u64),
+        (lo, hi): (TimeAndSequence, TimeAndSequence),
+        found: &mut FoundRows<'r>,
+    ) {
+        let entry_at = |position: u32| self.entries.get(position as usize);
+        let is_it = |position: &u32| entry_at(*position).is_some_and(|entry| has_key(&self.bytes, entry, (key, hash)));
         let last = self.last.find(hash, is_it);
-        let mut next = last.and_then(|position| at_place(*position));
-        while let Some(place) = next.filter(|place| place.highest >= lo.time()) {
-            if let Some(row) = row(&self.bytes, place).filter(|row| lo <= row.at && row.at <= hi) {
-                found.push((row.at, row.value));
+        let mut next = last.and_then(|position| entry_at(*position));
+        while let Some(entry) = next.filter(|entry| entry.max_time >= lo.time()) {
+            if let Some(row) = row(&self.bytes, entry).filter(|row| lo <= row.suffix && row.suffix <= hi) {
+                found.push((row.suffix, row.value));
             }
-            next = at_place(place.before);
+            next = entry_at(entry.previous);
         }
     }
 
     /// Iterates in arrival order.
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> {
-        self.places.iter().filter_map(|place| row(&self.bytes, place))
+        self.entries.iter().filter_map(|entry| row(&self.bytes, entry))
     }
 
     /// Iterates over key hashes and suffixes.
-    pub(super) fn hashes(&self) -> impl Iterator<Item = (u64, At)> {
-        let hashes = self.places.iter().map(|place| place.hash);
-        hashes.zip(self.rows().map(|row| row.at))
+    pub(super) fn hashes(&self) -> impl Iterator<Item = (u64, TimeAndSequence)> {
+        let hashes = self.entries.iter().map(|entry| entry.hash);
+        hashes.zip(self.rows().map(|row| row.suffix))
     }
 
     /// Returns the rows in log format.
@@ -111,14 +116,14 @@ impl Arrivals {
     }
 
     /// Returns the memory usage in bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.bytes.capacity() + self.places.capacity() * size_of::<Place>() + self.last.allocation_size()
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.capacity() + self.entries.capacity() * size_of::<RowEntry>() + self.last.allocation_size()
     }
 }
 
-fn is_of(bytes: &[u8], place: &Place, (key, hash): (&[u8], u64)) -> bool {
-    let of_place = || Row::key(bytes.get(place.at as usize..)?);
-    place.hash == hash && of_place().is_some_and(|of_place| is_same(of_place, key))
+fn has_key(bytes: &[u8], entry: &RowEntry, (key, hash): (&[u8], u64)) -> bool {
+    let key_of_entry = || Row::key(bytes.get(entry.offset as usize..)?);
+    entry.hash == hash && key_of_entry().is_some_and(|key_of_entry| is_same(key_of_entry, key))
 }
 
 #[cfg(test)]
@@ -126,10 +131,10 @@ mod tests {
     use super::*;
 
     fn find(rows: &Arrivals, key: &[u8], lo: u64, hi: u64) -> Vec<(u64, Vec<u8>)> {
-        let mut found = Found::new();
-        let ends = (At::new(lo, 0), At::last_of(hi));
+        let mut found = FoundRows::new();
+        let ends = (TimeAndSequence::new(lo, 0), TimeAndSequence::last_at_time(hi));
         rows.find((key, hash_of(key)), ends, &mut found);
-        let found = found.iter().map(|(at, value)| (at.time(), value.to_vec()));
+        let found = found.iter().map(|(suffix, value)| (suffix.time(), value.to_vec()));
         found.collect()
     }
 
@@ -139,7 +144,7 @@ mod tests {
         for (number, (key, time)) in (0..).zip([(b"a", 5), (b"b", 6), (b"a", 30), (b"a", 7), (b"a", 31)]) {
             rows.push(&Row {
                 key,
-                at: At::new(time, number),
+                suffix: TimeAndSequence::new(time, number),
                 value: &[number as u8],
             });
         }
@@ -149,7 +154,7 @@ mod tests {
         assert_eq!(times(32, 99), [0; 0]);
         assert_eq!(find(&rows, b"b", 0, 99), [(6, vec![1])]);
         assert_eq!(find(&rows, b"c", 0, 99), []);
-        let mut copy = Arrivals::like(&rows);
+        let mut copy = Arrivals::with_capacity_of(&rows);
         assert_eq!(copy.add_piece(rows.as_bytes()), Some(()));
         assert!(copy.rows().eq(rows.rows()) && copy.hashes().eq(rows.hashes()));
         assert_eq!(copy.add_piece(b"torn"), None);

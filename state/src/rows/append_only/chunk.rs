@@ -1,13 +1,13 @@
 //! Packs rows of one key into a single database row, a *chunk*, because most of the cost of a database row is
 //! independent of its size.
 //!
-//! A chunk holds sorted rows of one group that are close in time. Its key is that of its last row with the top bit of
-//! the sequence number set, which no row uses. So a chunk is never mistaken for a row, and sorts shortly after all its
-//! rows. Its value is the time of the first row (8 bytes) followed, for each row, by the time delta (4), sequence
-//! number (4), value length (4) and value. Numbers are big-endian. A single row is stored unchanged.
-use super::at::{At, SUFFIX_BYTES};
+//! A chunk holds sorted rows of one record key and segment that are close in time. Its key is that of its last row with
+//! the top bit of the sequence number set, which no row uses. So a chunk is never mistaken for a row, and sorts shortly
+//! after all its rows. Its value is the time of the first row (8 bytes) followed, for each row, by the time delta (4),
+//! sequence number (4), value length (4) and value. Numbers are big-endian. A single row is stored unchanged.
 use super::log::Row;
-use super::parts;
+use super::split_prefix;
+use super::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
 use crate::StoreSpec;
 use crate::format::keys::Suffix;
 use crate::format::{PREFIX_BYTES, is_append_only};
@@ -26,13 +26,13 @@ const ROW_HEAD_BYTES: usize = 12;
 
 /// The chunking parameters of a store.
 #[derive(Clone, Copy)]
-pub(super) struct Chunks {
+pub(super) struct ChunkFormat {
     segments: Segments,
     span_ms: u64,
     max_rows: usize,
 }
 
-impl Chunks {
+impl ChunkFormat {
     /// Returns `None` if the store does not use chunks.
     pub(super) fn of(spec: &StoreSpec) -> Option<Self> {
         let segments = Segments::of(&spec.kind).filter(|_| is_append_only(&spec.kind))?;
@@ -55,8 +55,8 @@ impl Chunks {
         self.span_ms
     }
 
-    /// Packs sorted rows of one group into chunks and passes them to `put`. `key` holds the group and is the buffer for
-    /// keys; `chunk` is the buffer for values.
+    /// Packs sorted rows with one key prefix into chunks and passes them to `put`. `key` holds the prefix and is the
+    /// buffer for keys; `chunk` is the buffer for values.
     pub(super) fn pack<'r>(
         self,
         chunk: &mut Chunk,
@@ -64,11 +64,11 @@ impl Chunks {
         rows: impl Iterator<Item = Row<'r>>,
         put: &mut dyn FnMut(&[u8], &[u8]),
     ) {
-        let group_bytes = key.len();
+        let prefix_bytes = key.len();
         let mut write = |chunk: &mut Chunk| {
             let (end, value) = chunk.end_and_value();
-            key.truncate(group_bytes);
-            key.extend_from_slice(&end.suffix());
+            key.truncate(prefix_bytes);
+            key.extend_from_slice(&end.to_bytes());
             put(key, value);
             chunk.rows = 0;
         };
@@ -84,7 +84,7 @@ impl Chunks {
     }
 
     fn may_add(self, chunk: &Chunk, row: &Row<'_>) -> bool {
-        let time = row.at.time();
+        let time = row.suffix.time();
         chunk.rows < self.max_rows
             && chunk.bytes.len() + ROW_HEAD_BYTES + row.value.len() <= MAX_BYTES
             && time.saturating_sub(chunk.first_time) <= self.span_ms
@@ -93,32 +93,34 @@ impl Chunks {
     }
 
     /// Returns the highest suffix of a chunk that can hold rows up to `end`.
-    pub(super) fn reach_in_group(self, end: At) -> At {
-        At::last_of(end.time().saturating_add(self.span_ms))
+    pub(super) fn max_chunk_suffix(self, end: TimeAndSequence) -> TimeAndSequence {
+        TimeAndSequence::last_at_time(end.time().saturating_add(self.span_ms))
     }
 
     /// Returns the highest key of a chunk that can hold rows up to `key`.
-    pub(super) fn reach(self, key: &[u8]) -> Vec<u8> {
-        let mut reach = key.to_vec();
-        let Some((segment, _)) = parts(key) else { return reach };
+    pub(super) fn max_chunk_key(self, key: &[u8]) -> Vec<u8> {
+        let mut max_chunk_key = key.to_vec();
+        let Some((segment, _)) = split_prefix(key) else {
+            return max_chunk_key;
+        };
         let times =
             self.segments.first_time(segment).cast_unsigned()..=self.segments.last_time(segment).cast_unsigned();
         // The record key can end anywhere that a time can follow.
-        for at in PREFIX_BYTES..key.len() {
-            let (group, end) = key.split_at(at);
+        for key_end in PREFIX_BYTES..key.len() {
+            let (prefix, end) = key.split_at(key_end);
             let time = Suffix::of(end).time();
             if times.contains(&time) {
                 let last = time.saturating_add(self.span_ms).min(*times.end());
-                reach = reach.max([group, &At::last_of(last).suffix()].concat());
+                max_chunk_key = max_chunk_key.max([prefix, &TimeAndSequence::last_at_time(last).to_bytes()].concat());
             }
         }
-        reach
+        max_chunk_key
     }
 }
 
 /// Passes each row of a chunk or plain row to `f`. Returns `None` if it is malformed.
-pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(At, &'v [u8])) -> Option<()> {
-    let end = At::of(key.last_chunk::<SUFFIX_BYTES>()?);
+pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(TimeAndSequence, &'v [u8])) -> Option<()> {
+    let end = TimeAndSequence::of(key.last_chunk::<SUFFIX_BYTES>()?);
     if !is_chunk(end) {
         f(end, value);
         return Some(());
@@ -132,7 +134,7 @@ pub(super) fn unpack<'v>(key: &[u8], value: &'v [u8], f: &mut dyn FnMut(At, &'v 
         (length, rest) = take_number(rest)?;
         let value;
         (value, rest) = rest.split_at_checked(usize::try_from(length).ok()?)?;
-        f(At::new(first.checked_add(later.into())?, number), value);
+        f(TimeAndSequence::new(first.checked_add(later.into())?, number), value);
     }
     Some(())
 }
@@ -143,8 +145,8 @@ fn take_number(bytes: &[u8]) -> Option<(u32, &[u8])> {
 }
 
 /// Returns whether the suffix belongs to a chunk.
-pub(super) fn is_chunk(end: At) -> bool {
-    end.number() & CHUNK_BIT != 0
+pub(super) fn is_chunk(end: TimeAndSequence) -> bool {
+    end.sequence() & CHUNK_BIT != 0
 }
 
 /// A chunk under construction.
@@ -152,13 +154,13 @@ pub(super) fn is_chunk(end: At) -> bool {
 pub(super) struct Chunk {
     rows: usize,
     first_time: u64,
-    last: At,
+    last: TimeAndSequence,
     bytes: Vec<u8>,
 }
 
 impl Chunk {
     fn add(&mut self, row: &Row<'_>) {
-        let time = row.at.time();
+        let time = row.suffix.time();
         if self.rows == 0 {
             self.bytes.clear();
             self.bytes.extend_from_slice(&time.to_be_bytes());
@@ -167,17 +169,20 @@ impl Chunk {
         // The time delta and the length fit into a `u32`, because chunk spans and changelog records are bounded.
         let later = u32::try_from(time.saturating_sub(self.first_time)).unwrap_or(u32::MAX);
         let length = u32::try_from(row.value.len()).unwrap_or(u32::MAX);
-        for number in [later, row.at.number(), length] {
+        for number in [later, row.suffix.sequence(), length] {
             self.bytes.extend_from_slice(&number.to_be_bytes());
         }
         self.bytes.extend_from_slice(row.value);
-        self.last = row.at;
+        self.last = row.suffix;
         self.rows += 1;
     }
 
-    fn end_and_value(&self) -> (At, &[u8]) {
+    fn end_and_value(&self) -> (TimeAndSequence, &[u8]) {
         if self.rows > 1 {
-            return (At::new(self.last.time(), self.last.number() | CHUNK_BIT), &self.bytes);
+            return (
+                TimeAndSequence::new(self.last.time(), self.last.sequence() | CHUNK_BIT),
+                &self.bytes,
+            );
         }
         let value = self.bytes.get(HEAD_BYTES + ROW_HEAD_BYTES..);
         (self.last, value.unwrap_or_default())

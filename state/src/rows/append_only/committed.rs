@@ -2,37 +2,37 @@
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use super::at::{At, SUFFIX_BYTES};
-use super::chunk::{self, Chunks};
-use super::log::{self, LOG};
+use super::chunk::{self, ChunkFormat};
+use super::log::{self, LOG_PREFIX};
 use super::row_key;
+use super::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
 use crate::database::{Database, KeyRange, RawRow, is_valid_range};
 use crate::format::small_bytes::Value;
 use crate::rows::merge::DatabasePage;
 use crate::{Result, StateError, StoreSpec};
 
 /// A key with more rows or chunks than this in the requested part of a segment is scanned on every read.
-const MAX_GROUP_ROWS: usize = 1_024;
+const MAX_ROWS_PER_PREFIX: usize = 1_024;
 /// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_PER_CHUNK` database rows.
 const ROWS_PER_CHUNK: usize = 8;
 /// The number of log pieces per read.
-const PIECES: usize = 16;
+const PIECES_PER_READ: usize = 16;
 
 /// Receives a run number and one of its pieces. Returns `None` if the piece is malformed.
-type TakePiece<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Option<()>;
+type PieceVisitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Option<()>;
 
-pub(super) struct Committed {
+pub(super) struct CommittedRows {
     family: usize,
     store: Arc<str>,
-    chunks: Chunks,
+    chunks: ChunkFormat,
 }
 
-impl Committed {
+impl CommittedRows {
     pub(super) fn of(spec: &StoreSpec, family: usize) -> Option<Self> {
         Some(Self {
             family,
             store: spec.name.clone(),
-            chunks: Chunks::of(spec)?,
+            chunks: ChunkFormat::of(spec)?,
         })
     }
 
@@ -40,35 +40,35 @@ impl Committed {
         self.family
     }
 
-    pub(super) fn chunks(&self) -> Chunks {
+    pub(super) fn chunks(&self) -> ChunkFormat {
         self.chunks
     }
 
-    /// Returns a group's rows in a suffix range in order, possibly with some later ones, or `None` if there are too
-    /// many.
-    pub(super) fn group(
+    /// Returns the rows with a key prefix in a suffix range in order, possibly with some later ones, or `None` if there
+    /// are too many.
+    pub(super) fn rows_with_prefix(
         &self,
         database: &dyn Database,
-        group: &[u8],
-        (from, to): (At, At),
-    ) -> Result<Option<Vec<(At, Value)>>> {
-        let (lo, hi) = (row_key(group, from), row_key(group, self.chunks.reach_in_group(to)));
+        prefix: &[u8],
+        (from, to): (TimeAndSequence, TimeAndSequence),
+    ) -> Result<Option<Vec<(TimeAndSequence, Value)>>> {
+        let (lo, hi) = (row_key(prefix, from), row_key(prefix, self.chunks.max_chunk_suffix(to)));
         let range = (Bound::Included(&lo[..]), Bound::Included(&hi[..]));
-        let page = database.page_of_group(self.family, (group, SUFFIX_BYTES), range, MAX_GROUP_ROWS)?;
-        if page.len() >= MAX_GROUP_ROWS {
+        let page = database.page_with_prefix(self.family, (prefix, SUFFIX_BYTES), range, MAX_ROWS_PER_PREFIX)?;
+        if page.len() >= MAX_ROWS_PER_PREFIX {
             return Ok(None);
         }
         let mut rows = Vec::with_capacity(page.len());
-        let add = &mut |at: At, value: &[u8]| {
-            if at >= from {
-                rows.push((at, value.into()));
+        let add = &mut |suffix: TimeAndSequence, value: &[u8]| {
+            if suffix >= from {
+                rows.push((suffix, value.into()));
             }
         };
         // Rows of longer keys may be interleaved.
         for (key, value) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
             chunk::unpack(key, value, add).ok_or_else(|| self.malformed())?;
         }
-        rows.sort_unstable_by_key(|(at, _)| *at);
+        rows.sort_unstable_by_key(|(suffix, _)| *suffix);
         Ok(Some(rows))
     }
 
@@ -84,7 +84,7 @@ impl Committed {
         let rows_only = (
             range.0,
             if range.1 == Bound::Unbounded {
-                Bound::Excluded(&LOG[..])
+                Bound::Excluded(&LOG_PREFIX[..])
             } else {
                 range.1
             },
@@ -114,8 +114,8 @@ impl Committed {
             Bound::Included(end) => (Bound::Excluded(end), end),
             Bound::Excluded(end) => (Bound::Included(end), end),
         };
-        let reach = self.chunks.reach(end);
-        let range = (behind, Bound::Included(&reach[..]));
+        let max_chunk_key = self.chunks.max_chunk_key(end);
+        let range = (behind, Bound::Included(&max_chunk_key[..]));
         if !is_valid_range(range) {
             return Ok(Vec::new());
         }
@@ -123,17 +123,22 @@ impl Committed {
     }
 
     /// Visits the pieces of a range of runs, in order.
-    pub(super) fn pieces(&self, database: &dyn Database, (first, last): (u64, u64), f: TakePiece<'_>) -> Result<()> {
+    pub(super) fn for_each_piece(
+        &self,
+        database: &dyn Database,
+        (first, last): (u64, u64),
+        f: PieceVisitor<'_>,
+    ) -> Result<()> {
         let (mut lo, hi) = (Bound::Included(log::key(first, 0)), log::key(last, u32::MAX));
         loop {
             let range = (lo.as_ref().map(|key| &key[..]), Bound::Included(&hi[..]));
-            let page = database.page(self.family, range, false, PIECES)?;
+            let page = database.page(self.family, range, false, PIECES_PER_READ)?;
             for (key, piece) in &page {
-                let (run, number) = log::numbers(key).ok_or_else(|| self.malformed())?;
+                let (run, number) = log::parse_key(key).ok_or_else(|| self.malformed())?;
                 f(run, piece).ok_or_else(|| self.malformed())?;
                 lo = Bound::Excluded(log::key(run, number));
             }
-            if page.len() < PIECES {
+            if page.len() < PIECES_PER_READ {
                 return Ok(());
             }
         }
@@ -141,22 +146,23 @@ impl Committed {
 
     /// Appends the rows that a database row contains.
     pub(super) fn unpack_into(&self, (key, value): RawRow, rows: &mut Vec<RawRow>) -> Result<()> {
-        if log::numbers(&key).is_some() {
+        if log::parse_key(&key).is_some() {
             let segments = self.chunks.segments();
             let add = &mut |row: log::Row<'_>| {
-                let group = segments.row_key(row.key, row.at.times()[0]);
-                rows.push((row_key(&group, row.at).into(), row.value.into()));
+                let prefix = segments.row_key(row.key, row.suffix.times()[0]);
+                rows.push((row_key(&prefix, row.suffix).into(), row.value.into()));
             };
             return log::each_row(&value, add).ok_or_else(|| self.malformed());
         }
-        let Some((group, end)) = key.split_last_chunk::<SUFFIX_BYTES>() else {
+        let Some((prefix, end)) = key.split_last_chunk::<SUFFIX_BYTES>() else {
             return Err(self.malformed());
         };
-        if !chunk::is_chunk(At::of(end)) {
+        if !chunk::is_chunk(TimeAndSequence::of(end)) {
             rows.push((key, value));
             return Ok(());
         }
-        let add = &mut |at: At, value: &[u8]| rows.push((row_key(group, at).into(), value.into()));
+        let add =
+            &mut |suffix: TimeAndSequence, value: &[u8]| rows.push((row_key(prefix, suffix).into(), value.into()));
         chunk::unpack(&key, &value, add).ok_or_else(|| self.malformed())
     }
 

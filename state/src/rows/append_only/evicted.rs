@@ -1,23 +1,23 @@
 //! Tracks the keys of evicted rows with one Bloom filter per time span. Most records match few others or none, so most
 //! lookups need no database read.
-use super::at::At;
+use super::time_and_sequence::TimeAndSequence;
 
 /// The filter size per key, which gives a false positive rate of about 1 %.
 const BITS_PER_KEY: usize = 16;
 const FIRST_WORDS: usize = 8;
 
 /// A blocked Bloom filter: all bits of a key are in one word, so a lookup costs one cache miss per part.
-struct Part {
+struct FilterPart {
     words: Vec<u64>,
     /// The remaining capacity in keys.
-    room: usize,
+    remaining_keys: usize,
 }
 
-impl Part {
+impl FilterPart {
     fn new(words: usize) -> Self {
         Self {
             words: vec![0; words],
-            room: words * u64::BITS as usize / BITS_PER_KEY,
+            remaining_keys: words * u64::BITS as usize / BITS_PER_KEY,
         }
     }
 
@@ -32,11 +32,11 @@ impl Part {
     }
 
     fn add(&mut self, hash: u64) {
-        let at = self.word(hash);
-        if let Some(word) = self.words.get_mut(at) {
+        let index = self.word(hash);
+        if let Some(word) = self.words.get_mut(index) {
             *word |= bits(hash);
         }
-        self.room = self.room.saturating_sub(1);
+        self.remaining_keys = self.remaining_keys.saturating_sub(1);
     }
 }
 
@@ -47,13 +47,13 @@ fn bits(hash: u64) -> u64 {
 /// A growable filter over the key hashes of one span.
 struct Filter {
     /// Each part is twice the size of the previous one.
-    parts: Vec<Part>,
+    parts: Vec<FilterPart>,
 }
 
 impl Filter {
     fn new(words: usize) -> Self {
         Self {
-            parts: vec![Part::new(words)],
+            parts: vec![FilterPart::new(words)],
         }
     }
 
@@ -65,12 +65,12 @@ impl Filter {
         if self.may_have(hash) {
             return;
         }
-        if let Some(last) = self.parts.last_mut().filter(|last| last.room > 0) {
+        if let Some(last) = self.parts.last_mut().filter(|last| last.remaining_keys > 0) {
             last.add(hash);
             return;
         }
         let words = self.parts.last().map_or(FIRST_WORDS, |last| last.words.len() * 2);
-        let mut part = Part::new(words);
+        let mut part = FilterPart::new(words);
         part.add(hash);
         self.parts.push(part);
     }
@@ -79,7 +79,7 @@ impl Filter {
         self.parts.iter().map(|part| part.words.len()).sum()
     }
 
-    fn memory(&self) -> usize {
+    fn memory_bytes(&self) -> usize {
         self.words() * size_of::<u64>()
     }
 }
@@ -87,9 +87,9 @@ impl Filter {
 /// A summary of the keys and times of the rows that are not in memory.
 pub(super) struct EvictedRows {
     /// Up to this time, any key may have evicted rows.
-    any_to: i64,
+    any_key_until_ms: i64,
     /// The latest time of rows stored under their own keys. Later rows are only in the log.
-    filed_to: i64,
+    stored_until_ms: i64,
     span_ms: u64,
     /// The filter of each time span, in time order.
     spans: Vec<(u64, Filter)>,
@@ -99,27 +99,27 @@ impl EvictedRows {
     /// Creates the filters for an empty database, with spans of `span_ms`.
     pub(super) fn new(span_ms: u64) -> Self {
         Self {
-            any_to: -1,
-            filed_to: -1,
+            any_key_until_ms: -1,
+            stored_until_ms: -1,
             span_ms: span_ms.max(1),
             spans: Vec::new(),
         }
     }
 
     /// Records that the database may have rows of any key up to this time.
-    pub(super) fn file_any(&mut self, to: i64) {
-        self.any_to = self.any_to.max(to);
-        self.file(to);
+    pub(super) fn assume_any_key_stored_until(&mut self, to: i64) {
+        self.any_key_until_ms = self.any_key_until_ms.max(to);
+        self.mark_stored_until(to);
     }
 
     /// Records that rows up to this time are stored under their own keys.
-    pub(super) fn file(&mut self, to: i64) {
-        self.filed_to = self.filed_to.max(to);
+    pub(super) fn mark_stored_until(&mut self, to: i64) {
+        self.stored_until_ms = self.stored_until_ms.max(to);
     }
 
     /// Returns `false` if no evicted row can match.
-    pub(super) fn may_have(&self, hash: u64, (lo, hi): (At, At)) -> bool {
-        if lo.millis() <= self.any_to {
+    pub(super) fn may_have(&self, hash: u64, (lo, hi): (TimeAndSequence, TimeAndSequence)) -> bool {
+        if lo.time_ms() <= self.any_key_until_ms {
             return true;
         }
         if self.spans.is_empty() {
@@ -132,36 +132,36 @@ impl EvictedRows {
     }
 
     /// Returns whether rows from `lo` onwards may be stored under their own keys.
-    pub(super) fn may_be_filed(&self, lo: At) -> bool {
-        lo.millis() <= self.filed_to
+    pub(super) fn may_be_stored_by_key(&self, lo: TimeAndSequence) -> bool {
+        lo.time_ms() <= self.stored_until_ms
     }
 
-    pub(super) fn add(&mut self, hash: u64, at: At) {
-        let span = at.time() / self.span_ms;
+    pub(super) fn add(&mut self, hash: u64, suffix: TimeAndSequence) {
+        let span = suffix.time() / self.span_ms;
         // Most rows arrive in time order.
         let place = match self.spans.last() {
             Some((last, _)) if *last == span => Ok(self.spans.len() - 1),
             Some((last, _)) if *last < span => Err(self.spans.len()),
             _ => self.spans.binary_search_by_key(&span, |(span, _)| *span),
         };
-        let at = place.unwrap_or_else(|at| {
-            self.begin(at, span);
-            at
+        let index = place.unwrap_or_else(|index| {
+            self.insert_filter(index, span);
+            index
         });
-        if let Some((_, filter)) = self.spans.get_mut(at) {
+        if let Some((_, filter)) = self.spans.get_mut(index) {
             filter.add(hash);
         }
     }
 
     /// Inserts a filter for a new span. It is sized like the previous one, which usually has about as many keys.
-    fn begin(&mut self, at: usize, span: u64) {
-        let before = at.checked_sub(1).and_then(|before| self.spans.get(before));
+    fn insert_filter(&mut self, index: usize, span: u64) {
+        let before = index.checked_sub(1).and_then(|before| self.spans.get(before));
         let words = before.map_or(FIRST_WORDS, |(_, filter)| filter.words());
-        self.spans.insert(at, (span, Filter::new(words)));
+        self.spans.insert(index, (span, Filter::new(words)));
     }
 
     /// Drops the filters for earlier times, which are no longer queried.
-    pub(super) fn forget_before(&mut self, time: i64) {
+    pub(super) fn drop_filters_before(&mut self, time: i64) {
         let span = time.max(0).cast_unsigned() / self.span_ms;
         let gone = self.spans.partition_point(|(other, _)| *other < span);
         self.spans.drain(..gone);
@@ -169,23 +169,23 @@ impl EvictedRows {
 
     /// Drops the oldest filters until the rest fit into `bytes`.
     pub(super) fn shrink(&mut self, bytes: usize) {
-        let mut left = self.memory();
+        let mut remaining_bytes = self.memory_bytes();
         let mut gone = 0;
         for (span, filter) in &self.spans {
-            if left <= bytes {
+            if remaining_bytes <= bytes {
                 break;
             }
-            left -= filter.memory();
+            remaining_bytes -= filter.memory_bytes();
             gone += 1;
             let last = (span + 1).saturating_mul(self.span_ms).saturating_sub(1);
-            self.any_to = self.any_to.max(At::last_of(last).millis());
+            self.any_key_until_ms = self.any_key_until_ms.max(TimeAndSequence::last_at_time(last).time_ms());
         }
         self.spans.drain(..gone);
     }
 
     /// Returns the memory usage in bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.spans.iter().map(|(_, filter)| filter.memory()).sum()
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.spans.iter().map(|(_, filter)| filter.memory_bytes()).sum()
     }
 }
 
@@ -197,55 +197,65 @@ mod tests {
         n.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(26)
     }
 
-    fn may_have(left: &EvictedRows, n: u64, from: u64, to: u64) -> bool {
-        left.may_have(hash(n), (At::new(from, 0), At::last_of(to)))
+    fn may_have(evicted: &EvictedRows, n: u64, from: u64, to: u64) -> bool {
+        evicted.may_have(
+            hash(n),
+            (TimeAndSequence::new(from, 0), TimeAndSequence::last_at_time(to)),
+        )
     }
 
     #[test]
     fn added_keys_are_found_with_few_false_positives() {
-        let mut left = EvictedRows::new(1_000);
-        assert!(!may_have(&left, 1, 0, u64::MAX));
-        (0..100_000).for_each(|n| left.add(hash(n), At::new(n % 4_000, 0)));
-        assert!((0..100_000).all(|n| may_have(&left, n, n % 4_000, n % 4_000)));
+        let mut evicted = EvictedRows::new(1_000);
+        assert!(!may_have(&evicted, 1, 0, u64::MAX));
+        (0..100_000).for_each(|n| evicted.add(hash(n), TimeAndSequence::new(n % 4_000, 0)));
+        assert!((0..100_000).all(|n| may_have(&evicted, n, n % 4_000, n % 4_000)));
         let wrong = |from: u64, (lo, hi): (u64, u64)| {
             let others = from..from + 100_000;
-            others.filter(|n| may_have(&left, *n, lo, hi)).count()
+            others.filter(|n| may_have(&evicted, *n, lo, hi)).count()
         };
         assert!(wrong(100_000, (0, 999)) < 5_000);
         assert!(wrong(100_000, (0, 3_999)) < 15_000);
-        assert!(left.memory() < 100_000 * 8, "{}", left.memory());
+        assert!(evicted.memory_bytes() < 100_000 * 8, "{}", evicted.memory_bytes());
     }
 
     #[test]
     fn keys_are_filtered_by_time_until_filters_are_dropped() {
-        let mut left = EvictedRows::new(10);
+        let mut evicted = EvictedRows::new(10);
         for (n, time) in [(1, 55), (2, 5), (3, 95), (1, 5)] {
-            left.add(hash(n), At::new(time, 0));
+            evicted.add(hash(n), TimeAndSequence::new(time, 0));
         }
-        let found = |left: &EvictedRows, n, from, to| may_have(left, n, from, to);
-        assert!(found(&left, 1, 50, 59) && found(&left, 1, 0, 9) && found(&left, 1, 0, 100));
-        assert!(found(&left, 2, 9, 20) && found(&left, 3, 60, 90));
-        assert!(!found(&left, 1, 10, 49) && !found(&left, 2, 10, 100) && !found(&left, 3, 0, 89));
-        left.shrink(left.memory() - 1);
-        assert!(found(&left, 4, 9, 9), "unknown rows must be looked up");
-        assert!(!found(&left, 4, 10, 99) && found(&left, 1, 50, 59));
-        left.forget_before(60);
-        assert!(!found(&left, 1, 50, 59) && found(&left, 3, 90, 99));
-        left.shrink(0);
+        let found = |evicted: &EvictedRows, n, from, to| may_have(evicted, n, from, to);
+        assert!(found(&evicted, 1, 50, 59) && found(&evicted, 1, 0, 9) && found(&evicted, 1, 0, 100));
+        assert!(found(&evicted, 2, 9, 20) && found(&evicted, 3, 60, 90));
+        assert!(!found(&evicted, 1, 10, 49) && !found(&evicted, 2, 10, 100) && !found(&evicted, 3, 0, 89));
+        evicted.shrink(evicted.memory_bytes() - 1);
+        assert!(found(&evicted, 4, 9, 9), "unknown rows must be looked up");
+        assert!(!found(&evicted, 4, 10, 99) && found(&evicted, 1, 50, 59));
+        evicted.drop_filters_before(60);
+        assert!(!found(&evicted, 1, 50, 59) && found(&evicted, 3, 90, 99));
+        evicted.shrink(0);
         assert_eq!(
-            (left.memory(), found(&left, 4, 99, 99), found(&left, 4, 100, 100)),
+            (
+                evicted.memory_bytes(),
+                found(&evicted, 4, 99, 99),
+                found(&evicted, 4, 100, 100)
+            ),
             (0, true, false)
         );
     }
 
     #[test]
-    fn filed_rows_have_an_upper_time_bound() {
-        let mut left = EvictedRows::new(10);
-        assert!(!left.may_be_filed(At::new(0, 0)));
-        left.file(7);
-        assert!(left.may_be_filed(At::new(7, 0)) && !left.may_be_filed(At::new(8, 0)));
-        assert!(!may_have(&left, 1, 0, 9));
-        left.file_any(8);
-        assert!(may_have(&left, 1, 8, 8) && !may_have(&left, 1, 9, 9));
+    fn rows_stored_by_key_have_an_upper_time_bound() {
+        let mut evicted = EvictedRows::new(10);
+        assert!(!evicted.may_be_stored_by_key(TimeAndSequence::new(0, 0)));
+        evicted.mark_stored_until(7);
+        assert!(
+            evicted.may_be_stored_by_key(TimeAndSequence::new(7, 0))
+                && !evicted.may_be_stored_by_key(TimeAndSequence::new(8, 0))
+        );
+        assert!(!may_have(&evicted, 1, 0, 9));
+        evicted.assume_any_key_stored_until(8);
+        assert!(may_have(&evicted, 1, 8, 8) && !may_have(&evicted, 1, 9, 9));
     }
 }

@@ -4,29 +4,29 @@
 //! deleted as a whole. Rows are stored under their own keys (`chunk.rs`) only when too many accumulate or one of them
 //! is read.
 //!
-//! The key of a piece is [`LOG`], the run number (8 bytes) and the piece number (4). Its value holds, for each row, the
-//! key length (4), value length (4), time (8), sequence number (4), key and value. Numbers are big-endian.
-use super::at::{At, SUFFIX_BYTES};
+//! The key of a piece is [`LOG_PREFIX`], the run number (8 bytes) and the piece number (4). Its value holds, for each
+//! row, the key length (4), value length (4), time (8), sequence number (4), key and value. Numbers are big-endian.
+use super::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
 
 /// The key prefix of log pieces. It cannot collide with a row key, which starts with a non-negative segment number.
-pub(super) const LOG: [u8; 8] = [u8::MAX; 8];
+pub(super) const LOG_PREFIX: [u8; 8] = [u8::MAX; 8];
 
 const LENGTHS_BYTES: usize = 8;
 
 /// The key of a piece.
 pub(super) fn key(run: u64, piece: u32) -> [u8; 20] {
     let mut key = [0; 20];
-    let (log, rest) = key.split_at_mut(LOG.len());
+    let (log, rest) = key.split_at_mut(LOG_PREFIX.len());
     let (of_run, of_piece) = rest.split_at_mut(8);
-    log.copy_from_slice(&LOG);
+    log.copy_from_slice(&LOG_PREFIX);
     of_run.copy_from_slice(&run.to_be_bytes());
     of_piece.copy_from_slice(&piece.to_be_bytes());
     key
 }
 
 /// Returns the run and piece numbers, or `None` if this is not the key of a piece.
-pub(super) fn numbers(key: &[u8]) -> Option<(u64, u32)> {
-    let (run, piece) = key.strip_prefix(&LOG)?.split_first_chunk()?;
+pub(super) fn parse_key(key: &[u8]) -> Option<(u64, u32)> {
+    let (run, piece) = key.strip_prefix(&LOG_PREFIX)?.split_first_chunk()?;
     Some((u64::from_be_bytes(*run), u32::from_be_bytes(piece.try_into().ok()?)))
 }
 
@@ -34,7 +34,7 @@ pub(super) fn numbers(key: &[u8]) -> Option<(u64, u32)> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row<'r> {
     pub(super) key: &'r [u8],
-    pub(super) at: At,
+    pub(super) suffix: TimeAndSequence,
     pub(super) value: &'r [u8],
 }
 
@@ -47,7 +47,7 @@ impl<'r> Row<'r> {
         let (of_key, of_value) = lengths.split_at_mut(LENGTHS_BYTES / 2);
         of_key.copy_from_slice(&length(self.key));
         of_value.copy_from_slice(&length(self.value));
-        end.copy_from_slice(&self.at.suffix());
+        end.copy_from_slice(&self.suffix.to_bytes());
         piece.reserve(self.bytes());
         piece.extend_from_slice(&head);
         piece.extend_from_slice(self.key);
@@ -61,8 +61,8 @@ impl<'r> Row<'r> {
         let (end, rest) = rest.split_first_chunk::<SUFFIX_BYTES>()?;
         let (key, rest) = rest.split_at_checked(u32::from_be_bytes(*of_key) as usize)?;
         let value = rest.get(..u32::from_be_bytes(*of_value) as usize)?;
-        let at = At::of_suffix(end);
-        Some(Self { key, at, value })
+        let suffix = TimeAndSequence::from_bytes(end);
+        Some(Self { key, suffix, value })
     }
 
     /// Parses only the key of the first row.
@@ -97,12 +97,12 @@ mod tests {
         let rows = [
             Row {
                 key: b"k",
-                at: At::new(7, 1),
+                suffix: TimeAndSequence::new(7, 1),
                 value: b"value",
             },
             Row {
                 key: b"",
-                at: At::new(u64::MAX, 2),
+                suffix: TimeAndSequence::new(u64::MAX, 2),
                 value: b"",
             },
         ];
@@ -122,9 +122,9 @@ mod tests {
 
     #[test]
     fn piece_key_round_trips_and_differs_from_row_keys() {
-        assert_eq!(numbers(&key(3, 9)), Some((3, 9)));
-        assert_eq!(numbers(&[0; 20]), None);
-        assert_eq!(numbers(&LOG), None);
-        assert!(key(0, 1) < key(1, 0) && i64::MAX.to_be_bytes() < LOG);
+        assert_eq!(parse_key(&key(3, 9)), Some((3, 9)));
+        assert_eq!(parse_key(&[0; 20]), None);
+        assert_eq!(parse_key(&LOG_PREFIX), None);
+        assert!(key(0, 1) < key(1, 0) && i64::MAX.to_be_bytes() < LOG_PREFIX);
     }
 }

@@ -1,14 +1,13 @@
 //! Rows of append-only stores, which buffer the records of stream-stream joins.
 //!
-//! Such rows are read by key rather than individually, and most expire soon. They are kept in arrival order, in runs
+//! A join reads the rows of a record key together, and most rows expire soon. They are kept in arrival order, in runs
 //! (`run.rs`, `arrivals.rs`) that are evicted as a whole. A commit writes the new rows as one piece (`log.rs`,
 //! `committing.rs`).
 //!
 //! When memory is full, the oldest runs are evicted. Some stay in the log and are fetched if one of their rows is read.
-//! The others are *filed*: written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
+//! The others are written to the database under their own keys (`chunk.rs`, `committed.rs`). Bloom filters
 //! track the keys and times of evicted rows (`evicted.rs`).
 mod arrivals;
-mod at;
 mod chunk;
 mod committed;
 mod committing;
@@ -16,16 +15,17 @@ mod evicted;
 mod log;
 mod reading;
 mod run;
+mod time_and_sequence;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use self::arrivals::Arrivals;
-use self::at::{At, SUFFIX_BYTES};
-use self::committed::Committed;
+use self::committed::CommittedRows;
 use self::evicted::EvictedRows;
 use self::log::Row;
 use self::run::Run;
+use self::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
 use crate::database::{Database, RawRow};
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::split;
@@ -34,22 +34,22 @@ use crate::rows::segments::Segments;
 use crate::{Result, StoreSpec};
 
 /// The number of runs that fit into memory.
-const RUNS: usize = 8;
+const RUNS_IN_MEMORY: usize = 8;
 /// Bounds for the size at which a run is closed.
 const RUN_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=16 << 20;
 /// The page size for loading database rows into memory.
 const PAGE_ROWS: usize = 1_024;
 
 /// The rows of an append-only store.
-pub(crate) struct Appended {
-    committed: Committed,
+pub(crate) struct AppendOnlyRows {
+    committed: CommittedRows,
     /// The runs, oldest first.
     runs: Vec<Run>,
-    left: EvictedRows,
+    evicted: EvictedRows,
     /// Whether the runs in the log have been loaded.
     is_open: bool,
     /// The highest time of all rows.
-    observed: i64,
+    max_timestamp_ms: i64,
     /// The earliest readable time, as of the commit in progress.
     readable_from: i64,
     /// In-memory rows by key. Built by the first scan after a commit.
@@ -58,33 +58,33 @@ pub(crate) struct Appended {
     clean_budget_bytes: usize,
 }
 
-/// Splits a group into segment and key.
-fn parts(group: &[u8]) -> Option<(i64, &[u8])> {
-    let (segment, key) = group.split_first_chunk::<PREFIX_BYTES>()?;
+/// Splits the prefix of a row key into segment and record key.
+fn split_prefix(prefix: &[u8]) -> Option<(i64, &[u8])> {
+    let (segment, key) = prefix.split_first_chunk::<PREFIX_BYTES>()?;
     Some((i64::from_be_bytes(*segment), key))
 }
 
 /// Splits a row key into segment, record key and suffix.
-fn row_parts(row_key: &[u8]) -> Option<(i64, &[u8], At)> {
-    let (group, end) = split(row_key, SUFFIX_BYTES)?;
-    let (segment, key) = parts(group)?;
+fn split_row_key(row_key: &[u8]) -> Option<(i64, &[u8], TimeAndSequence)> {
+    let (prefix, end) = split(row_key, SUFFIX_BYTES)?;
+    let (segment, key) = split_prefix(prefix)?;
     Some((segment, key, end.into()))
 }
 
-fn row_key(group: &[u8], at: At) -> Vec<u8> {
-    [group, &at.suffix()].concat()
+fn row_key(prefix: &[u8], suffix: TimeAndSequence) -> Vec<u8> {
+    [prefix, &suffix.to_bytes()].concat()
 }
 
-impl Appended {
+impl AppendOnlyRows {
     /// Returns `None` if the store is not append-only.
     pub(crate) fn new(spec: &StoreSpec, family: usize, clean_budget_bytes: usize) -> Option<Self> {
-        let committed = Committed::of(spec, family)?;
+        let committed = CommittedRows::of(spec, family)?;
         Some(Self {
-            left: EvictedRows::new(committed.chunks().span_ms()),
+            evicted: EvictedRows::new(committed.chunks().span_ms()),
             committed,
             runs: Vec::new(),
             is_open: false,
-            observed: -1,
+            max_timestamp_ms: -1,
             readable_from: 0,
             ordered: None,
             dirty_bytes: 0,
@@ -106,49 +106,49 @@ impl Appended {
         if self.is_open {
             return Ok(());
         }
-        self.open_at(database, database.mark(self.committed.family()).observed)
+        self.open_at(database, database.checkpoint(self.committed.family()).max_timestamp_ms)
     }
 
-    /// Like `open`, overriding the observed time. Uncommitted rows are dropped.
-    pub(crate) fn open_at(&mut self, database: &dyn Database, observed: i64) -> Result<()> {
-        self.forget();
-        self.observed = observed;
-        self.readable_from = self.segments().readable_from(self.observed);
-        self.cache_filed_rows(database)?;
-        let (runs, left, budget) = (&mut self.runs, &mut self.left, self.clean_budget_bytes);
+    /// Like `open`, overriding the maximum timestamp. Uncommitted rows are dropped.
+    pub(crate) fn open_at(&mut self, database: &dyn Database, max_timestamp_ms: i64) -> Result<()> {
+        self.reset();
+        self.max_timestamp_ms = max_timestamp_ms;
+        self.readable_from = self.segments().readable_from(self.max_timestamp_ms);
+        self.cache_stored_rows(database)?;
+        let (runs, evicted, budget) = (&mut self.runs, &mut self.evicted, self.clean_budget_bytes);
         let add = &mut |number: u64, piece: &[u8]| {
-            if runs.last().is_none_or(|run| run.is_copy || run.number != number) {
-                evict_to_budget(budget, runs, left);
+            if runs.last().is_none_or(|run| run.is_cache_only || run.number != number) {
+                evict_to_budget(budget, runs, evicted);
                 runs.push(Run::new(number, Arrivals::default()));
             }
             runs.last_mut()?.add_piece(piece)
         };
-        self.committed.pieces(database, (0, u64::MAX), add)?;
+        self.committed.for_each_piece(database, (0, u64::MAX), add)?;
         self.is_open = true;
         Ok(())
     }
 
     /// Caches the rows that are stored under their own keys, if there are few.
-    fn cache_filed_rows(&mut self, database: &dyn Database) -> Result<()> {
+    fn cache_stored_rows(&mut self, database: &dyn Database) -> Result<()> {
         let segments = self.segments();
         let mut from = Bound::Included(segments.id(self.readable_from).to_be_bytes().to_vec());
         let mut copy = Run::new(0, Arrivals::default());
-        copy.is_copy = true;
+        copy.is_cache_only = true;
         let mut room = (self.clean_budget_bytes / 2).min(*RUN_BYTES.end());
         loop {
             let range = (from.as_ref().map(Vec::as_slice), Bound::Unbounded);
             let page = self.committed.page(database, range, false, PAGE_ROWS)?;
             for (key, value) in &page.rows {
-                let Some((_, key, at)) = row_parts(key) else {
+                let Some((_, key, suffix)) = split_row_key(key) else {
                     continue;
                 };
-                let row = Row { key, at, value };
+                let row = Row { key, suffix, value };
                 let Some(rest) = room.checked_sub(row.bytes()) else {
-                    self.left.file_any(self.observed);
+                    self.evicted.assume_any_key_stored_until(self.max_timestamp_ms);
                     return Ok(());
                 };
                 room = rest;
-                if at.millis() >= self.readable_from {
+                if suffix.time_ms() >= self.readable_from {
                     copy.push(&row);
                 }
             }
@@ -163,15 +163,15 @@ impl Appended {
     }
 
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) {
-        let Some((_, record_key, at)) = row_parts(key) else {
+        let Some((_, record_key, suffix)) = split_row_key(key) else {
             return;
         };
         let row = Row {
             key: record_key,
-            at,
+            suffix,
             value,
         };
-        self.observed = self.observed.max(at.millis());
+        self.max_timestamp_ms = self.max_timestamp_ms.max(suffix.time_ms());
         // Counts the row and its copy in the write batch.
         self.dirty_bytes += 2 * row.bytes();
         if let Some(run) = self.open_run() {
@@ -184,29 +184,29 @@ impl Appended {
 
     /// Returns the run that receives new rows, and starts a new one if necessary.
     fn open_run(&mut self) -> Option<&mut Run> {
-        let most = (self.clean_budget_bytes / RUNS).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
+        let most = (self.clean_budget_bytes / RUNS_IN_MEMORY).clamp(*RUN_BYTES.start(), *RUN_BYTES.end());
         let last = self.runs.last();
-        let rows = last.filter(|run| !run.is_copy).and_then(|run| run.rows.as_ref());
+        let rows = last.filter(|run| !run.is_cache_only).and_then(|run| run.rows.as_ref());
         if rows.is_none_or(|rows| rows.as_bytes().len() >= most) {
             let number = last.map_or(0, |run| run.number + 1);
-            let rows = rows.map(Arrivals::like).unwrap_or_default();
+            let rows = rows.map(Arrivals::with_capacity_of).unwrap_or_default();
             self.runs.push(Run::new(number, rows));
         }
         self.runs.last_mut()
     }
 
     /// Discards uncommitted writes and cached rows.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.runs.clear();
-        self.left = EvictedRows::new(self.committed.chunks().span_ms());
+        self.evicted = EvictedRows::new(self.committed.chunks().span_ms());
         self.is_open = false;
         self.ordered = None;
         self.dirty_bytes = 0;
     }
 
     /// Returns the number of committed rows that the database does not count.
-    pub(crate) fn uncounted(&self) -> u64 {
-        self.runs.iter().map(Run::uncounted).sum()
+    pub(crate) fn uncounted_rows(&self) -> u64 {
+        self.runs.iter().map(Run::uncounted_rows).sum()
     }
 
     pub(crate) fn is_dirty(&self) -> bool {
@@ -225,14 +225,14 @@ impl Appended {
 }
 
 /// Evicts the oldest logged runs until the rest fit into the budget.
-fn evict_to_budget(budget: usize, runs: &mut [Run], left: &mut EvictedRows) {
-    let mut held: usize = runs.iter().map(Run::memory).sum();
+fn evict_to_budget(budget: usize, runs: &mut [Run], evicted: &mut EvictedRows) {
+    let mut held: usize = runs.iter().map(Run::memory_bytes).sum();
     for run in runs {
         if held <= budget {
             break;
         }
-        held -= run.memory();
-        run.evict(left);
+        held -= run.memory_bytes();
+        run.evict(evicted);
     }
 }
 
@@ -246,7 +246,7 @@ pub(crate) fn is_row(key: &[u8]) -> bool {
 /// # Errors
 /// Fails if one is malformed.
 pub(crate) fn unpacked(spec: &StoreSpec, rows: Vec<RawRow>) -> Result<Vec<RawRow>> {
-    let Some(committed) = Committed::of(spec, 0) else {
+    let Some(committed) = CommittedRows::of(spec, 0) else {
         return Ok(rows);
     };
     let mut unpacked = Vec::with_capacity(rows.len());

@@ -2,27 +2,27 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::arrivals::{Arrivals, Found as FoundRows};
-use super::at::At;
+use super::arrivals::{Arrivals, FoundRows};
 use super::log::Row;
-use super::{Appended, row_key, row_parts};
+use super::time_and_sequence::TimeAndSequence;
+use super::{AppendOnlyRows, row_key, split_row_key};
 use crate::Result;
 use crate::database::{Database, KeyRange};
 use crate::format::keys::hash_of;
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{Sources, in_direction, page};
-use crate::rows::table::{Found, LendRow, Times};
+use crate::rows::table::{RowVisitor, ScannedRow, Times};
 
-impl Appended {
+impl AppendOnlyRows {
     /// Fetches from the log the evicted runs that overlap a suffix range.
-    fn fetch(&mut self, database: &dyn Database, (lo, hi): (At, At)) -> Result<()> {
+    fn fetch(&mut self, database: &dyn Database, (lo, hi): (TimeAndSequence, TimeAndSequence)) -> Result<()> {
         for run in &mut self.runs {
-            if run.rows.is_some() || !run.overlaps(lo.millis(), hi.millis()) {
+            if run.rows.is_some() || !run.overlaps(lo.time_ms(), hi.time_ms()) {
                 continue;
             }
             let mut rows = Arrivals::default();
             let add = &mut |_, piece: &[u8]| rows.add_piece(piece);
-            self.committed.pieces(database, (run.number, run.number), add)?;
+            self.committed.for_each_piece(database, (run.number, run.number), add)?;
             run.rows = Some(rows);
             run.was_fetched = true;
         }
@@ -33,20 +33,20 @@ impl Appended {
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.open(database)?;
         out.clear();
-        let Some((segment, record_key, at)) = row_parts(key) else {
+        let Some((segment, record_key, suffix)) = split_row_key(key) else {
             return Ok(false);
         };
-        if segment != self.segments().id(at.millis()) {
+        if segment != self.segments().id(suffix.time_ms()) {
             return Ok(false);
         }
         let hash = hash_of(record_key);
-        let may_be_evicted = self.left.may_have(hash, (at, at));
+        let may_be_evicted = self.evicted.may_have(hash, (suffix, suffix));
         if may_be_evicted {
-            self.fetch(database, (at, at))?;
+            self.fetch(database, (suffix, suffix))?;
         }
         let mut found = FoundRows::new();
         let runs = self.runs.iter().rev().filter_map(|run| run.rows.as_ref());
-        runs.for_each(|rows| rows.find((record_key, hash), (at, at), &mut found));
+        runs.for_each(|rows| rows.find((record_key, hash), (suffix, suffix), &mut found));
         if let Some((_, value)) = found.first() {
             out.extend_from_slice(value);
             return Ok(true);
@@ -55,8 +55,8 @@ impl Appended {
             return Ok(false);
         }
         let range = (Bound::Included(key), Bound::Included(key));
-        let filed = self.committed.page(database, range, false, 1)?;
-        let row = filed.rows.first();
+        let stored = self.committed.page(database, range, false, 1)?;
+        let row = stored.rows.first();
         if let Some((_, value)) = row {
             out.extend_from_slice(value);
         }
@@ -64,35 +64,35 @@ impl Appended {
     }
 
     /// Returns a key's rows in a segment and time range, or `None` if there are so many that the caller must scan.
-    pub(crate) fn of_group(
+    pub(crate) fn rows_of_key(
         &mut self,
         database: &dyn Database,
         (segment, key): (i64, &[u8]),
         times: &Times,
         reverse: bool,
-    ) -> Result<Option<Vec<Found>>> {
+    ) -> Result<Option<Vec<ScannedRow>>> {
         let mut found = Vec::new();
-        let add = &mut |at: At, value: &[u8]| {
-            let row_key = [&segment.to_be_bytes()[..], key, &at.suffix()].concat();
-            found.push(Found::untimed(&row_key, value));
+        let add = &mut |suffix: TimeAndSequence, value: &[u8]| {
+            let row_key = [&segment.to_be_bytes()[..], key, &suffix.to_bytes()].concat();
+            found.push(ScannedRow::untimed(&row_key, value));
             true
         };
         let all = self.visit(database, (segment, key), times, reverse, add)?;
         Ok(all.then_some(found))
     }
 
-    /// Like `of_group`, but passes each row's times and value to `f` while it returns `true`. Returns `false` if the
+    /// Like `rows_of_key`, but passes each row's times and value to `f` while it returns `true`. Returns `false` if the
     /// caller must scan.
-    pub(crate) fn lend_group(
+    pub(crate) fn visit_rows_of_key(
         &mut self,
         database: &dyn Database,
         group: (i64, &[u8]),
         times: &Times,
         reverse: bool,
-        f: LendRow<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
-        self.visit(database, group, times, reverse, &mut |at, value| {
-            f(at.times(), value, -1)
+        self.visit(database, group, times, reverse, &mut |suffix, value| {
+            f(suffix.times(), value, -1)
         })
     }
 
@@ -102,28 +102,28 @@ impl Appended {
         (segment, key): (i64, &[u8]),
         (lo, hi): &Times,
         reverse: bool,
-        f: &mut dyn FnMut(At, &[u8]) -> bool,
+        f: &mut dyn FnMut(TimeAndSequence, &[u8]) -> bool,
     ) -> Result<bool> {
         self.open(database)?;
         let segments = self.segments();
         let [first, last] = [segments.first_time(segment), segments.last_time(segment)].map(i64::cast_unsigned);
         let (lo, hi) = (
-            At::from(*lo).max(At::new(first, 0)),
-            At::from(*hi).min(At::last_of(last)),
+            TimeAndSequence::from(*lo).max(TimeAndSequence::new(first, 0)),
+            TimeAndSequence::from(*hi).min(TimeAndSequence::last_at_time(last)),
         );
         if lo > hi {
             return Ok(true);
         }
         let hash = hash_of(key);
-        let mut filed = Vec::new();
-        if self.left.may_have(hash, (lo, hi)) {
+        let mut stored = Vec::new();
+        if self.evicted.may_have(hash, (lo, hi)) {
             self.fetch(database, (lo, hi))?;
-            if self.left.may_be_filed(lo) {
-                let group = [&segment.to_be_bytes()[..], key].concat();
-                let Some(rows) = self.committed.group(database, &group, (lo, hi))? else {
+            if self.evicted.may_be_stored_by_key(lo) {
+                let prefix = [&segment.to_be_bytes()[..], key].concat();
+                let Some(rows) = self.committed.rows_with_prefix(database, &prefix, (lo, hi))? else {
                     return Ok(false);
                 };
-                filed = rows;
+                stored = rows;
             }
         }
         let mut found = FoundRows::new();
@@ -131,17 +131,17 @@ impl Appended {
             .runs
             .iter()
             .rev()
-            .filter(|run| run.overlaps(lo.millis(), hi.millis()))
+            .filter(|run| run.overlaps(lo.time_ms(), hi.time_ms()))
         {
             if let Some(rows) = &run.rows {
                 rows.find((key, hash), (lo, hi), &mut found);
             }
         }
-        let filed = filed.iter().rev().filter(|(at, _)| *at <= hi);
-        found.extend(filed.map(|(at, value)| (*at, &**value)));
+        let stored = stored.iter().rev().filter(|(suffix, _)| *suffix <= hi);
+        found.extend(stored.map(|(suffix, value)| (*suffix, &**value)));
         found.reverse();
-        in_order(&mut found);
-        let mut f = |(at, value): &(At, &[u8])| f(*at, value);
+        sort_and_dedup(&mut found);
+        let mut f = |(suffix, value): &(TimeAndSequence, &[u8])| f(*suffix, value);
         let _ = if reverse {
             found.iter().rev().all(&mut f)
         } else {
@@ -157,20 +157,26 @@ impl Appended {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         self.open(database)?;
         let ordered = if let Some(ordered) = self.ordered.take() {
             ordered
         } else {
-            self.fetch(database, (At::default(), At::last_of(i64::MAX.cast_unsigned())))?;
+            self.fetch(
+                database,
+                (
+                    TimeAndSequence::default(),
+                    TimeAndSequence::last_at_time(i64::MAX.cast_unsigned()),
+                ),
+            )?;
             self.by_key()
         };
         let committed = &self.committed;
         let sources = Sources {
             database: |range: KeyRange<'_>| committed.page(database, range, reverse, max_rows),
             newer: |range: KeyRange<'_>| in_direction(&ordered, range, reverse).map(|(key, value)| (key, (key, value))),
-            found: |(key, value): (&[u8], &Value)| Some(Found::untimed(key, value)),
-            decode: Found::untimed,
+            found: |(key, value): (&[u8], &Value)| Some(ScannedRow::untimed(key, value)),
+            decode: ScannedRow::untimed,
         };
         let found = page(range, reverse, max_rows, &sources);
         self.ordered = Some(ordered);
@@ -182,8 +188,8 @@ impl Appended {
         let segments = self.segments();
         let rows = self.runs.iter().filter_map(|run| run.rows.as_ref());
         let row = |row: Row<'_>| {
-            let group = segments.row_key(row.key, row.at.times()[0]);
-            (Key::from(&row_key(&group, row.at)[..]), row.value.into())
+            let prefix = segments.row_key(row.key, row.suffix.times()[0]);
+            (Key::from(&row_key(&prefix, row.suffix)[..]), row.value.into())
         };
         rows.flat_map(Arrivals::rows).map(row).collect()
     }
@@ -191,11 +197,11 @@ impl Appended {
 
 /// Sorts rows from arrival order into suffix order. The later of two equal suffixes wins: without a changelog, sequence
 /// numbers repeat after a restart.
-fn in_order(found: &mut FoundRows<'_>) {
+fn sort_and_dedup(found: &mut FoundRows<'_>) {
     if found.len() < 2 || found.is_sorted_by(|(a, _), (b, _)| a < b) {
         return;
     }
-    found.sort_by_key(|(at, _)| *at);
+    found.sort_by_key(|(suffix, _)| *suffix);
     found.dedup_by(|later, earlier| {
         let same = later.0 == earlier.0;
         if same {

@@ -5,14 +5,14 @@ use super::log::{self, Row};
 
 /// The action that the next commit takes on a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum CommitAction {
     /// The run is left unchanged.
     #[default]
-    Stay,
+    Keep,
     /// The run is evicted from memory and remains only in the log.
     Evict,
     /// The run's rows are written to the database under their own keys.
-    File,
+    StoreByKey,
     /// All rows of the run have expired.
     Expire,
 }
@@ -22,16 +22,16 @@ pub(super) struct Run {
     /// `None` if the rows are only in the log.
     pub(super) rows: Option<Arrivals>,
     /// Whether the run only caches rows that are already stored under their own keys.
-    pub(super) is_copy: bool,
+    pub(super) is_cache_only: bool,
     /// Whether one of its rows was read after eviction.
     pub(super) was_fetched: bool,
-    pub(super) next: Next,
-    count: u64,
+    pub(super) action: CommitAction,
+    row_count: u64,
     /// The earliest and the latest time of its rows, in milliseconds.
     times: Option<(i64, i64)>,
     /// The number and total size of its pieces in the log.
-    pieces: u32,
-    logged: usize,
+    piece_count: u32,
+    logged_bytes: usize,
 }
 
 impl Run {
@@ -39,13 +39,13 @@ impl Run {
         Self {
             number,
             rows: Some(rows),
-            is_copy: false,
+            is_cache_only: false,
             was_fetched: false,
-            next: Next::Stay,
-            count: 0,
+            action: CommitAction::Keep,
+            row_count: 0,
             times: None,
-            pieces: 0,
-            logged: 0,
+            piece_count: 0,
+            logged_bytes: 0,
         }
     }
 
@@ -55,8 +55,8 @@ impl Run {
     }
 
     pub(super) fn push(&mut self, row: &Row<'_>) {
-        self.extend_times(row.at.millis());
-        self.count += 1;
+        self.extend_times(row.suffix.time_ms());
+        self.row_count += 1;
         if let Some(rows) = &mut self.rows {
             rows.push(row);
         }
@@ -65,8 +65,8 @@ impl Run {
     /// Adds a piece read from the log. Returns `None` if it is malformed.
     pub(super) fn add_piece(&mut self, piece: &[u8]) -> Option<()> {
         log::each_row(piece, &mut |row| self.push(&row))?;
-        self.pieces += 1;
-        self.logged += piece.len();
+        self.piece_count += 1;
+        self.logged_bytes += piece.len();
         Some(())
     }
 
@@ -82,8 +82,8 @@ impl Run {
 
     /// Returns the rows that are not in the log yet.
     fn unlogged(&self) -> &[u8] {
-        let rows = self.rows.as_ref().filter(|_| !self.is_copy);
-        rows.and_then(|rows| rows.as_bytes().get(self.logged..))
+        let rows = self.rows.as_ref().filter(|_| !self.is_cache_only);
+        rows.and_then(|rows| rows.as_bytes().get(self.logged_bytes..))
             .unwrap_or_default()
     }
 
@@ -94,39 +94,42 @@ impl Run {
     /// Passes the unlogged rows, if any, to `put` as one piece.
     pub(super) fn log(&self, put: &mut dyn FnMut(&[u8], &[u8])) {
         if self.is_dirty() {
-            put(&log::key(self.number, self.pieces), self.unlogged());
+            put(&log::key(self.number, self.piece_count), self.unlogged());
         }
     }
 
     pub(super) fn mark_logged(&mut self) {
         let added = self.unlogged().len();
-        self.pieces += u32::from(added > 0);
-        self.logged += added;
+        self.piece_count += u32::from(added > 0);
+        self.logged_bytes += added;
     }
 
     /// Passes the key of each logged piece to `f`.
-    pub(super) fn each_piece(&self, f: &mut dyn FnMut(&[u8])) {
-        (0..self.pieces).for_each(|piece| f(&log::key(self.number, piece)));
+    pub(super) fn for_each_piece_key(&self, f: &mut dyn FnMut(&[u8])) {
+        (0..self.piece_count).for_each(|piece| f(&log::key(self.number, piece)));
     }
 
     /// Evicts the rows from memory.
-    pub(super) fn evict(&mut self, left: &mut EvictedRows) {
+    pub(super) fn evict(&mut self, evicted: &mut EvictedRows) {
         if let Some(rows) = self.rows.take() {
-            rows.hashes().for_each(|(hash, at)| left.add(hash, at));
+            rows.hashes().for_each(|(hash, suffix)| evicted.add(hash, suffix));
         }
-        if let Some((_, last)) = self.times.filter(|_| self.is_copy || self.next == Next::File) {
-            left.file(last);
+        if let Some((_, last)) = self
+            .times
+            .filter(|_| self.is_cache_only || self.action == CommitAction::StoreByKey)
+        {
+            evicted.mark_stored_until(last);
         }
     }
 
     /// Returns the row count minus the number of pieces, each of which the database counts as one row.
-    pub(super) fn uncounted(&self) -> u64 {
-        let logged = if self.is_copy { 0 } else { self.count };
-        logged.saturating_sub(self.pieces.into())
+    pub(super) fn uncounted_rows(&self) -> u64 {
+        let logged = if self.is_cache_only { 0 } else { self.row_count };
+        logged.saturating_sub(self.piece_count.into())
     }
 
     /// Returns the memory usage in bytes.
-    pub(super) fn memory(&self) -> usize {
-        self.rows.as_ref().map_or(0, Arrivals::memory)
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.rows.as_ref().map_or(0, Arrivals::memory_bytes)
     }
 }

@@ -1,10 +1,10 @@
 //! Compares an append-only store with a sorted map.
 use std::collections::BTreeMap;
 
-use super::committing::MAX_WAITING;
+use super::committing::MAX_LOG_ONLY_RUNS;
 use super::*;
 use crate::database::counting::Counting;
-use crate::database::{BatchWriter, Mark};
+use crate::database::{BatchWriter, Checkpoint};
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
 use crate::test_random::Rng;
@@ -12,13 +12,13 @@ use crate::{StoreBackend, StoreKind, StoreSpec};
 
 /// A store and its model.
 struct Fixture {
-    rows: Appended,
+    rows: AppendOnlyRows,
     database: Counting,
     segments: Segments,
     spec: StoreSpec,
     model: BTreeMap<Vec<u8>, Vec<u8>>,
     committed: BTreeMap<Vec<u8>, Vec<u8>>,
-    observed: i64,
+    max_timestamp_ms: i64,
 }
 
 fn spec(interval_ms: i64, logging: bool) -> StoreSpec {
@@ -41,42 +41,51 @@ fn spec(interval_ms: i64, logging: bool) -> StoreSpec {
 impl Fixture {
     fn new(spec: &StoreSpec, clean_budget_bytes: usize) -> Self {
         Self {
-            rows: Appended::new(spec, 0, clean_budget_bytes).unwrap(),
+            rows: AppendOnlyRows::new(spec, 0, clean_budget_bytes).unwrap(),
             database: Counting::new(),
             segments: Segments::of(&spec.kind).unwrap(),
             spec: spec.clone(),
             model: BTreeMap::new(),
             committed: BTreeMap::new(),
-            observed: -1,
+            max_timestamp_ms: -1,
         }
     }
 
     fn put(&mut self, key: &str, time: i64, number: u32, value: &str) {
-        self.observed = self.observed.max(time);
-        let row = row_key(&self.segments.row_key(key.as_bytes(), time), At::of(&end(time, number)));
+        self.max_timestamp_ms = self.max_timestamp_ms.max(time);
+        let row = row_key(
+            &self.segments.row_key(key.as_bytes(), time),
+            TimeAndSequence::of(&end(time, number)),
+        );
         self.rows.open(&self.database).unwrap();
         self.rows.put(&row, value.as_bytes());
         self.model.insert(row, value.into());
     }
 
     fn commit(&mut self) {
-        let expired = self.segments.first_alive(self.observed).to_be_bytes();
-        let (rows, observed) = (&mut self.rows, self.observed);
+        let expired = self.segments.first_live_segment(self.max_timestamp_ms).to_be_bytes();
+        let (rows, max_timestamp_ms) = (&mut self.rows, self.max_timestamp_ms);
         let mut fill = |batch: &mut dyn BatchWriter| {
             batch.delete_below(0, &expired);
             rows.write(batch, Some(&expired));
-            batch.mark(0, Mark { offset: None, observed });
+            batch.set_checkpoint(
+                0,
+                Checkpoint {
+                    offset: None,
+                    max_timestamp_ms,
+                },
+            );
             Ok(())
         };
         self.database.apply(&mut fill).unwrap();
         self.rows.committed();
-        let readable_from = self.segments.readable_from(self.observed);
+        let readable_from = self.segments.readable_from(self.max_timestamp_ms);
         self.model.retain(|row, _| time_of(row) >= readable_from);
         self.committed = self.model.clone();
         assert!(!self.rows.is_dirty() && self.rows.dirty_bytes() == 0);
-        let memory: usize = self.rows.runs.iter().map(Run::memory).sum();
-        assert!(memory <= self.rows.clean_budget_bytes);
-        assert!(self.rows.left.memory() <= self.rows.clean_budget_bytes / 2);
+        let memory_bytes: usize = self.rows.runs.iter().map(Run::memory_bytes).sum();
+        assert!(memory_bytes <= self.rows.clean_budget_bytes);
+        assert!(self.rows.evicted.memory_bytes() <= self.rows.clean_budget_bytes / 2);
         let rows = unpacked(&self.spec, self.written()).unwrap().into_iter();
         let rows = rows.map(|(key, value)| (key.to_vec(), value.to_vec()));
         let readable = rows.filter(|(row, _)| time_of(row) >= readable_from);
@@ -90,24 +99,24 @@ impl Fixture {
     }
 
     fn discard(&mut self) {
-        self.rows.forget();
+        self.rows.reset();
         self.model = self.committed.clone();
-        self.observed = self.database.mark(0).observed;
+        self.max_timestamp_ms = self.database.checkpoint(0).max_timestamp_ms;
     }
 
     fn check_key(&mut self, key: &str, from: i64, to: i64, reverse: bool) {
         for segment in self.segments.id(from)..=self.segments.id(to) {
-            let group = [&segment.to_be_bytes()[..], key.as_bytes()].concat();
+            let prefix = [&segment.to_be_bytes()[..], key.as_bytes()].concat();
             let times = (Suffix::from_time(from), Suffix::to_time(to));
             let found = self
                 .rows
-                .of_group(&self.database, (segment, key.as_bytes()), &times, reverse)
+                .rows_of_key(&self.database, (segment, key.as_bytes()), &times, reverse)
                 .unwrap();
-            let range = row_key(&group, times.0.into())..=row_key(&group, times.1.into());
+            let range = row_key(&prefix, times.0.into())..=row_key(&prefix, times.1.into());
             let rows = self
                 .model
                 .range(range)
-                .filter(|(row, _)| row.len() == group.len() + SUFFIX_BYTES);
+                .filter(|(row, _)| row.len() == prefix.len() + SUFFIX_BYTES);
             let mut expected: Vec<_> = rows.map(|(row, value)| (row.clone(), value.clone())).collect();
             if reverse {
                 expected.reverse();
@@ -151,7 +160,7 @@ impl Fixture {
     /// Simulates a restart.
     fn open(&mut self) {
         self.discard();
-        self.rows = Appended::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();
+        self.rows = AppendOnlyRows::new(&self.spec, 0, self.rows.clean_budget_bytes).unwrap();
     }
 
     /// Reads a key, and returns the number of database pages read and of rows found.
@@ -159,12 +168,12 @@ impl Fixture {
         let before = self.database.pages.get();
         let times = (Suffix::from_time(from), Suffix::to_time(to));
         let group = (self.segments.id(from), key.as_bytes());
-        let found = self.rows.of_group(&self.database, group, &times, false).unwrap();
+        let found = self.rows.rows_of_key(&self.database, group, &times, false).unwrap();
         (self.database.pages.get() - before, found.unwrap().len())
     }
 
     fn readable_from(&self) -> i64 {
-        self.segments.readable_from(self.observed).max(0)
+        self.segments.readable_from(self.max_timestamp_ms).max(0)
     }
 
     fn check_row(&mut self, row: &[u8]) {
@@ -192,7 +201,8 @@ impl Fixture {
 }
 
 fn time_of(row: &[u8]) -> i64 {
-    row.last_chunk::<SUFFIX_BYTES>().map_or(0, |end| At::of(end).millis())
+    row.last_chunk::<SUFFIX_BYTES>()
+        .map_or(0, |end| TimeAndSequence::of(end).time_ms())
 }
 
 fn end(time: i64, number: u32) -> Vec<u8> {
@@ -263,9 +273,12 @@ fn reads_match_sorted_map_across_commits_and_discards() {
     for (seed, budget) in [(7, 0), (8, 2_000)] {
         let fixture = check(&spec(1_000, false), seed, budget);
         let written = fixture.written();
-        let mut filed = written.iter().filter(|(key, _)| log::numbers(key).is_none()).peekable();
-        assert!(filed.peek().is_some());
-        assert!(filed.all(|(key, _)| is_row(key)), "a row for each");
+        let mut stored = written
+            .iter()
+            .filter(|(key, _)| log::parse_key(key).is_none())
+            .peekable();
+        assert!(stored.peek().is_some());
+        assert!(stored.all(|(key, _)| is_row(key)), "a row for each");
     }
 }
 
@@ -285,7 +298,7 @@ fn short_lived_rows_stay_in_the_log() {
     let mut fixture = Fixture::new(&spec(100, true), 1 << 20);
     fill(&mut fixture, 0, 5_000);
     let written = fixture.written();
-    assert!(written.iter().all(|(key, _)| log::numbers(key).is_some()));
+    assert!(written.iter().all(|(key, _)| log::parse_key(key).is_some()));
     let bytes: usize = written.iter().map(|(_, piece)| piece.len()).sum();
     // 300 ms of rows, plus overhead.
     assert!((300 * 100..2_000 * 200).contains(&bytes), "{bytes}");
@@ -296,7 +309,7 @@ fn short_lived_rows_stay_in_the_log() {
 }
 
 #[test]
-fn evicted_runs_are_fetched_and_filed_when_read() {
+fn evicted_runs_are_fetched_and_stored_by_key_when_read() {
     let mut fixture = Fixture::new(&spec(10_000, true), 64 << 10);
     fill(&mut fixture, 0, 1_000);
     let in_log_only = |fixture: &Fixture| fixture.rows.runs.iter().filter(|run| run.rows.is_none()).count();
@@ -312,10 +325,10 @@ fn evicted_runs_are_fetched_and_filed_when_read() {
     assert_eq!(fixture.read_key("key 8", 0, 30), (0, 1), "it has come with the other");
     assert_eq!(in_log_only(&fixture), waiting - 1);
     fixture.commit();
-    assert!(fixture.written().iter().any(|(key, _)| log::numbers(key).is_none()));
+    assert!(fixture.written().iter().any(|(key, _)| log::parse_key(key).is_none()));
     assert_eq!(fixture.read_key("key 7", 0, 30), (1, 1), "from its place");
     fill(&mut fixture, 1_000, 6_000);
-    assert_eq!(in_log_only(&fixture), MAX_WAITING);
+    assert_eq!(in_log_only(&fixture), MAX_LOG_ONLY_RUNS);
     assert_eq!(fixture.read_key("key 7", 0, 6_000).1, 12);
 }
 
@@ -326,7 +339,7 @@ fn small_database_is_cached_on_opening() {
         fill(&mut fixture, 0, 1_000);
         (0..1_000).for_each(|n| _ = fixture.read_key(&format!("key {}", n % 500), 0, 999));
         fixture.commit();
-        assert!(fixture.written().iter().all(|(key, _)| log::numbers(key).is_none()));
+        assert!(fixture.written().iter().all(|(key, _)| log::parse_key(key).is_none()));
         fixture.rows.set_clean_budget(budget);
         fixture.open();
         let _opened = fixture.read_key("key 1", 0, 999);

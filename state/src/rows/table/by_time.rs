@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use smallvec::SmallVec;
 
-use super::{Found, Table};
+use super::{ScannedRow, Table};
 use crate::Result;
 use crate::database::Database;
 use crate::format::small_bytes::Key;
@@ -83,7 +83,7 @@ impl Table {
         database: &dyn Database,
         segment: i64,
         (from, to): (i64, i64),
-        found: &mut Vec<Found>,
+        found: &mut Vec<ScannedRow>,
     ) -> Result<()> {
         self.index_segment(database, segment, from)?;
         // Earlier segments have already been emitted.
@@ -115,7 +115,7 @@ impl Table {
         for key in keys {
             found.extend(match self.overlay.position(&key) {
                 Some(position) => self.overlay.found(position),
-                None => self.read(database, &key, &mut value)?.map(|timestamp| Found {
+                None => self.read(database, &key, &mut value)?.map(|timestamp| ScannedRow {
                     key: key.as_slice().into(),
                     value: value.as_slice().into(),
                     timestamp,

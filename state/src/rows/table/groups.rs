@@ -9,7 +9,7 @@ use std::ops::Bound;
 use smallvec::{SmallVec, smallvec};
 
 use super::overlay::Slot;
-use super::{Found, Table};
+use super::{ScannedRow, Table};
 use crate::Result;
 use crate::database::Database;
 use crate::format::keys::{Suffix, place, split};
@@ -20,7 +20,7 @@ use crate::rows::keyed::Keyed;
 pub(crate) type Times = (Suffix, Suffix);
 
 /// Receives a row's two times, value and timestamp. Returns `false` to stop.
-pub(crate) type LendRow<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
+pub(crate) type RowVisitor<'a> = &'a mut dyn FnMut([i64; 2], &[u8], i64) -> bool;
 
 /// A group with more database rows than this is scanned on every read.
 const MAX_ROWS: usize = 1_024;
@@ -36,11 +36,11 @@ struct Member {
 }
 
 /// The sentinel position that means "no row".
-const NOWHERE: u32 = u32::MAX;
+const NO_POSITION: u32 = u32::MAX;
 
 impl Member {
     fn new(suffix: Suffix, position: usize) -> Self {
-        let position = u32::try_from(position).unwrap_or(NOWHERE);
+        let position = u32::try_from(position).unwrap_or(NO_POSITION);
         Self { suffix, position }
     }
 
@@ -76,7 +76,7 @@ pub(super) struct Groups {
     /// Whether every row missing from the database is listed in its group. Off until a group is read, to save the cost.
     complete: bool,
     /// The database has no groups from this prefix onwards. `None` if it may have any.
-    new_from: Option<[u8; 8]>,
+    unstored_from: Option<[u8; 8]>,
 }
 
 impl Groups {
@@ -88,12 +88,12 @@ impl Groups {
     }
 
     /// Records that the database has no groups from `prefix` onwards.
-    pub(super) fn set_new_from(&mut self, prefix: Option<[u8; 8]>) {
-        self.new_from = prefix;
+    pub(super) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
+        self.unstored_from = prefix;
     }
 
-    fn is_new(&self, group: &[u8]) -> bool {
-        self.new_from.is_some_and(|from| *group >= from[..])
+    fn is_unstored(&self, group: &[u8]) -> bool {
+        self.unstored_from.is_some_and(|from| *group >= from[..])
     }
 
     /// The suffix length of row keys, or 0 if the store has no windows or sessions.
@@ -109,14 +109,14 @@ impl Groups {
         };
         let Some((group, suffix)) = (!self.known.is_empty()).then(known).flatten() else {
             return LookupHints {
-                position: NOWHERE,
+                position: NO_POSITION,
                 is_complete: false,
             };
         };
         let member = place(&group.rows, &suffix, Member::suffix).ok();
         let member = member.and_then(|at| group.rows.get(at));
         LookupHints {
-            position: member.map_or(NOWHERE, |member| member.position),
+            position: member.map_or(NO_POSITION, |member| member.position),
             is_complete: group.from <= suffix,
         }
     }
@@ -132,7 +132,7 @@ impl Groups {
         let found = self.known.look_up(group);
         let Some(known) = found.ok().and_then(|position| self.known.at_mut(position)) else {
             if let (Err(hash), Some(position)) = (found, position) {
-                let from = if self.is_new(group) {
+                let from = if self.is_unstored(group) {
                     Suffix::FIRST
                 } else {
                     Suffix::LAST
@@ -187,9 +187,9 @@ impl Groups {
     }
 
     pub(super) fn clear(&mut self) {
-        let new_from = self.new_from;
+        let unstored_from = self.unstored_from;
         *self = Self::new(self.suffix_bytes);
-        self.new_from = new_from;
+        self.unstored_from = unstored_from;
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -214,34 +214,34 @@ impl Groups {
 impl Table {
     /// Returns the rows of a group (a row key prefix) in a time range. The group must never have a row after `end`.
     /// Returns `None` if there are too many rows to cache, and the caller must scan.
-    pub(crate) fn of_group(
+    pub(crate) fn rows_of_key(
         &mut self,
         database: &dyn Database,
         group: &[u8],
         times: &Times,
         end: Suffix,
         reverse: bool,
-    ) -> Result<Option<Vec<Found>>> {
+    ) -> Result<Option<Vec<ScannedRow>>> {
         let mut found = Vec::new();
         let mut add = |key: &[u8], _: Suffix, slot: &Slot| {
             let value = slot.value().unwrap_or_default().into();
             let (key, timestamp) = (key.into(), slot.timestamp);
-            found.push(Found { key, value, timestamp });
+            found.push(ScannedRow { key, value, timestamp });
             true
         };
         let all = self.visit_group(database, (group, end), times, reverse, &mut add)?;
         Ok(all.then_some(found))
     }
 
-    /// Like `of_group`, but passes each row's times, value and timestamp to `f` while it returns `true`. Returns
+    /// Like `rows_of_key`, but passes each row's times, value and timestamp to `f` while it returns `true`. Returns
     /// `false` if the caller must scan; `f` may already have received some rows.
-    pub(crate) fn lend_group(
+    pub(crate) fn visit_rows_of_key(
         &mut self,
         database: &dyn Database,
         (group, end): (&[u8], Suffix),
         times: &Times,
         reverse: bool,
-        f: LendRow<'_>,
+        f: RowVisitor<'_>,
     ) -> Result<bool> {
         let suffix_bytes = self.groups.suffix_bytes;
         self.visit_group(database, (group, end), times, reverse, &mut |_, suffix, slot| {
@@ -291,13 +291,13 @@ impl Table {
             }
         }
         if moved {
-            self.find_members(group);
+            self.refresh_positions(group);
         }
         Ok(true)
     }
 
     /// Refreshes the positions of rows that have moved since their last lookup.
-    fn find_members(&mut self, group: &[u8]) {
+    fn refresh_positions(&mut self, group: &[u8]) {
         let suffix_bytes = self.groups.suffix_bytes;
         let Some(known) = self.groups.known.get_mut(group) else {
             return;
@@ -319,10 +319,10 @@ impl Table {
         }
         self.list_dirty_rows();
         let range = (Bound::Included(&lo[..]), Bound::Included(&hi[..]));
-        let page = if self.groups.is_new(group) {
+        let page = if self.groups.is_unstored(group) {
             Vec::new()
         } else {
-            database.page_of_group(self.family, (group, suffix_bytes), range, MAX_ROWS)?
+            database.page_with_prefix(self.family, (group, suffix_bytes), range, MAX_ROWS)?
         };
         if page.len() >= MAX_ROWS {
             return Ok(false);

@@ -15,13 +15,13 @@ use std::rc::Rc;
 
 use self::by_time::ByTime;
 use self::groups::Groups;
-pub(crate) use self::groups::{LendRow, Times};
+pub(crate) use self::groups::{RowVisitor, Times};
 use self::lingering::Lingering;
 pub(crate) use self::overlay::commit_bytes;
 use self::overlay::{Change, Overlay, Slot, row_bytes};
 use self::prefetch::Prefetched;
-pub(crate) use self::waiting::Waiting;
-use self::waiting::{Old, UPDATE_BYTES, WaitingList};
+pub(crate) use self::waiting::PendingUpdate;
+use self::waiting::{OldValue, PendingUpdates, UPDATE_BYTES};
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
@@ -30,13 +30,13 @@ use crate::{Result, UpdateContext};
 
 /// A row that a scan has found.
 #[derive(Clone)]
-pub(crate) struct Found {
+pub(crate) struct ScannedRow {
     pub(crate) key: Rc<[u8]>,
     pub(crate) value: Rc<[u8]>,
     pub(crate) timestamp: i64,
 }
 
-impl Found {
+impl ScannedRow {
     /// A row without a timestamp.
     pub(crate) fn untimed(key: &[u8], value: &[u8]) -> Self {
         Self {
@@ -59,7 +59,7 @@ pub(crate) struct Table {
     dirty: Vec<usize>,
     /// The dirty rows in key order. Built by the first scan after a commit.
     ordered: Option<Ordered>,
-    waiting: WaitingList,
+    pending: PendingUpdates,
     lingering: Lingering,
     groups: Groups,
     by_time: ByTime,
@@ -83,7 +83,7 @@ impl Table {
             overlay: Overlay::default(),
             dirty: Vec::new(),
             ordered: None,
-            waiting: WaitingList::default(),
+            pending: PendingUpdates::default(),
             lingering: Lingering::default(),
             groups: Groups::new(suffix_bytes),
             by_time: ByTime::default(),
@@ -103,16 +103,16 @@ impl Table {
     }
 
     /// Prefetches the memory of the rows with these key hashes.
-    pub(crate) fn expect(&mut self, hashes: impl Iterator<Item = u64>) {
-        let waiting = &self.waiting;
-        let rows = self.overlay.expect(hashes);
-        let sequences = rows.filter_map(|slot| waiting.sequence(slot.waits_at()?));
+    pub(crate) fn announce_keys(&mut self, hashes: impl Iterator<Item = u64>) {
+        let pending = &self.pending;
+        let rows = self.overlay.announce_keys(hashes);
+        let sequences = rows.filter_map(|slot| pending.sequence(slot.pending_position()?));
         std::hint::black_box(sequences.fold(0, u64::wrapping_add));
     }
 
     /// Replaces `out` with the row's value and returns its timestamp, which is -1 in stores without timestamps.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<Option<i64>> {
-        match self.held(key, out) {
+        match self.get_cached(key, out) {
             Ok(found) => Ok(found),
             Err(hash) => self.fetch(database, (key, hash), out),
         }
@@ -120,7 +120,7 @@ impl Table {
 
     /// Like [`get`](Self::get) if the row or its absence is cached. Otherwise returns the hash for
     /// [`fetch`](Self::fetch).
-    pub(crate) fn held(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
+    pub(crate) fn get_cached(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
         let position = self.overlay.look_up(key)?;
         Ok(self.copy(position, out).or_else(|| self.copy_lingering(key, out)))
     }
@@ -143,9 +143,9 @@ impl Table {
         Ok(found)
     }
 
-    /// Like [`held`](Self::held), for the time by which a row is indexed.
+    /// Like [`get_cached`](Self::get_cached), for the time by which a row is indexed.
     #[inline]
-    pub(crate) fn held_time(&self, key: &[u8]) -> std::result::Result<Option<u64>, u64> {
+    pub(crate) fn cached_time(&self, key: &[u8]) -> std::result::Result<Option<u64>, u64> {
         let row = self.overlay.slot(self.overlay.look_up(key)?);
         Ok(row.and_then(|(_, slot)| Some(row_time(self.timestamped, slot.value()?, slot.timestamp))))
     }
@@ -161,8 +161,8 @@ impl Table {
         Ok(found.map(|time| row_time(self.timestamped, &value, time)))
     }
 
-    pub(crate) fn is_waiting(&self, key: &[u8]) -> bool {
-        self.slot(key).and_then(Slot::waits_at).is_some()
+    pub(crate) fn is_pending(&self, key: &[u8]) -> bool {
+        self.slot(key).and_then(Slot::pending_position).is_some()
     }
 
     fn copy(&mut self, position: usize, out: &mut Vec<u8>) -> Option<i64> {
@@ -219,7 +219,7 @@ impl Table {
         };
         self.write_row(position, value, timestamp);
         if value.is_none() {
-            self.undo(position);
+            self.cancel_unstored_write(position);
         }
     }
 
@@ -230,35 +230,35 @@ impl Table {
         if let Some((_, slot)) = position.and_then(|position| self.overlay.slot_mut(position))
             && slot.is_dirty()
         {
-            slot.change = Change::Leaving;
+            slot.change = Change::DirtyThenEvict;
         }
     }
 
     /// Cancels the write of a deleted row that never reached the database. Otherwise a growing session would leave a
     /// tombstone for each previous end.
-    fn undo(&mut self, position: usize) {
-        let forgets = self.drops_deleted_rows();
+    fn cancel_unstored_write(&mut self, position: usize) {
+        let drops_deleted = self.drops_deleted_rows();
         let Some((key, slot)) = self.overlay.slot_mut(position) else {
             return;
         };
-        if !slot.unstored || !slot.is_dirty() || slot.waits_at().is_some() {
+        if !slot.unstored || !slot.is_dirty() || slot.pending_position().is_some() {
             return;
         }
-        slot.change = Change::Undone;
+        slot.change = Change::Cancelled;
         self.dirty_bytes -= row_bytes(key, None) + commit_bytes(key, None);
         if let Some(ordered) = &mut self.ordered {
             ordered.remove(key);
         }
-        if forgets && !slot.cached {
+        if drops_deleted && !slot.cached {
             self.bytes = self.bytes.saturating_sub(row_bytes(key, None));
             self.overlay.remove(position);
         }
     }
 
-    /// The fast path of [`put_waiting`](Self::put_waiting) for a row that already has a cached update of the same
+    /// The fast path of [`put_pending`](Self::put_pending) for a row that already has a cached update of the same
     /// length, such as a counter. Returns `false` if it does not apply. With `only_later`, the row must have a
     /// timestamp that is not higher than the new one.
-    pub(crate) fn renew(
+    pub(crate) fn update_in_place(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
@@ -271,7 +271,7 @@ impl Table {
         let Some((_, slot)) = self.overlay.slot_mut(position) else {
             return false;
         };
-        if let (Some(waits_at), Some(new)) = (slot.waits_at(), value)
+        if let (Some(pending_position), Some(new)) = (slot.pending_position(), value)
             && slot.is_dirty()
             && (!only_later || (0..=timestamp).contains(&slot.timestamp))
             && let Some(old) = &mut slot.value
@@ -280,14 +280,14 @@ impl Table {
             old.set(new);
             slot.used = true;
             slot.timestamp = timestamp;
-            self.waiting.renew(waits_at, position, context);
+            self.pending.replace_context(pending_position, position, context);
             return true;
         }
         false
     }
 
     /// Like `put`, and adds the update to the record cache with the row's previous value.
-    pub(crate) fn put_waiting(
+    pub(crate) fn put_pending(
         &mut self,
         database: &dyn Database,
         key: &[u8],
@@ -314,25 +314,32 @@ impl Table {
         };
         // A row that is created and deleted between two flushes leaves no tombstone, so now the previous value matters.
         if value.is_none()
-            && let Some(waits_at) = self.overlay.slot(position).and_then(|(_, slot)| slot.waits_at())
-            && self.waiting.is_unread(waits_at)
+            && let Some(pending_position) = self
+                .overlay
+                .slot(position)
+                .and_then(|(_, slot)| slot.pending_position())
+            && self.pending.is_unread(pending_position)
         {
             let found = read(self)?.map(|(value, time)| (Value::from(value.as_slice()), time));
-            self.waiting.set_old(waits_at, found);
+            self.pending.set_old(pending_position, found);
         }
         let Some((_, slot)) = self.overlay.slot_mut(position) else {
             return Ok(());
         };
         let new = value.map_or(0, <[u8]>::len);
-        if let Some(waits_at) = slot.waits_at() {
-            self.waiting.grow(new, slot.value().map_or(0, <[u8]>::len));
-            self.waiting.renew(waits_at, position, context);
+        if let Some(pending_position) = slot.pending_position() {
+            self.pending.grow(new, slot.value().map_or(0, <[u8]>::len));
+            self.pending.replace_context(pending_position, position, context);
         } else {
             let old = slot.value.clone().map(|value| (value, slot.timestamp));
             let old_bytes = old.as_ref().map_or(0, |(value, _)| value.len());
-            self.waiting.grow(2 * key.len() + old_bytes + new + UPDATE_BYTES, 0);
-            let old = if is_unread { Old::Unread } else { Old::Known(old) };
-            slot.wait_at(Some(self.waiting.add(position, old, context)));
+            self.pending.grow(2 * key.len() + old_bytes + new + UPDATE_BYTES, 0);
+            let old = if is_unread {
+                OldValue::Unread
+            } else {
+                OldValue::Known(old)
+            };
+            slot.set_pending_position(Some(self.pending.add(position, old, context)));
         }
         slot.cached = true;
         self.write_row(position, value, timestamp);
@@ -368,20 +375,20 @@ impl Table {
     }
 
     /// Replaces the value of an update that leaves the record cache.
-    pub(crate) fn rewrite(&mut self, update: &Waiting, value: &[u8], timestamp: i64) {
+    pub(crate) fn rewrite(&mut self, update: &PendingUpdate, value: &[u8], timestamp: i64) {
         self.write_row(update.row, Some(value), timestamp);
     }
 
     /// Returns the positions of the cached updates, least recently updated first.
-    pub(crate) fn waiting_order(&self) -> Vec<u32> {
-        self.waiting.order()
+    pub(crate) fn pending_order(&self) -> Vec<u32> {
+        self.pending.order()
     }
 
     /// Removes an update from the record cache.
-    pub(crate) fn take_waiting(&mut self, position: u32) -> Option<Waiting> {
-        let update = self.waiting.take(position)?;
+    pub(crate) fn take_pending(&mut self, position: u32) -> Option<PendingUpdate> {
+        let update = self.pending.take(position)?;
         if let Some((_, slot)) = self.overlay.slot_mut(update.row) {
-            slot.wait_at(None);
+            slot.set_pending_position(None);
         }
         Some(update)
     }
@@ -412,7 +419,7 @@ impl Table {
         if !slot.is_dirty() {
             return;
         }
-        slot.change = Change::Undone;
+        slot.change = Change::Cancelled;
         self.dirty_bytes -= row_bytes(key, None) + commit_bytes(key, None);
         if let Some(ordered) = &mut self.ordered {
             ordered.remove(key);
@@ -428,8 +435,8 @@ impl Table {
     /// cached row remains visible.
     pub(crate) fn delete_beneath_cache(&mut self, key: &[u8], budget_bytes: usize) {
         let slot = self.slot(key);
-        if let Some(waits_at) = slot.and_then(Slot::waits_at) {
-            self.waiting.set_old(waits_at, None);
+        if let Some(pending_position) = slot.and_then(Slot::pending_position) {
+            self.pending.set_old(pending_position, None);
             return;
         }
         let held = slot.filter(|slot| slot.cached);
@@ -450,20 +457,20 @@ impl Table {
         true
     }
 
-    pub(crate) fn waiting_is_empty(&self) -> bool {
-        self.waiting.is_empty()
+    pub(crate) fn pending_is_empty(&self) -> bool {
+        self.pending.is_empty()
     }
 
-    pub(crate) fn waiting_updates(&self) -> usize {
-        self.waiting.len()
+    pub(crate) fn pending_count(&self) -> usize {
+        self.pending.len()
     }
 
-    pub(crate) fn waiting_bytes(&self) -> usize {
-        self.waiting.bytes()
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending.bytes()
     }
 
     /// Copies the current key and value of an update's row and returns its timestamp.
-    pub(crate) fn row_of(&mut self, update: &Waiting, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<i64> {
+    pub(crate) fn row_of(&mut self, update: &PendingUpdate, key: &mut Vec<u8>, value: &mut Vec<u8>) -> Option<i64> {
         key.clear();
         key.extend_from_slice(self.overlay.key(update.row));
         self.copy(update.row, value)
@@ -476,7 +483,7 @@ impl Table {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         if self.ordered.is_none() {
             let row = |position: &usize| {
                 let (key, slot) = self.overlay.slot(*position)?;
@@ -505,14 +512,14 @@ impl Table {
     }
 
     /// Returns a row that is deleted from the store but still in the record cache.
-    fn found_lingering(&self, position: usize) -> Option<Found> {
+    fn found_lingering(&self, position: usize) -> Option<ScannedRow> {
         let key = self.overlay.key(position);
         Some(self.decode(key, self.lingering.get(key)?))
     }
 
-    fn decode(&self, key: &[u8], row: &[u8]) -> Found {
+    fn decode(&self, key: &[u8], row: &[u8]) -> ScannedRow {
         let (value, timestamp) = self.parts(row);
-        Found {
+        ScannedRow {
             key: key.into(),
             value: value.into(),
             timestamp,
@@ -537,7 +544,7 @@ impl Table {
             row.is_some_and(|(key, slot)| slot.is_dirty() && key >= end)
         };
         let mut written: Vec<usize> = self.dirty.iter().copied().filter(is_written).collect();
-        if batch.wants_order() {
+        if batch.prefers_sorted_rows() {
             overlay.sort(&mut written);
         }
         for position in written {
@@ -555,18 +562,18 @@ impl Table {
 
     /// Called after the database has applied the dirty rows. Drops the rows below `expired`.
     pub(crate) fn committed(&mut self, expired: Option<&[u8]>) {
-        let forgets = self.drops_deleted_rows();
+        let drops_deleted = self.drops_deleted_rows();
         for position in self.dirty.drain(..) {
             let Some((key, slot)) = self.overlay.slot_mut(position) else {
                 continue;
             };
             let gone = slot.value.is_none();
-            let leaves = slot.change == Change::Leaving || gone && forgets && !slot.cached;
+            let leaves = slot.change == Change::DirtyThenEvict || gone && drops_deleted && !slot.cached;
             if slot.is_dirty() {
                 slot.unstored = gone;
             }
             slot.change = Change::None;
-            if leaves && slot.waits_at().is_none() {
+            if leaves && slot.pending_position().is_none() {
                 self.bytes = self.bytes.saturating_sub(row_bytes(key, slot.value()));
                 self.overlay.remove(position);
             }
@@ -580,7 +587,7 @@ impl Table {
             self.by_time.clear();
         }
         // Cached updates refer to their rows by position, so the rows must not move.
-        if self.waiting.is_empty() && (expired.is_some() || too_many) {
+        if self.pending.is_empty() && (expired.is_some() || too_many) {
             self.sweep(expired.unwrap_or_default());
         }
     }
@@ -619,10 +626,10 @@ impl Table {
     }
 
     /// Discards uncommitted writes and cached rows.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.overlay.clear();
         self.prefetched.clear();
-        self.waiting.clear();
+        self.pending.clear();
         self.lingering.clear();
         self.groups.clear();
         self.by_time.clear();
@@ -633,8 +640,8 @@ impl Table {
     }
 
     /// Records that the database has no keys from `prefix` onwards. `None` means that it may have any.
-    pub(crate) fn set_new_from(&mut self, prefix: Option<[u8; 8]>) {
-        self.groups.set_new_from(prefix);
+    pub(crate) fn set_unstored_from(&mut self, prefix: Option<[u8; 8]>) {
+        self.groups.set_unstored_from(prefix);
     }
 
     pub(crate) fn is_dirty(&self) -> bool {

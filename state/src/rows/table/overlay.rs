@@ -7,14 +7,14 @@ use std::cell::Cell;
 
 use hashbrown::HashTable;
 
-use super::Found;
+use super::ScannedRow;
 use crate::format::keys::{hash_of, is_same, sort_by_keys};
 use crate::format::small_bytes::{Key, Value};
 
 /// The fixed memory cost of a row: its slot and its share of the hash table and the lists.
 const ROW_BYTES: usize = size_of::<Row>() + 24;
 
-const NOT_WAITING: u32 = u32::MAX;
+const NO_PENDING_UPDATE: u32 = u32::MAX;
 
 /// Whether the next commit must write a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +22,11 @@ pub(super) enum Change {
     /// The row equals the database's.
     None,
     /// The write was cancelled, but its position is still in the list of dirty rows.
-    Undone,
+    Cancelled,
     /// The row must be written.
     Dirty,
     /// The row must be written and can then be evicted.
-    Leaving,
+    DirtyThenEvict,
 }
 
 #[derive(Debug)]
@@ -41,8 +41,8 @@ pub(super) struct Slot {
     pub(super) used: bool,
     /// Whether the row was accessed through the record cache, so that Kafka Streams' cache would still hold it.
     pub(super) cached: bool,
-    /// The position of its update in the record cache, or `NOT_WAITING`. A sentinel keeps the row small.
-    waits_at: u32,
+    /// The position of its update in the record cache, or `NO_PENDING_UPDATE`. A sentinel keeps the row small.
+    pending_position: u32,
 }
 
 impl Slot {
@@ -54,20 +54,20 @@ impl Slot {
             unstored: false,
             used: false,
             cached: false,
-            waits_at: NOT_WAITING,
+            pending_position: NO_PENDING_UPDATE,
         }
     }
 
     pub(super) fn is_dirty(&self) -> bool {
-        matches!(self.change, Change::Dirty | Change::Leaving)
+        matches!(self.change, Change::Dirty | Change::DirtyThenEvict)
     }
 
-    pub(super) fn waits_at(&self) -> Option<u32> {
-        (self.waits_at != NOT_WAITING).then_some(self.waits_at)
+    pub(super) fn pending_position(&self) -> Option<u32> {
+        (self.pending_position != NO_PENDING_UPDATE).then_some(self.pending_position)
     }
 
-    pub(super) fn wait_at(&mut self, position: Option<u32>) {
-        self.waits_at = position.unwrap_or(NOT_WAITING);
+    pub(super) fn set_pending_position(&mut self, position: Option<u32>) {
+        self.pending_position = position.unwrap_or(NO_PENDING_UPDATE);
     }
 
     pub(super) fn value(&self) -> Option<&[u8]> {
@@ -197,7 +197,7 @@ impl Overlay {
 
     /// Looks up and returns the rows of upcoming records by their key hashes. Each step prefetches the memory of all
     /// rows before the next step uses it, so the cache misses overlap.
-    pub(super) fn expect(&mut self, hashes: impl Iterator<Item = u64>) -> impl Iterator<Item = &Slot> {
+    pub(super) fn announce_keys(&mut self, hashes: impl Iterator<Item = u64>) -> impl Iterator<Item = &Slot> {
         let Self {
             positions,
             rows,
@@ -240,7 +240,7 @@ impl Overlay {
     pub(super) fn insert(&mut self, (key, hash): (&[u8], u64), mut slot: Slot) -> usize {
         let free = self.free.pop();
         if free.as_ref().is_some_and(|free| free.listed) {
-            slot.change = Change::Undone;
+            slot.change = Change::Cancelled;
         }
         let next = || u32::try_from(self.rows.len()).unwrap_or(u32::MAX);
         let position = free.map_or_else(next, |free| free.position);
@@ -288,9 +288,9 @@ impl Overlay {
     }
 
     /// Returns the row as a scan result, or `None` if it is deleted.
-    pub(super) fn found(&self, position: usize) -> Option<Found> {
+    pub(super) fn found(&self, position: usize) -> Option<ScannedRow> {
         let (key, slot) = self.slot(position)?;
-        Some(Found {
+        Some(ScannedRow {
             key: key.into(),
             value: slot.value()?.into(),
             timestamp: slot.timestamp,
@@ -375,7 +375,7 @@ mod tests {
         for key in &keys {
             overlay.add(key, Slot::clean(None, i64::from(key[0])));
         }
-        let found = overlay.expect([3, 99, 5, 1].map(|n| hash_of(&[n])).into_iter());
+        let found = overlay.announce_keys([3, 99, 5, 1].map(|n| hash_of(&[n])).into_iter());
         assert_eq!(found.map(|slot| slot.timestamp).collect::<Vec<_>>(), [3, 5, 1]);
         // One key repeats, an unknown one never arrives, and unexpected ones are interleaved.
         for n in [3, 3, 7, 5, 1, 0, 8] {
@@ -383,7 +383,7 @@ mod tests {
         }
         assert_eq!(overlay.position(&[99]), None);
         // Move rows and free a slot after they were prefetched.
-        drop(overlay.expect([8, 2].map(|n| hash_of(&[n])).into_iter()));
+        drop(overlay.announce_keys([8, 2].map(|n| hash_of(&[n])).into_iter()));
         overlay.retain(|key, _| key[0] > 1);
         overlay.remove(0);
         assert_eq!((overlay.position(&[8]), overlay.position(&[2])), (Some(6), None));

@@ -39,13 +39,14 @@ impl Prefetched {
 const MAX_VALUE_BYTES: usize = 16 << 10;
 
 impl Table {
-    /// Returns whether the last [`expect`](Self::expect) missed at least two rows, which justifies a batch read.
-    pub(crate) fn expects_reads(&self) -> bool {
+    /// Returns whether the last [`announce_keys`](Self::announce_keys) missed at least two rows, which justifies a
+    /// batch read.
+    pub(crate) fn needs_batch_read(&self) -> bool {
         self.overlay.missing().filter(|missing| *missing).nth(1).is_some()
     }
 
-    /// Reads the rows that the last [`expect`](Self::expect) did not find. `keys` must yield the same keys in the same
-    /// order.
+    /// Reads the rows that the last [`announce_keys`](Self::announce_keys) did not find. `keys` must yield the same
+    /// keys in the same order.
     pub(crate) fn prefetch(&mut self, database: &dyn Database, keys: impl FnOnce(&mut dyn FnMut(&[u8]))) {
         let (prefetched, mut missing) = (&mut self.prefetched, self.overlay.missing());
         prefetched.clear();

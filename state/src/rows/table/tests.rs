@@ -4,7 +4,7 @@
 use super::*;
 use std::ops::Bound;
 
-use crate::database::Mark;
+use crate::database::Checkpoint;
 use crate::database::counting::Counting;
 use crate::format::keys::Suffix;
 use crate::test_random::Rng;
@@ -144,7 +144,7 @@ impl BatchWriter for Written {
         self.deletes += 1;
     }
     fn delete_below(&mut self, _: usize, _: &[u8]) {}
-    fn mark(&mut self, _: usize, _: Mark) {}
+    fn set_checkpoint(&mut self, _: usize, _: Checkpoint) {}
 }
 
 #[test]
@@ -156,7 +156,9 @@ fn growing_session_leaves_no_stale_rows() {
     for commits in 0..3 {
         for end in 1..=100 {
             let end = commits * 100 + end;
-            let found = table.of_group(&database, b"segment0key", &all, all.1, false).unwrap();
+            let found = table
+                .rows_of_key(&database, b"segment0key", &all, all.1, false)
+                .unwrap();
             for session in found.unwrap() {
                 table.put(&session.key, None, -1);
             }
@@ -253,7 +255,7 @@ fn lent(
         lent.push(time.cast_unsigned());
         lent.len() < enough
     };
-    let all = table.lend_group(database, (group, Suffix::from_time(-1)), times, reverse, &mut take);
+    let all = table.visit_rows_of_key(database, (group, Suffix::from_time(-1)), times, reverse, &mut take);
     assert!(all.unwrap());
     lent
 }
@@ -300,7 +302,7 @@ fn group_reads_match_model_with_any_budget() {
                     let (lo, reverse) = (time.saturating_sub((random >> 20) % 30), random & 1 == 0);
                     let times = (suffix(lo), suffix(time));
                     let found = table
-                        .of_group(&database, &row(group, 0)[..8], &times, suffix(u64::MAX), reverse)
+                        .rows_of_key(&database, &row(group, 0)[..8], &times, suffix(u64::MAX), reverse)
                         .unwrap()
                         .unwrap();
                     let mut expected: Vec<_> = model.range(row(group, lo)..=key).collect();

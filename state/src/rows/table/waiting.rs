@@ -5,15 +5,15 @@ use crate::format::small_bytes::Value;
 use crate::{Headers, RecordContext, UpdateContext};
 
 /// An update that is being flushed from the record cache.
-pub(crate) struct Waiting {
+pub(crate) struct PendingUpdate {
     /// Position of its row in the overlay.
     pub(super) row: usize,
     /// Value and timestamp before the first update.
-    old: Old,
+    old: OldValue,
     pub(crate) context: RecordContext,
 }
 
-pub(super) enum Old {
+pub(super) enum OldValue {
     Known(Option<(Value, i64)>),
     /// The row was written without a read.
     Unread,
@@ -22,11 +22,11 @@ pub(super) enum Old {
 /// The overhead per update, which counts towards the record cache size.
 pub(super) const UPDATE_BYTES: usize = 128;
 
-impl Waiting {
+impl PendingUpdate {
     pub(crate) fn old(&self) -> Option<(&[u8], i64)> {
         match &self.old {
-            Old::Known(Some((value, timestamp))) => Some((value, *timestamp)),
-            Old::Known(None) | Old::Unread => None,
+            OldValue::Known(Some((value, timestamp))) => Some((value, *timestamp)),
+            OldValue::Known(None) | OldValue::Unread => None,
         }
     }
 }
@@ -34,7 +34,7 @@ impl Waiting {
 /// The fields that every update of a row overwrites. Access is random, so the struct is small, never straddles two CPU
 /// cache lines, and is not read by an update, which would stall on memory.
 #[repr(align(32))]
-struct Newest {
+struct LatestUpdate {
     /// A counter that orders the flush by each row's last update. 0 once the update has been taken.
     sequence: u64,
     offset: i64,
@@ -45,25 +45,25 @@ struct Newest {
 }
 
 #[derive(Default)]
-pub(super) struct WaitingList {
+pub(super) struct PendingUpdates {
     /// Positions are valid until the last update is taken.
-    newest: Vec<Newest>,
+    newest: Vec<LatestUpdate>,
     /// Full contexts of the records that need one. Only as long as the last such position.
-    whole: Vec<Option<Box<RecordContext>>>,
+    full_contexts: Vec<Option<Box<RecordContext>>>,
     /// The previous value for each update.
-    old: Vec<Old>,
+    old: Vec<OldValue>,
     partitions: Vec<(Rc<str>, i32)>,
     /// The index of the last update's partition.
     last_partition: usize,
-    waiting: usize,
+    count: usize,
     last_sequence: u64,
     bytes: usize,
 }
 
-impl WaitingList {
+impl PendingUpdates {
     /// Adds the first update of a row and returns its position.
-    pub(super) fn add(&mut self, row: usize, old: Old, context: &dyn UpdateContext) -> u32 {
-        self.waiting += 1;
+    pub(super) fn add(&mut self, row: usize, old: OldValue, context: &dyn UpdateContext) -> u32 {
+        self.count += 1;
         let position = self.newest.len();
         let newest = self.newest_of(row, position, context);
         self.newest.push(newest);
@@ -71,20 +71,20 @@ impl WaitingList {
         u32::try_from(position).unwrap_or(u32::MAX)
     }
 
-    fn newest_of(&mut self, row: usize, position: usize, context: &dyn UpdateContext) -> Newest {
+    fn newest_of(&mut self, row: usize, position: usize, context: &dyn UpdateContext) -> LatestUpdate {
         self.last_sequence += 1;
-        if let Some(whole) = self.whole.get_mut(position) {
+        if let Some(whole) = self.full_contexts.get_mut(position) {
             *whole = None;
         }
         let (partition, offset) = self.origin(context).unwrap_or_else(|| {
-            let missing = (position + 1).saturating_sub(self.whole.len());
-            self.whole.extend(std::iter::repeat_with(|| None).take(missing));
-            if let Some(whole) = self.whole.get_mut(position) {
+            let missing = (position + 1).saturating_sub(self.full_contexts.len());
+            self.full_contexts.extend(std::iter::repeat_with(|| None).take(missing));
+            if let Some(whole) = self.full_contexts.get_mut(position) {
                 *whole = Some(Box::new(context.to_record_context()));
             }
             (0, -1)
         });
-        Newest {
+        LatestUpdate {
             sequence: self.last_sequence,
             offset,
             timestamp: context.timestamp(),
@@ -119,7 +119,7 @@ impl WaitingList {
     }
 
     /// Records a further update of the row.
-    pub(super) fn renew(&mut self, position: u32, row: usize, context: &dyn UpdateContext) {
+    pub(super) fn replace_context(&mut self, position: u32, row: usize, context: &dyn UpdateContext) {
         let position = position as usize;
         let newest = self.newest_of(row, position, context);
         if let Some(known) = self.newest.get_mut(position) {
@@ -133,12 +133,12 @@ impl WaitingList {
     }
 
     pub(super) fn is_unread(&self, position: u32) -> bool {
-        matches!(self.old.get(position as usize), Some(Old::Unread))
+        matches!(self.old.get(position as usize), Some(OldValue::Unread))
     }
 
     pub(super) fn set_old(&mut self, position: u32, value: Option<(Value, i64)>) {
         if let Some(old) = self.old.get_mut(position as usize) {
-            *old = Old::Known(value);
+            *old = OldValue::Known(value);
         }
     }
 
@@ -150,13 +150,13 @@ impl WaitingList {
         order.into_iter().map(|(_, position)| position).collect()
     }
 
-    pub(super) fn take(&mut self, position: u32) -> Option<Waiting> {
+    pub(super) fn take(&mut self, position: u32) -> Option<PendingUpdate> {
         let newest = self
             .newest
             .get_mut(position as usize)
             .filter(|newest| newest.sequence > 0)?;
         newest.sequence = 0;
-        let whole = self.whole.get_mut(position as usize).and_then(Option::take);
+        let whole = self.full_contexts.get_mut(position as usize).and_then(Option::take);
         let context = match whole {
             Some(whole) => *whole,
             None => {
@@ -171,13 +171,13 @@ impl WaitingList {
                 }
             }
         };
-        let update = Waiting {
+        let update = PendingUpdate {
             row: newest.row as usize,
-            old: std::mem::replace(self.old.get_mut(position as usize)?, Old::Unread),
+            old: std::mem::replace(self.old.get_mut(position as usize)?, OldValue::Unread),
             context,
         };
-        self.waiting -= 1;
-        if self.waiting == 0 {
+        self.count -= 1;
+        if self.count == 0 {
             self.clear();
         }
         Some(update)
@@ -185,19 +185,19 @@ impl WaitingList {
 
     pub(super) fn clear(&mut self) {
         self.newest.clear();
-        self.whole.clear();
+        self.full_contexts.clear();
         self.old.clear();
         self.partitions.clear();
-        self.waiting = 0;
+        self.count = 0;
         self.bytes = 0;
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting
+        self.count
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting == 0
+        self.count == 0
     }
 
     /// Returns the size of the record cache as Kafka Streams counts it: keys, values and entry overhead.
@@ -226,15 +226,15 @@ mod tests {
         };
         let whole = context("b", 0, 5);
         whole.headers.add("name", None);
-        let mut list = WaitingList::default();
+        let mut list = PendingUpdates::default();
         for (row, context) in [context("a", 0, 1), context("a", 1, 2), context("b", 0, 3)]
             .iter()
             .enumerate()
         {
-            assert_eq!(list.add(row, Old::Known(None), context), row as u32);
+            assert_eq!(list.add(row, OldValue::Known(None), context), row as u32);
         }
-        list.renew(0, 0, &context("a", 1, 4));
-        list.renew(1, 1, &whole);
+        list.replace_context(0, 0, &context("a", 1, 4));
+        list.replace_context(1, 1, &whole);
         let order = list.order();
         assert_eq!(order, [2, 0, 1]);
         let left = order.iter().filter_map(|position| list.take(*position));

@@ -11,13 +11,13 @@ mod stored;
 use std::ops::Bound;
 
 use self::place::Place;
-use self::rows::{At, Rows};
-use self::stored::Stored;
+use self::rows::{RowLocation, Rows};
+use self::stored::StoredKeyBound;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::merge::{DatabasePage, Sources, page};
 use crate::rows::row_list::RowList;
-use crate::rows::table::{Found, commit_bytes};
+use crate::rows::table::{ScannedRow, commit_bytes};
 use crate::{Result, StoreKind};
 
 struct Row {
@@ -47,7 +47,7 @@ fn dirty_row_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
 pub(crate) struct TimeOrderedRows {
     family: usize,
     rows: Rows,
-    stored: Stored,
+    stored: StoredKeyBound,
     dirty: usize,
     /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if there
     /// are too many.
@@ -67,7 +67,7 @@ impl TimeOrderedRows {
         Self {
             family,
             rows: Rows::default(),
-            stored: Stored::default(),
+            stored: StoredKeyBound::default(),
             dirty: 0,
             changed: Some(Vec::new()),
             dirty_bytes: 0,
@@ -105,7 +105,7 @@ impl TimeOrderedRows {
         self.dirty_bytes += dirty_row_bytes(key, value);
     }
 
-    fn replace(&mut self, at: At, key: &[u8], value: Option<&[u8]>) {
+    fn replace(&mut self, at: RowLocation, key: &[u8], value: Option<&[u8]>) {
         let Some(row) = self.rows.get_mut(at, key) else { return };
         let before = row.value.as_deref();
         self.bytes -= row_bytes(key, before);
@@ -142,7 +142,7 @@ impl TimeOrderedRows {
     fn has_all_from(&self, lo: Bound<&[u8]>) -> bool {
         match lo {
             Bound::Included(lo) | Bound::Excluded(lo) => self.stored.is_in_memory_from(&Place::of(lo)),
-            Bound::Unbounded => matches!(self.stored, Stored::UpTo(None)),
+            Bound::Unbounded => matches!(self.stored, StoredKeyBound::UpTo(None)),
         }
     }
 
@@ -153,7 +153,7 @@ impl TimeOrderedRows {
         range: KeyRange<'_>,
         reverse: bool,
         max_rows: usize,
-    ) -> Result<Vec<Found>> {
+    ) -> Result<Vec<ScannedRow>> {
         self.stored.load(database, self.family)?;
         let this = &*self;
         let sources = Sources {
@@ -170,8 +170,8 @@ impl TimeOrderedRows {
                     .range(range, reverse)
                     .map(|(place, row)| (place.key(), (place, row)))
             },
-            found: |(place, row): (&Place, &Row)| Some(Found::untimed(place.key(), row.value.as_deref()?)),
-            decode: Found::untimed,
+            found: |(place, row): (&Place, &Row)| Some(ScannedRow::untimed(place.key(), row.value.as_deref()?)),
+            decode: ScannedRow::untimed,
         };
         page(range, reverse, max_rows, &sources)
     }
@@ -272,7 +272,7 @@ impl TimeOrderedRows {
     }
 
     /// Discards uncommitted writes and cached rows.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         *self = Self::new(self.family, self.clean_budget_bytes);
     }
 

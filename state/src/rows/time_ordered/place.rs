@@ -11,7 +11,7 @@ pub(super) struct Place {
 }
 
 /// The first bytes of a key, zero-padded.
-pub(super) fn start_of(key: &[u8]) -> u128 {
+pub(super) fn leading_bytes(key: &[u8]) -> u128 {
     if let Some(start) = key.first_chunk::<16>() {
         return u128::from_be_bytes(*start);
     }
@@ -23,7 +23,7 @@ pub(super) fn start_of(key: &[u8]) -> u128 {
 impl Place {
     pub(super) fn of(key: &[u8]) -> Self {
         Self {
-            start: start_of(key),
+            start: leading_bytes(key),
             key: key.into(),
         }
     }

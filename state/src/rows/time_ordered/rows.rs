@@ -6,12 +6,12 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use super::Row;
-use super::place::{Place, start_of};
+use super::place::{Place, leading_bytes};
 use crate::database::KeyRange;
 
 /// The location of a row, valid until the next removal.
 #[derive(Clone, Copy)]
-pub(super) enum At {
+pub(super) enum RowLocation {
     InOrder(usize),
     OutOfOrder,
 }
@@ -29,16 +29,16 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub(super) fn find(&self, key: &[u8]) -> Option<At> {
+    pub(super) fn find(&self, key: &[u8]) -> Option<RowLocation> {
         if let Some(position) = self.find_in_order(key) {
-            return Some(At::InOrder(position));
+            return Some(RowLocation::InOrder(position));
         }
         let is_out_of_order = !self.out_of_order.is_empty() && self.out_of_order.contains_key(&Place::of(key));
-        is_out_of_order.then_some(At::OutOfOrder)
+        is_out_of_order.then_some(RowLocation::OutOfOrder)
     }
 
     fn find_in_order(&self, key: &[u8]) -> Option<usize> {
-        let start = start_of(key);
+        let start = leading_bytes(key);
         let (first, _) = self.in_order.front()?;
         let (last, _) = self.in_order.back()?;
         let position = match (first.compare(start, key), last.compare(start, key)) {
@@ -54,17 +54,17 @@ impl Rows {
         row.is_some().then_some(position)
     }
 
-    pub(super) fn get(&self, at: At, key: &[u8]) -> Option<&Row> {
+    pub(super) fn get(&self, at: RowLocation, key: &[u8]) -> Option<&Row> {
         match at {
-            At::InOrder(position) => self.in_order.get(position)?.1.as_ref(),
-            At::OutOfOrder => self.out_of_order.get(&Place::of(key)),
+            RowLocation::InOrder(position) => self.in_order.get(position)?.1.as_ref(),
+            RowLocation::OutOfOrder => self.out_of_order.get(&Place::of(key)),
         }
     }
 
-    pub(super) fn get_mut(&mut self, at: At, key: &[u8]) -> Option<&mut Row> {
+    pub(super) fn get_mut(&mut self, at: RowLocation, key: &[u8]) -> Option<&mut Row> {
         match at {
-            At::InOrder(position) => self.in_order.get_mut(position)?.1.as_mut(),
-            At::OutOfOrder => self.out_of_order.get_mut(&Place::of(key)),
+            RowLocation::InOrder(position) => self.in_order.get_mut(position)?.1.as_mut(),
+            RowLocation::OutOfOrder => self.out_of_order.get_mut(&Place::of(key)),
         }
     }
 
@@ -81,24 +81,24 @@ impl Rows {
         }
     }
 
-    pub(super) fn remove(&mut self, at: At, key: &[u8]) {
+    pub(super) fn remove(&mut self, at: RowLocation, key: &[u8]) {
         match at {
-            At::OutOfOrder => {
+            RowLocation::OutOfOrder => {
                 self.out_of_order.remove(&Place::of(key));
             }
-            At::InOrder(position) => {
+            RowLocation::InOrder(position) => {
                 if let Some((_, row)) = self.in_order.get_mut(position)
                     && row.take().is_some()
                 {
                     self.removed += 1;
                 }
-                self.clean();
+                self.compact();
             }
         }
     }
 
     /// Restores the invariant that the first entry is present and at most half are removed.
-    fn clean(&mut self) {
+    fn compact(&mut self) {
         while let Some((_, None)) = self.in_order.front() {
             self.in_order.pop_front();
             self.removed -= 1;
@@ -119,7 +119,7 @@ impl Rows {
             return self.out_of_order.pop_first();
         }
         let (place, row) = self.in_order.pop_front()?;
-        self.clean();
+        self.compact();
         Some((place, row?))
     }
 
@@ -176,7 +176,7 @@ impl Rows {
 
     /// Counts the queued rows before a key, optionally including it.
     fn count_before(&self, key: &[u8], or_equal: bool) -> usize {
-        let start = start_of(key);
+        let start = leading_bytes(key);
         let is_before = |(place, _): &(Place, _)| match place.compare(start, key) {
             Ordering::Less => true,
             Ordering::Equal => or_equal,

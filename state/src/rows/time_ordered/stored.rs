@@ -5,7 +5,7 @@ use crate::database::Database;
 
 /// The highest key that may be in the database but not in memory.
 #[derive(Default)]
-pub(super) enum Stored {
+pub(super) enum StoredKeyBound {
     /// The database has not been read yet.
     #[default]
     Unknown,
@@ -13,7 +13,7 @@ pub(super) enum Stored {
     UpTo(Option<Place>),
 }
 
-impl Stored {
+impl StoredKeyBound {
     /// Reads the bound from the database if it is unknown.
     pub(super) fn load(&mut self, database: &dyn Database, family: usize) -> Result<()> {
         if matches!(self, Self::Unknown) {

@@ -61,7 +61,7 @@ fn rows_removed_before_commit_cause_no_database_access() {
     rows.put(&key(100), None);
     commit(&mut rows, &mut database);
     assert_eq!(database.rows.page(0, ALL, false, 9).unwrap(), []);
-    rows.forget();
+    rows.reset();
     assert!(!rows.get(&database, &key(501), &mut out).unwrap());
     assert_eq!(database.pages.get(), 3, "nothing is known any more");
 }
@@ -146,7 +146,7 @@ proptest! {
                     committed = model.clone();
                 }
                 Step::Abort => {
-                    rows.forget();
+                    rows.reset();
                     model = committed.clone();
                 }
             }

@@ -20,7 +20,7 @@ pub(crate) use value::{BufferValue, Values, encode};
 
 use crate::format::keys::sortable;
 use crate::format::small_bytes::Key;
-use crate::rows::table::Found;
+use crate::rows::table::ScannedRow;
 use crate::stores::core::Core;
 use crate::stores::key_value::Scan;
 use crate::{Headers, RecordContext, Result, SourceRecord, StateError, StoreIndex, UpdateContext};
@@ -296,7 +296,7 @@ impl SuppressBuffer {
                 page.extend(self.page(page_rows)?);
                 page_rows = (page_rows * 4).min(512);
             }
-            let Some(first): Option<&Found> = page.front() else {
+            let Some(first): Option<&ScannedRow> = page.front() else {
                 counted.earliest = i64::MAX;
                 self.counted.set(Some(counted));
                 return Ok(());
@@ -402,7 +402,7 @@ impl SuppressBuffer {
     }
 
     /// Reads the next rows.
-    fn page(&self, rows: usize) -> Result<Vec<Found>> {
+    fn page(&self, rows: usize) -> Result<Vec<ScannedRow>> {
         let from = self.from.borrow();
         let hi = [ROW + 1];
         self.core

@@ -2,7 +2,7 @@
 use std::collections::BTreeMap;
 
 use super::{index_key, row_key, time_of_index, value::BufferValue};
-use crate::database::{Database, Mark};
+use crate::database::{Checkpoint, Database};
 use crate::{ChangelogRecord, Result, StateError, StoreSpec};
 
 /// A key with records in the batch.
@@ -21,7 +21,7 @@ pub(crate) fn restore(
     records: &[ChangelogRecord<'_>],
     next_offset: i64,
 ) -> Result<()> {
-    let observed = database.mark(family).observed;
+    let max_timestamp_ms = database.checkpoint(family).max_timestamp_ms;
     // Records must see the effects of earlier ones in the same batch.
     let mut touched: BTreeMap<&[u8], Touched<'_>> = BTreeMap::new();
     let (mut key_buffer, mut time) = (Vec::new(), Vec::new());
@@ -61,11 +61,11 @@ pub(crate) fn restore(
                 }
             }
         }
-        batch.mark(
+        batch.set_checkpoint(
             family,
-            Mark {
+            Checkpoint {
                 offset: Some(next_offset),
-                observed,
+                max_timestamp_ms,
             },
         );
         Ok(())

@@ -1,8 +1,8 @@
 //! The encoding of a buffered row: format 3 of Kafka Streams' suppression changelog.
 //!
 //! `time(8) ++ offset(8) ++ topic ++ partition(4) ++ headers ++ prior ++ old ++ new ++ buffer time(8)`. Strings and
-//! values
-//! have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the length -2.
+//! values have a 4-byte length prefix, -1 for null. An old value that equals the prior one is written as just the
+//! length -2.
 use crate::{Headers, RecordContext};
 
 const NULL: i32 = -1;

@@ -49,18 +49,18 @@ impl Retention {
         time.max(0) / self.segment_ms
     }
 
-    fn first_alive(self, observed: i64) -> i64 {
-        self.segment(self.oldest(observed))
+    fn first_live_segment(self, max_timestamp_ms: i64) -> i64 {
+        self.segment(self.oldest(max_timestamp_ms))
     }
 
     /// Superseded versions below this row have expired.
-    pub(crate) fn expired_below(self, observed: i64) -> [u8; 9] {
-        segment_start(self.first_alive(observed))
+    pub(crate) fn expired_below(self, max_timestamp_ms: i64) -> [u8; 9] {
+        segment_start(self.first_live_segment(max_timestamp_ms))
     }
 
     /// Returns the oldest time that can be queried.
-    pub(crate) fn oldest(self, observed: i64) -> i64 {
-        observed.saturating_sub(self.history_ms)
+    pub(crate) fn oldest(self, max_timestamp_ms: i64) -> i64 {
+        max_timestamp_ms.saturating_sub(self.history_ms)
     }
 }
 
@@ -124,19 +124,19 @@ impl VersionedStore {
         if self.core.needs_admission(key, value, context) {
             self.core.admit(key, value, timestamp, context.headers())?;
         }
-        let observed = self.core.observe(timestamp);
-        let valid_to = if timestamp < self.retention.oldest(observed) {
+        let max_timestamp_ms = self.core.observe(timestamp);
+        let valid_to = if timestamp < self.retention.oldest(max_timestamp_ms) {
             NOT_PUT
         } else {
             let mut row = self.row.take();
             let valid_to = self.with(|rows| rows.put(key, value, timestamp, &mut row));
             self.row.set(row);
             let valid_to = valid_to?;
-            self.core.expire_below(&self.retention.expired_below(observed));
+            self.core.expire_below(&self.retention.expired_below(max_timestamp_ms));
             valid_to
         };
         self.core.log(key, value, timestamp, context.headers())?;
-        self.reclaim(observed)?;
+        self.reclaim(max_timestamp_ms)?;
         Ok(valid_to)
     }
 
@@ -152,9 +152,9 @@ impl VersionedStore {
     }
 
     /// Reclaims some deletion markers of expired segments, so that deleted keys do not stay forever.
-    fn reclaim(&self, observed: i64) -> Result<()> {
-        let first_alive = self.retention.first_alive(observed);
-        if first_alive == 0 {
+    fn reclaim(&self, max_timestamp_ms: i64) -> Result<()> {
+        let first_live_segment = self.retention.first_live_segment(max_timestamp_ms);
+        if first_live_segment == 0 {
             return Ok(());
         }
         let mut reclaimed = self.reclaimed.borrow_mut();
@@ -163,10 +163,10 @@ impl VersionedStore {
             reclaimed.until = marker_key(0, &[]);
             reclaimed.before = 0;
         }
-        if reclaimed.before >= first_alive {
+        if reclaimed.before >= first_live_segment {
             return Ok(());
         }
-        let end = marker_key(first_alive, &[]);
+        let end = marker_key(first_live_segment, &[]);
         let range = (Bound::Included(&reclaimed.until[..]), Bound::Excluded(&end[..]));
         let markers = self.core.page(range, false, MARKERS_PER_PUT)?;
         let mut row = Vec::new();
@@ -177,14 +177,14 @@ impl VersionedStore {
                 Ok(newest.map(|version| (version.from, version.value.is_none())))
             })?;
             let mut table = self.core.table.borrow_mut();
-            if newest.is_some_and(|(from, deleted)| deleted && self.retention.segment(from) < first_alive) {
+            if newest.is_some_and(|(from, deleted)| deleted && self.retention.segment(from) < first_live_segment) {
                 table.put(&newest_key(key), None, -1);
             }
             table.put(&marker.key, None, -1);
         }
         let last = markers.last().filter(|_| markers.len() >= MARKERS_PER_PUT);
         if last.is_none() {
-            reclaimed.before = first_alive;
+            reclaimed.before = first_live_segment;
         }
         // The smallest key after the last marker.
         reclaimed.until = last.map_or(end, |marker| [&marker.key[..], &[0]].concat());
@@ -240,13 +240,20 @@ impl VersionedStore {
     /// Fails if the database cannot be read.
     pub fn get_as_of(&self, key: &[u8], timestamp: i64) -> Result<Option<VersionedRow>> {
         let (newest, since) = self.newest(key)?;
-        let observed = self.core.observed();
+        let max_timestamp_ms = self.core.max_timestamp_ms();
         match since {
             None => Ok(None),
             Some(since) if since <= timestamp => Ok(newest),
             // Only the newest version is returned for a time before the history retention.
-            Some(_) if timestamp < self.retention.oldest(observed) => Ok(None),
-            Some(since) => self.with(|rows| rows.at(key, timestamp, since, self.retention.first_alive(observed))),
+            Some(_) if timestamp < self.retention.oldest(max_timestamp_ms) => Ok(None),
+            Some(since) => self.with(|rows| {
+                rows.at(
+                    key,
+                    timestamp,
+                    since,
+                    self.retention.first_live_segment(max_timestamp_ms),
+                )
+            }),
         }
     }
 
@@ -257,11 +264,11 @@ impl VersionedStore {
     /// Fails if the database cannot be read.
     pub fn history(&self, key: &[u8], from: i64, to: i64, ascending: bool) -> Result<Vec<VersionedRow>> {
         let (newest, since) = self.newest(key)?;
-        let observed = self.core.observed();
+        let max_timestamp_ms = self.core.max_timestamp_ms();
         let mut found = match since {
-            Some(since) if to >= self.retention.oldest(observed) => {
-                let first_alive = self.retention.first_alive(observed);
-                self.with(|rows| rows.between(key, (from, to), since, first_alive))?
+            Some(since) if to >= self.retention.oldest(max_timestamp_ms) => {
+                let first_live_segment = self.retention.first_live_segment(max_timestamp_ms);
+                self.with(|rows| rows.between(key, (from, to), since, first_live_segment))?
             }
             _ => Vec::new(),
         };

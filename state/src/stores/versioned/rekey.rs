@@ -40,7 +40,7 @@ fn each_version(
     let store = VersionedStore::new(core.clone());
     // Log the newest version first, so that a crash never leaves an older version as the newest.
     put(newest.value.as_deref(), newest.timestamp)?;
-    let oldest = store.retention.oldest(core.observed()).max(0);
+    let oldest = store.retention.oldest(core.max_timestamp_ms()).max(0);
     // Each version ends with a tombstone, unless the next one starts there.
     let mut versions = std::collections::BTreeMap::new();
     for version in store.history(key, oldest, i64::MAX, true)? {

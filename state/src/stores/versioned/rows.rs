@@ -182,10 +182,10 @@ impl Rows<'_> {
         key: &[u8],
         time: i64,
         newest: i64,
-        first_alive: i64,
+        first_live_segment: i64,
     ) -> Result<Option<Superseded>> {
         let from = time.saturating_add(1);
-        for segment in self.retention.segment(from).max(first_alive)..=self.retention.segment(newest) {
+        for segment in self.retention.segment(from).max(first_live_segment)..=self.retention.segment(newest) {
             if let Some(found) = self.page(key, segment, from, 1)?.pop() {
                 return Ok(Some(found));
             }
@@ -212,8 +212,14 @@ impl Rows<'_> {
     }
 
     /// Returns the version that was valid at a time within the history retention.
-    pub(super) fn at(&mut self, key: &[u8], time: i64, newest: i64, first_alive: i64) -> Result<Option<VersionedRow>> {
-        match self.first_ending_after(key, time, newest, first_alive)? {
+    pub(super) fn at(
+        &mut self,
+        key: &[u8],
+        time: i64,
+        newest: i64,
+        first_live_segment: i64,
+    ) -> Result<Option<VersionedRow>> {
+        match self.first_ending_after(key, time, newest, first_live_segment)? {
             Some(found) if self.decode(&found.row)?.from <= time => self.row(&found),
             _ => Ok(None),
         }
@@ -225,11 +231,11 @@ impl Rows<'_> {
         key: &[u8],
         (from, to): (i64, i64),
         newest: i64,
-        first_alive: i64,
+        first_live_segment: i64,
     ) -> Result<Vec<VersionedRow>> {
         let mut rows = Vec::new();
         let first = from.saturating_add(1);
-        for segment in self.retention.segment(first).max(first_alive)..=self.retention.segment(newest) {
+        for segment in self.retention.segment(first).max(first_live_segment)..=self.retention.segment(newest) {
             let mut next = first;
             loop {
                 let page = self.page(key, segment, next, PAGE_ROWS)?;
