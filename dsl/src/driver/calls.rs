@@ -13,7 +13,7 @@ use crate::engine::{
 };
 
 /// In manual mode, a future that keeps waking itself is left pending after this many polls without a result.
-const MANUAL_POLLS: u32 = 10_000;
+const MAX_MANUAL_POLLS: u32 = 10_000;
 
 pub(super) struct Calls {
     executor: Stepped,
@@ -70,7 +70,7 @@ impl Calls {
             let wait = next.saturating_sub(self.now.get());
             if self.is_manual {
                 polls += 1;
-                if !wait.is_zero() || polls > MANUAL_POLLS {
+                if !wait.is_zero() || polls > MAX_MANUAL_POLLS {
                     return Ok(());
                 }
             } else if self.runtime.metrics().iter().any(|operator| operator.in_flight > 0) {

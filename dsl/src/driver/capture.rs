@@ -9,9 +9,9 @@ use std::{
 use millstream_state::{ChangeLogger, Headers, StoreIndex};
 
 use super::{
-    feeds::{Feed, Feeds},
+    feeds::{TopicSource, TopicSources},
     log::{ProducedRef, RecordLog},
-    queues::{Piped, QueuedRecord},
+    queues::{PipedRecord, QueuedRecord},
 };
 use crate::engine::{Collector, CollectorError, OutgoingRecord, SinkTopic, SourceIndex};
 
@@ -19,7 +19,7 @@ type Callback = Rc<RefCell<dyn FnMut(ProducedRef<'_>)>>;
 
 /// How the records of one topic are handled.
 #[derive(Clone)]
-pub(super) enum Keep {
+pub(super) enum OutputHandling {
     All,
     Nothing,
     Call(Callback),
@@ -27,9 +27,9 @@ pub(super) enum Keep {
 
 struct Topic {
     name: Rc<str>,
-    keep: Keep,
+    handling: OutputHandling,
     /// The source that also reads the topic, if any.
-    feeds: Option<Feed>,
+    feeds: Option<TopicSource>,
     /// Positions in the log that no output handle has read.
     unread: VecDeque<usize>,
 }
@@ -39,8 +39,8 @@ struct Topics {
     all: Vec<Topic>,
     by_name: HashMap<Rc<str>, usize>,
     /// Resolves the sources of topics that are first seen when a record is sent.
-    feeds: Rc<Feeds>,
-    keep_new: Option<Keep>,
+    feeds: Rc<TopicSources>,
+    default_handling: Option<OutputHandling>,
 }
 
 impl Topics {
@@ -51,7 +51,7 @@ impl Topics {
         let name: Rc<str> = name.into();
         self.all.push(Topic {
             name: name.clone(),
-            keep: self.keep_new.clone().unwrap_or(Keep::All),
+            handling: self.default_handling.clone().unwrap_or(OutputHandling::All),
             feeds: self.feeds.of(&name),
             unread: VecDeque::new(),
         });
@@ -68,7 +68,7 @@ pub(super) struct Capture {
     log: RefCell<RecordLog>,
     looped: RefCell<VecDeque<(SourceIndex, Box<QueuedRecord>)>>,
     /// A spare record whose allocations the next one reuses.
-    done: Cell<Option<Box<QueuedRecord>>>,
+    spare: Cell<Option<Box<QueuedRecord>>>,
     /// The log length after the last completed step. The output of a failed step is truncated there.
     completed: Cell<usize>,
     stamp: Cell<(u128, usize)>,
@@ -90,13 +90,13 @@ impl Capture {
             log: RefCell::default(),
             looped: RefCell::default(),
             stamp: Cell::default(),
-            done: Cell::default(),
+            spare: Cell::default(),
             completed: Cell::new(0),
         }
     }
 
     /// Registers the topics that are also input.
-    pub(super) fn connect(&self, feeds: Rc<Feeds>) {
+    pub(super) fn connect(&self, feeds: Rc<TopicSources>) {
         let mut topics = self.topics.borrow_mut();
         for topic in &mut topics.all {
             topic.feeds = feeds.of(&topic.name);
@@ -109,7 +109,7 @@ impl Capture {
             let mut topics = self.topics.borrow_mut();
             let slot = &mut topics.all[topic];
             if let Some(feed) = &slot.feeds {
-                let mut looped = self.done.take().unwrap_or_default();
+                let mut looped = self.spare.take().unwrap_or_default();
                 let none;
                 let headers = match headers {
                     Some(headers) => headers,
@@ -118,7 +118,7 @@ impl Capture {
                         &none
                     }
                 };
-                looped.set(&Piped {
+                looped.set(&PipedRecord {
                     topic: feed.topic.as_ref(),
                     key: record.key,
                     value: record.value,
@@ -132,8 +132,8 @@ impl Capture {
                     headers.remove(crate::operators::FOREIGN_KEY_HEADER);
                 }
             }
-            match &slot.keep {
-                Keep::All => {
+            match &slot.handling {
+                OutputHandling::All => {
                     let at = self
                         .log
                         .borrow_mut()
@@ -141,9 +141,9 @@ impl Capture {
                     slot.unread.push_back(at);
                     return;
                 }
-                Keep::Nothing => return,
+                OutputHandling::Nothing => return,
                 // The callback may access the driver, so nothing stays borrowed while it runs.
-                Keep::Call(callback) => (callback.clone(), slot.name.clone()),
+                OutputHandling::Call(callback) => (callback.clone(), slot.name.clone()),
             }
         };
         if let Ok(mut callback) = call.0.try_borrow_mut() {
@@ -164,47 +164,47 @@ impl Capture {
 
     /// Discards the records of a failed step, as an aborted transaction would.
     pub(super) fn abandon(&self) {
-        let keep = self.completed.get();
-        self.log.borrow_mut().truncate(keep);
+        let kept_len = self.completed.get();
+        self.log.borrow_mut().truncate(kept_len);
         self.looped.borrow_mut().clear();
         for topic in &mut self.topics.borrow_mut().all {
-            while topic.unread.back().is_some_and(|at| *at >= keep) {
+            while topic.unread.back().is_some_and(|at| *at >= kept_len) {
                 topic.unread.pop_back();
             }
         }
     }
 
-    pub(super) fn next_looped(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
+    pub(super) fn take_next_looped_back(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
         self.looped.borrow_mut().pop_front()
     }
 
     /// Takes the looped-back record if it is the only one, in which case no other can precede it.
-    pub(super) fn only_looped(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
+    pub(super) fn take_sole_looped_back(&self) -> Option<(SourceIndex, Box<QueuedRecord>)> {
         let mut looped = self.looped.borrow_mut();
         if looped.len() == 1 { looped.pop_front() } else { None }
     }
 
     /// Recycles a looped-back record after it has been processed.
-    pub(super) fn done(&self, record: Box<QueuedRecord>) {
-        self.done.set(Some(record));
+    pub(super) fn recycle(&self, record: Box<QueuedRecord>) {
+        self.spare.set(Some(record));
     }
 
-    pub(super) fn keep(&self, topic: &str, keep: Keep) {
+    pub(super) fn set_handling(&self, topic: &str, handling: OutputHandling) {
         let mut topics = self.topics.borrow_mut();
         let index = topics.index(topic);
-        topics.all[index].keep = keep;
+        topics.all[index].handling = handling;
     }
 
     /// Sets the handling of all topics, including those seen later.
-    pub(super) fn keep_all(&self, keep: &Keep) {
+    pub(super) fn set_handling_of_all(&self, handling: &OutputHandling) {
         let mut topics = self.topics.borrow_mut();
-        topics.keep_new = Some(keep.clone());
+        topics.default_handling = Some(handling.clone());
         for topic in &mut topics.all {
-            topic.keep = keep.clone();
+            topic.handling = handling.clone();
         }
     }
 
-    pub(super) fn knows(&self, topic: &str) -> bool {
+    pub(super) fn has_topic(&self, topic: &str) -> bool {
         self.topics.borrow().by_name.contains_key(topic)
     }
 
@@ -293,13 +293,13 @@ impl ChangeLogger for Capture {
         };
         let mut topics = self.topics.borrow_mut();
         let slot = &mut topics.all[topic];
-        match slot.keep.clone() {
-            Keep::All => {
+        match slot.handling.clone() {
+            OutputHandling::All => {
                 let at = self.log.borrow_mut().push(topic, Some(key), value, timestamp, headers);
                 slot.unread.push_back(at);
             }
-            Keep::Nothing => {}
-            Keep::Call(callback) => {
+            OutputHandling::Nothing => {}
+            OutputHandling::Call(callback) => {
                 let name = slot.name.clone();
                 drop(topics);
                 if let Ok(mut callback) = callback.try_borrow_mut() {

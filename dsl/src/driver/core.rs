@@ -14,8 +14,8 @@ use super::{
     capture::Capture,
     clock::DriverClock,
     error::{DriverError, Result},
-    feeds::{Feed, Feeds},
-    queues::{Piped, QueuedRecord, SourceQueue, order_of_waiting},
+    feeds::{TopicSource, TopicSources},
+    queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
 };
 use crate::{
     engine::{
@@ -30,7 +30,7 @@ use crate::{
 const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 
 /// The timestamp of a head record that has been skipped and is only a placeholder.
-const SKIPPED: i64 = -1;
+const SKIPPED_TIMESTAMP: i64 = -1;
 
 /// The ID of the driver's only task.
 const TASK_ID: &str = "0_0";
@@ -50,7 +50,7 @@ pub(super) struct Settings {
 struct Inputs {
     sources: Vec<SourceQueue>,
     /// The sources with queues, in the order in which they are waited for.
-    waited_for: Vec<SourceIndex>,
+    wait_order: Vec<SourceIndex>,
     heap: TimeHeap<SourceIndex>,
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Core {
     clock: Option<DriverClock>,
     pub(super) capture: Rc<Capture>,
     inputs: RefCell<Inputs>,
-    feeds: Rc<Feeds>,
+    feeds: Rc<TopicSources>,
     stores: Vec<StoreSpec>,
     pub(super) topology: Topology,
     /// Whether any topic may receive records, because of a dynamic sink or a dead-letter topic.
@@ -76,9 +76,9 @@ pub(super) struct Core {
     is_draining: Cell<bool>,
 }
 
-struct LentHeaders<'a>(&'a Headers);
+struct BorrowedHeaders<'a>(&'a Headers);
 
-impl HeaderSource for LentHeaders<'_> {
+impl HeaderSource for BorrowedHeaders<'_> {
     fn len(&self) -> usize {
         self.0.len()
     }
@@ -143,7 +143,7 @@ impl Core {
             wall_clock_ms: settings.wall_clock_ms,
         })?;
         graph.set_emit_interval_ms(settings.emit_interval_ms);
-        let feeds = Rc::new(Feeds::new(graph.sources(), id)?);
+        let feeds = Rc::new(TopicSources::new(graph.sources(), id)?);
         capture.connect(feeds.clone());
         capture.complete();
         let clock = DriverClock::of(topology, &graph);
@@ -157,7 +157,7 @@ impl Core {
                 sources: std::iter::repeat_with(SourceQueue::default)
                     .take(graph.sources().len())
                     .collect(),
-                waited_for: order_of_waiting(&graph, id),
+                wait_order: wait_order_of(&graph, id),
                 heap: TimeHeap::default(),
             }),
             graph,
@@ -176,7 +176,7 @@ impl Core {
         })
     }
 
-    pub(super) fn feed(&self, topic: &str) -> Result<Feed> {
+    pub(super) fn feed(&self, topic: &str) -> Result<TopicSource> {
         self.feeds.of(topic).ok_or_else(|| {
             let mut known = self.feeds.names();
             known.sort_unstable();
@@ -189,7 +189,7 @@ impl Core {
 
     /// Returns the index of a topic in the capture.
     pub(super) fn output(&self, topic: &str) -> Result<usize> {
-        if self.allows_any_output || self.capture.knows(topic) {
+        if self.allows_any_output || self.capture.has_topic(topic) {
             return Ok(self.capture.topic_index(topic));
         }
         let mut known = self.capture.topic_names();
@@ -225,7 +225,7 @@ impl Core {
     }
 
     /// Processes an input record and all records that result from it.
-    pub(super) fn pipe(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
+    pub(super) fn pipe(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
         let result = self.pipe_inner(source, record);
         if result.is_err() {
@@ -239,7 +239,7 @@ impl Core {
         self.max_task_idle_ms <= 0 && self.inputs.borrow().heap.is_empty()
     }
 
-    fn pipe_inner(&self, source: SourceIndex, record: Piped<'_>) -> Result<()> {
+    fn pipe_inner(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         if self.graph.is_global(source) || self.needs_no_queue() {
             self.process_unqueued(source, record, None)?;
         } else {
@@ -252,11 +252,11 @@ impl Core {
 
     /// Processes the queued records and the work that is due, each with all its downstream effects.
     fn follow_clock(&self) -> Result<()> {
-        self.complete_work()?;
+        self.process_ready_records()?;
         let Some(clock) = &self.clock else { return Ok(()) };
         while self.graph.run_due(None, clock.stamp(), &mut || true)? {
             self.commit()?;
-            self.complete_work()?;
+            self.process_ready_records()?;
         }
         Ok(())
     }
@@ -280,8 +280,8 @@ impl Core {
         Ok(self.graph.process(source, raw, timestamp)?)
     }
 
-    fn process_unqueued(&self, source: SourceIndex, record: Piped<'_>, stamp: Option<u128>) -> Result<()> {
-        let lent = LentHeaders(record.headers);
+    fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<u128>) -> Result<()> {
+        let lent = BorrowedHeaders(record.headers);
         let mut raw = RawRecord {
             topic: record.topic.map(AsRef::as_ref),
             key: record.key,
@@ -356,7 +356,7 @@ impl Core {
     fn enqueue(&self, source: SourceIndex, mut record: QueuedRecord) -> Result<()> {
         // Global tables have no queue, so their updates apply before any later record.
         if self.graph.is_global(source) {
-            return self.process_unqueued(source, Piped::of(&record), None);
+            return self.process_unqueued(source, PipedRecord::of(&record), None);
         }
         {
             let mut inputs = self.inputs.borrow_mut();
@@ -385,8 +385,8 @@ impl Core {
                     (Some(record), _) => (record, queue.partition_time),
                     (None, None) => return Ok(()),
                     (None, Some(record)) => {
-                        queue.head = Some((record, SKIPPED));
-                        inputs.heap.push(SKIPPED, source);
+                        queue.head = Some((record, SKIPPED_TIMESTAMP));
+                        inputs.heap.push(SKIPPED_TIMESTAMP, source);
                         return Ok(());
                     }
                 }
@@ -409,14 +409,14 @@ impl Core {
     }
 
     /// Processes records until none is ready.
-    fn complete_work(&self) -> Result<()> {
+    fn process_ready_records(&self) -> Result<()> {
         self.loop_back()?;
         while self.ready() {
             let Some((source, record, timestamp)) = self.take_next() else {
                 break;
             };
             self.update_head(source)?;
-            if timestamp != SKIPPED {
+            if timestamp != SKIPPED_TIMESTAMP {
                 with_raw(&record, |raw| self.process(source, raw, timestamp, Some(record.stamp)))?;
             }
             self.after_step()?;
@@ -445,7 +445,7 @@ impl Core {
         }
         let now = self.wall_clock_ms.get();
         // Topics are awaited in sequence: each wait begins when the previous one ends.
-        for source in &inputs.waited_for {
+        for source in &inputs.wait_order {
             let queue = &mut inputs.sources[source.0 as usize];
             if queue.head.is_some() {
                 queue.idle_deadline_ms = None;
@@ -485,12 +485,12 @@ impl Core {
     /// Queues the records produced to topics that are also read, in production order.
     fn loop_back(&self) -> Result<()> {
         while self.needs_no_queue()
-            && let Some((feed, record)) = self.capture.only_looped()
+            && let Some((feed, record)) = self.capture.take_sole_looped_back()
         {
-            self.process_unqueued(feed, Piped::of(&record), Some(record.stamp))?;
-            self.capture.done(record);
+            self.process_unqueued(feed, PipedRecord::of(&record), Some(record.stamp))?;
+            self.capture.recycle(record);
         }
-        while let Some((feed, record)) = self.capture.next_looped() {
+        while let Some((feed, record)) = self.capture.take_next_looped_back() {
             self.enqueue(feed, *record)?;
         }
         Ok(())
@@ -505,7 +505,7 @@ impl Core {
 }
 
 fn with_raw<T>(record: &QueuedRecord, f: impl FnOnce(RawRecord<'_>) -> T) -> T {
-    let lent = LentHeaders(&record.headers);
+    let lent = BorrowedHeaders(&record.headers);
     f(RawRecord {
         topic: record.topic.as_deref(),
         key: record.key.as_deref(),

@@ -11,7 +11,7 @@ use crate::engine::{SourceIndex, TopicRef};
 
 /// The source that receives a topic's records.
 #[derive(Clone, Debug)]
-pub(super) struct Feed {
+pub(super) struct TopicSource {
     pub(super) source: SourceIndex,
     /// The topic name, if the source subscribes by pattern.
     pub(super) topic: Option<Rc<str>>,
@@ -19,12 +19,12 @@ pub(super) struct Feed {
 
 /// The sources of a topology.
 #[derive(Default)]
-pub(super) struct Feeds {
+pub(super) struct TopicSources {
     by_name: HashMap<String, SourceIndex, BuildHasherDefault<FxHasher>>,
     patterns: Vec<(Regex, SourceIndex)>,
 }
 
-impl Feeds {
+impl TopicSources {
     pub(super) fn new(sources: &[TopicRef], application_id: &str) -> Result<Self> {
         let mut feeds = Self::default();
         for (index, topic) in (0u32..).map(SourceIndex).zip(sources) {
@@ -42,13 +42,13 @@ impl Feeds {
         Ok(feeds)
     }
 
-    pub(super) fn of(&self, topic: &str) -> Option<Feed> {
+    pub(super) fn of(&self, topic: &str) -> Option<TopicSource> {
         if let Some(source) = self.by_name.get(topic) {
             let (source, topic) = (*source, None);
-            return Some(Feed { source, topic });
+            return Some(TopicSource { source, topic });
         }
         let (_, source) = self.patterns.iter().find(|(pattern, _)| pattern.is_match(topic))?;
-        Some(Feed {
+        Some(TopicSource {
             source: *source,
             topic: Some(topic.into()),
         })

@@ -10,8 +10,8 @@ use millstream_state::Headers;
 use super::{
     core::Core,
     error::{DriverError, Result},
-    feeds::Feed,
-    queues::Piped,
+    feeds::TopicSource,
+    queues::PipedRecord,
 };
 use crate::serde::{self, SerdeContext, SharedSerde};
 
@@ -38,7 +38,7 @@ use crate::serde::{self, SerdeContext, SharedSerde};
 pub struct TestInput<K, V> {
     core: Rc<Core>,
     topic: Rc<str>,
-    feed: Feed,
+    feed: TopicSource,
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     /// The timestamp of the next record that has none. If `None`, the driver's wall clock is used.
@@ -204,7 +204,7 @@ impl<K, V> TestInput<K, V> {
         let has_key = write_part("key", serde::write_at(&*self.key, key, &at, &mut key_bytes))?;
         let at = SerdeContext::value(&self.topic, headers);
         let has_value = write_part("value", serde::write_at(&*self.value, value, &at, &mut value_bytes))?;
-        let record = Piped {
+        let record = PipedRecord {
             topic: self.feed.topic.as_ref(),
             key: has_key.then_some(key_bytes.as_slice()),
             value: has_value.then_some(value_bytes.as_slice()),

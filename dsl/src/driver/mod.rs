@@ -29,7 +29,7 @@ pub use output::{OutputRecord, TestOutput};
 pub use stores::{KeyValueView, SessionView, Version, VersionedView, WindowView};
 
 use self::stores::Codec;
-use self::{capture::Keep, core::Core, queues::Piped};
+use self::{capture::OutputHandling, core::Core, queues::PipedRecord};
 use crate::{
     serde::{DefaultSerde, IntoSerde},
     topology::Topology,
@@ -441,7 +441,7 @@ impl TopologyTestDriver {
         let feed = self.core.feed(topic)?;
         self.core.pipe(
             feed.source,
-            Piped {
+            PipedRecord {
                 topic: feed.topic.as_ref(),
                 key,
                 value,
@@ -639,7 +639,7 @@ impl TopologyTestDriver {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn discard_outputs(&self) {
-        self.core.capture.keep_all(&Keep::Nothing);
+        self.core.capture.set_handling_of_all(&OutputHandling::Nothing);
     }
 
     /// Passes each new record for `topic` to `f` instead of retaining it. `f` must not use the driver.
@@ -663,7 +663,7 @@ impl TopologyTestDriver {
     pub fn on_output(&self, topic: &str, f: impl FnMut(ProducedRef<'_>) + 'static) {
         self.core
             .capture
-            .keep(topic, Keep::Call(Rc::new(std::cell::RefCell::new(f))));
+            .set_handling(topic, OutputHandling::Call(Rc::new(std::cell::RefCell::new(f))));
     }
 
     /// Returns the number of records that operators dropped, such as late records and those with null keys.

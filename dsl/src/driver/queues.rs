@@ -9,7 +9,7 @@ use crate::topology::java_hash::java_partition_order;
 
 /// A record as it is piped, borrowed from the caller.
 #[derive(Clone, Copy)]
-pub(super) struct Piped<'a> {
+pub(super) struct PipedRecord<'a> {
     /// The topic, if the source subscribes by pattern.
     pub(super) topic: Option<&'a Rc<str>>,
     pub(super) key: Option<&'a [u8]>,
@@ -18,7 +18,7 @@ pub(super) struct Piped<'a> {
     pub(super) headers: &'a Headers,
 }
 
-impl<'a> Piped<'a> {
+impl<'a> PipedRecord<'a> {
     pub(super) fn of(record: &'a QueuedRecord) -> Self {
         Self {
             topic: record.topic.as_ref(),
@@ -47,7 +47,7 @@ pub(super) struct QueuedRecord {
 
 impl QueuedRecord {
     /// Copies `record` into this one, reusing its allocations.
-    pub(super) fn set(&mut self, record: &Piped<'_>) {
+    pub(super) fn set(&mut self, record: &PipedRecord<'_>) {
         self.topic = record.topic.cloned();
         copy(record.key, &mut self.key);
         copy(record.value, &mut self.value);
@@ -100,7 +100,7 @@ impl SourceQueue {
 
 /// Returns the order in which empty topics are awaited: that of the hash map in which Kafka Streams keeps a task's
 /// queues.
-pub(super) fn order_of_waiting(graph: &TaskGraph, application_id: &str) -> Vec<SourceIndex> {
+pub(super) fn wait_order_of(graph: &TaskGraph, application_id: &str) -> Vec<SourceIndex> {
     let (sources, topics): (Vec<_>, Vec<_>) = (0..)
         .map(SourceIndex)
         .zip(graph.sources())

@@ -1,8 +1,8 @@
 //! Sends the rows of existing tables to the operators that a deployment has added. `topology/backfill.rs` plans it.
 //!
 //! The task takes no input during a back-fill, so its tables do not change and the number of rows sent is enough to
-//! resume. The task is built with a [`Switch`] before each operator, which directs the rows to one new operator at a
-//! time.
+//! resume. The task is built with a [`BackfillSwitch`] before each operator, which directs the rows to one new operator
+//! at a time.
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
@@ -51,7 +51,7 @@ pub(crate) struct TablePart {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Position {
+pub(crate) enum SwitchPosition {
     #[default]
     Open,
     Closed,
@@ -60,16 +60,16 @@ pub(crate) enum Position {
 }
 
 #[derive(Default)]
-pub(crate) struct Switch(pub(crate) Cell<Position>);
+pub(crate) struct BackfillSwitch(pub(crate) Cell<SwitchPosition>);
 
-impl Around for Switch {
+impl Around for BackfillSwitch {
     fn around(
         &self,
         _: &TaskContext,
         _: &WrappedRecord<'_>,
         process: &mut dyn FnMut() -> ProcessResult,
     ) -> ProcessResult {
-        if self.0.get() == Position::Closed {
+        if self.0.get() == SwitchPosition::Closed {
             Ok(())
         } else {
             process()
@@ -83,7 +83,7 @@ impl NodeScope<'_> {
     }
 
     /// Returns the operator's switch, if the task is built for a back-fill.
-    pub(crate) fn switch(&self) -> Option<Rc<Switch>> {
+    pub(crate) fn switch(&self) -> Option<Rc<BackfillSwitch>> {
         self.is_backfilling.then(|| self.context.shared(self.name))
     }
 }
@@ -92,17 +92,17 @@ impl NodeScope<'_> {
 pub(crate) struct Route {
     /// The node that has the rows.
     pub(crate) table: usize,
-    pub(crate) switches: Vec<(Rc<Switch>, Position)>,
+    pub(crate) switches: Vec<(Rc<BackfillSwitch>, SwitchPosition)>,
 }
 
 /// The back-fill of one operator.
-pub(crate) struct Job {
+pub(crate) struct BackfillJob {
     pub(crate) ids: Vec<String>,
     /// Twice the number of rows sent, plus one if the operator's results are forwarded.
-    pub(crate) mark: i64,
+    pub(crate) progress: i64,
     pub(crate) routes: VecDeque<Route>,
     /// The number of rows scanned since the task was opened, including those that an earlier owner has already sent.
-    pub(crate) passed: i64,
+    pub(crate) scanned_rows: i64,
     pub(crate) cursor: Option<Cursor>,
 }
 
@@ -110,10 +110,10 @@ pub(crate) struct Job {
 pub(crate) struct Backfill {
     /// The role and rows of each node, by its index in the topology.
     pub(crate) parts: Vec<TablePart>,
-    pub(crate) jobs: RefCell<VecDeque<Job>>,
+    pub(crate) jobs: RefCell<VecDeque<BackfillJob>>,
 }
 
-impl Job {
+impl BackfillJob {
     /// Sends the remaining rows. Returns `false` if `has_time` interrupted it.
     fn run(&mut self, graph: &TaskGraph, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         while let Some(route) = self.routes.front() {
@@ -128,10 +128,10 @@ impl Job {
                     .map(|rows| (rows.scan)());
             }
             while let Some(cursor) = &mut self.cursor
-                && cursor(&graph.context, self.passed >= self.mark / 2)?
+                && cursor(&graph.context, self.scanned_rows >= self.progress / 2)?
             {
-                self.passed += 1;
-                self.mark = self.mark.max(2 * self.passed + self.mark % 2);
+                self.scanned_rows += 1;
+                self.progress = self.progress.max(2 * self.scanned_rows + self.progress % 2);
                 if !has_time() {
                     return Ok(false);
                 }
@@ -141,11 +141,11 @@ impl Job {
             route
                 .switches
                 .iter()
-                .for_each(|(switch, _)| switch.0.set(Position::Open));
+                .for_each(|(switch, _)| switch.0.set(SwitchPosition::Open));
             self.cursor = None;
             self.routes.pop_front();
         }
-        self.mark = DONE;
+        self.progress = DONE;
         Ok(true)
     }
 }
@@ -165,7 +165,7 @@ impl TaskGraph {
             let result = job.run(self, has_time);
             job.ids
                 .iter()
-                .for_each(|id| self.context.marks.set(Mark::Filled, id, job.mark));
+                .for_each(|id| self.context.marks.set(Mark::BackfillProgress, id, job.progress));
             if !result? {
                 break;
             }

@@ -75,7 +75,7 @@ impl TaskGraph {
     /// has not received: two deletions would hide each other, and a row that never leaves the cache would keep its
     /// result.
     #[inline]
-    pub(super) fn switch_source(&self, source: SourceIndex) -> ProcessResult {
+    pub(super) fn flush_on_source_change(&self, source: SourceIndex) -> ProcessResult {
         if self.last_source.replace(Some(source)) == Some(source) {
             return Ok(());
         }

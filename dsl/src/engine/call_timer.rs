@@ -16,7 +16,7 @@ use super::{TaskContext, TaskGraph};
 pub(super) struct CallTimer {
     clock_ms: OnceCell<Arc<AtomicU64>>,
     longest_ms: Cell<u64>,
-    place: RefCell<Option<String>>,
+    location: RefCell<Option<String>>,
 }
 
 impl CallTimer {
@@ -27,7 +27,7 @@ impl CallTimer {
 
     /// Records a call during which the clock advanced, if it is the new longest call.
     #[cold]
-    pub(super) fn note(&self, cx: &TaskContext, node: &str, start_ms: u64) {
+    pub(super) fn record_call(&self, cx: &TaskContext, node: &str, start_ms: u64) {
         let took_ms = self.now_ms().saturating_sub(start_ms);
         // A processor's call includes the calls downstream. To report the innermost slow call, a call replaces the
         // recorded one only if it took more than twice as long.
@@ -39,7 +39,7 @@ impl CallTimer {
             None => "in a punctuation".to_owned(),
         };
         self.longest_ms.set(took_ms);
-        self.place
+        self.location
             .replace(Some(format!("task {}, operator {node}, {input}", cx.task_id())));
     }
 }
@@ -55,6 +55,6 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn take_longest_call(&self) -> Option<(Duration, String)> {
         let timer = &self.context.timer;
-        Some((Duration::from_millis(timer.longest_ms.take()), timer.place.take()?))
+        Some((Duration::from_millis(timer.longest_ms.take()), timer.location.take()?))
     }
 }

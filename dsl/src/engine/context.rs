@@ -54,7 +54,7 @@ pub struct TaskContext {
     pub(super) timer: CallTimer,
     pub(crate) time: super::time::TaskTime,
     pub(crate) marks: super::marks::Marks,
-    pub(crate) encoded: super::encoded::Encoded,
+    pub(crate) encoded: super::encoded::EncodedJson,
     pub(super) keeps_decoded: Cell<bool>,
 }
 
@@ -92,7 +92,7 @@ impl TaskContext {
             timer: CallTimer::default(),
             time: super::time::TaskTime::default(),
             marks: super::marks::Marks::default(),
-            encoded: super::encoded::Encoded::default(),
+            encoded: super::encoded::EncodedJson::default(),
             keeps_decoded: Cell::new(false),
         }
     }
@@ -184,7 +184,7 @@ impl TaskContext {
         // again. As after an exception in Java, the user is responsible for its invariants.
         let result = catch_unwind(AssertUnwindSafe(f));
         if self.timer.now_ms() != start_ms {
-            self.timer.note(self, node, start_ms);
+            self.timer.record_call(self, node, start_ms);
         }
         result.map_err(|payload| ProcessError::panicked(node, &*payload))
     }

@@ -169,7 +169,7 @@ impl TaskContext {
     /// Returns the current record's context for store updates.
     pub fn update_context<'a>(&'a self, timestamp: i64, headers: &'a Headers) -> impl UpdateContext + 'a {
         // Every store update needs this or `current_context`.
-        self.effects.note();
+        self.effects.record_effect();
         Update {
             record: &self.record,
             timestamp,
@@ -178,7 +178,7 @@ impl TaskContext {
     }
 
     /// Runs `f` with the timestamp of a processor's record, so that its store updates are logged with that timestamp.
-    pub(crate) fn at<T>(&self, timestamp: i64, headers: Option<&Headers>, f: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_record_time<T>(&self, timestamp: i64, headers: Option<&Headers>, f: impl FnOnce() -> T) -> T {
         let outer_time = self.record.time.replace(timestamp);
         let outer_headers = headers.map(|headers| self.record.headers.replace(headers.clone()));
         let result = f();
@@ -192,7 +192,7 @@ impl TaskContext {
         self.record.time.get()
     }
     pub(crate) fn current_context(&self) -> RecordContext {
-        self.effects.note();
+        self.effects.record_effect();
         self.record
             .context(self.record.time.get(), &self.record.headers.borrow())
     }
@@ -222,7 +222,7 @@ impl TaskContext {
     /// Runs `f` with `context` as the current record, to forward updates from a record cache.
     pub fn with_context<T>(&self, context: &RecordContext, f: impl FnOnce() -> T) -> T {
         let place = (context.topic.clone(), context.partition, context.offset);
-        self.scoped(place, context.source.clone(), f)
+        self.with_position(place, context.source.clone(), f)
     }
     /// Like [`with_context`](Self::with_context), for a record that leaves a buffer.
     pub(crate) fn with_buffered<T>(&self, context: &RecordContext, key: &[u8], f: impl FnOnce() -> T) -> T {
@@ -233,14 +233,14 @@ impl TaskContext {
         result
     }
     /// Runs `f` for a time-triggered result. It has its own key and the task's partition, but no topic or offset.
-    pub(crate) fn deferred<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
+    pub(crate) fn in_deferred_result<T>(&self, key: &[u8], f: impl FnOnce() -> T) -> T {
         let place = (self.record.no_topic.clone(), self.task_partition(), -1);
-        self.scoped(place, self.record.key_only(key), f)
+        self.with_position(place, self.record.key_only(key), f)
     }
-    pub(crate) fn punctuating<T>(&self, f: impl FnOnce() -> T) -> T {
-        self.scoped((self.record.no_topic.clone(), -1, -1), None, f)
+    pub(crate) fn in_punctuation<T>(&self, f: impl FnOnce() -> T) -> T {
+        self.with_position((self.record.no_topic.clone(), -1, -1), None, f)
     }
-    fn scoped<T>(
+    fn with_position<T>(
         &self,
         (topic, partition, offset): (Rc<str>, i32, i64),
         source: Option<Rc<SourceRecord>>,
@@ -253,7 +253,7 @@ impl TaskContext {
         );
         let saved_source = self.record.source.replace(source);
         let in_source_record = self.effects.in_source_record.replace(false);
-        let cause = self.poll.cause.replace(super::poll::Cause::Deferred);
+        let cause = self.poll.cause.replace(super::poll::ForwardCause::Deferred);
         let result = f();
         self.poll.cause.set(cause);
         self.effects.in_source_record.set(in_source_record);

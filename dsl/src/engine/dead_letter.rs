@@ -4,7 +4,7 @@ use millstream_state::Headers;
 use super::{Collector, CollectorError, OutgoingRecord};
 
 /// The header that lists the parts of the source record that a dead letter omits.
-const OMITTED: &str = "millstream.payload.omitted";
+const OMITTED_HEADER: &str = "millstream.payload.omitted";
 /// The prefixes of the headers that describe the failure, as opposed to those of the source record.
 const FAILURE_HEADER_PREFIXES: [&str; 2] = ["__streams.errors.", "millstream."];
 /// The length to which header values are truncated. The longest valid topic name still fits.
@@ -26,12 +26,12 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
     {
         tracing::warn!(%error, "a dead letter was rejected; writing it without its payload");
         let headers = letter.headers.clone();
-        headers.add(OMITTED, Some(b"value"));
+        headers.add(OMITTED_HEADER, Some(b"value"));
         result = send(letter.key, None, &headers);
     }
     if result.as_ref().is_err_and(CollectorError::is_rejection) {
-        let headers = shortened(letter.headers);
-        headers.add(OMITTED, Some(b"key,value,headers"));
+        let headers = truncated_failure_headers(letter.headers);
+        headers.add(OMITTED_HEADER, Some(b"key,value,headers"));
         // A compacted topic needs a key.
         result = send(letter.key.map(|_| &[][..]), None, &headers);
     }
@@ -39,7 +39,7 @@ pub fn send(collector: &dyn Collector, letter: OutgoingRecord<'_>) -> Result<(),
 }
 
 /// Returns only the headers that describe the failure, with truncated values.
-fn shortened(all: &Headers) -> Headers {
+fn truncated_failure_headers(all: &Headers) -> Headers {
     let kept = Headers::new();
     all.for_each(|name, value| {
         if FAILURE_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {

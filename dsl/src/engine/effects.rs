@@ -55,21 +55,21 @@ pub(crate) struct Effects {
     pub(super) enabled: Cell<bool>,
     /// False in a punctuation, and for updates that leave a cache or a buffer.
     pub(super) in_source_record: Cell<bool>,
-    seen: Cell<bool>,
+    has_effects: Cell<bool>,
     held: RefCell<Vec<DeadLetter>>,
 }
 
 impl Effects {
     #[inline]
-    pub(crate) fn note(&self) {
-        self.seen.set(true);
+    pub(crate) fn record_effect(&self) {
+        self.has_effects.set(true);
     }
 
     /// Runs `work` without attributing its effects to the current source record.
-    pub(super) fn untracked<T>(&self, work: impl FnOnce() -> T) -> T {
-        let seen = self.seen.get();
+    pub(super) fn without_tracking<T>(&self, work: impl FnOnce() -> T) -> T {
+        let has_effects = self.has_effects.get();
         let result = work();
-        self.seen.set(seen);
+        self.has_effects.set(has_effects);
         result
     }
 
@@ -79,21 +79,21 @@ impl Effects {
         if !self.enabled.get() {
             return process();
         }
-        self.seen.set(false);
+        self.has_effects.set(false);
         self.in_source_record.set(true);
         let result = process();
         self.in_source_record.set(false);
         if self.held.borrow().is_empty() {
             return result;
         }
-        self.release(collector, result)
+        self.write_dead_letters(collector, result)
     }
 
     #[cold]
-    fn release(&self, collector: &dyn Collector, result: ProcessResult) -> ProcessResult {
+    fn write_dead_letters(&self, collector: &dyn Collector, result: ProcessResult) -> ProcessResult {
         let verdict = match result {
             Err(_) => "task-failed",
-            Ok(()) if self.seen.get() => "had-effects",
+            Ok(()) if self.has_effects.get() => "had-effects",
             Ok(()) => "safe",
         };
         let sent = self

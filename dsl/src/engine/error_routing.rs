@@ -44,7 +44,7 @@ impl TaskContext {
     }
     /// Whether every operator error stops the task. This is not certain if a handler may skip the record, or if a
     /// processor or a wrapper may ignore the error.
-    pub(crate) fn failures_stop(&self) -> bool {
+    pub(crate) fn errors_stop_task(&self) -> bool {
         self.errors.always_fail && !self.headers_may_change() && !self.has_wrappers()
     }
     /// Reports the error of a cached update against the last record that updated it. The task stops.

@@ -10,23 +10,23 @@ use super::{
 };
 
 /// Wraps the port of an operator in an interceptor.
-type Wrap = fn(&dyn Any, &Arc<str>, Rc<dyn Around>) -> Option<AnyPort>;
+type WrapPort = fn(&dyn Any, &Arc<str>, Rc<dyn Around>) -> Option<AnyPort>;
 
 /// A type-erased `StreamPort<K, V>` or `TablePort<K, V>`, returned by `NodeFactory::instantiate`.
 pub struct AnyPort {
     edge: Box<dyn Any>,
     /// Monomorphized for the port's key and value types.
-    wrap: Wrap,
+    wrap: WrapPort,
     /// Whether the operator is a sink, or passes records to sinks without calling a user function.
     pub(crate) only_writes: bool,
     /// Whether the operator receives the late records of its parent instead of the results.
-    pub(crate) takes_late: bool,
+    pub(crate) takes_late_records: bool,
     /// Whether the operator, or one downstream in the same task, is a side of a table-table or foreign-key join.
     pub(crate) feeds_join: bool,
 }
 impl AnyPort {
     /// Marks the operator as a side of a join of two tables.
-    pub(crate) fn joining(self) -> Self {
+    pub(crate) fn into_table_join_side(self) -> Self {
         Self {
             feeds_join: true,
             ..self
@@ -34,9 +34,9 @@ impl AnyPort {
     }
     /// Returns the edge with its operator wrapped in `around`.
     pub(crate) fn wrapped(self, name: &Arc<str>, around: Rc<dyn Around>) -> Self {
-        let (takes_late, feeds_join) = (self.takes_late, self.feeds_join);
+        let (takes_late_records, feeds_join) = (self.takes_late_records, self.feeds_join);
         Self {
-            takes_late,
+            takes_late_records,
             feeds_join,
             ..(self.wrap)(&*self.edge, name, around).unwrap_or(self)
         }
@@ -107,7 +107,7 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
-        takes_late: false,
+        takes_late_records: false,
         feeds_join: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<StreamPort<K, V>>()?.clone();
@@ -122,7 +122,7 @@ pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + '
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
-        takes_late: false,
+        takes_late_records: false,
         feeds_join: false,
         wrap: |edge, name, around| {
             let inner = edge.downcast_ref::<TablePort<K, V>>()?.clone();
@@ -142,7 +142,7 @@ pub(crate) struct Hooks {
     pub(crate) init: Vec<Hook>,
     pub(crate) flush: Vec<Hook>,
     pub(crate) acknowledged: Vec<super::acknowledged::AcknowledgedHook>,
-    pub(crate) holder: Option<Rc<dyn super::poll::Holder>>,
+    pub(crate) holder: Option<Rc<dyn super::poll::AsyncOperator>>,
     pub(crate) caches: Vec<super::TableCache>,
     pub(crate) close: Vec<Hook>,
     pub(crate) metadata: Vec<MetadataHook>,
@@ -176,7 +176,7 @@ pub struct NodeScope<'a> {
     /// The full topic name, for a sink with a fixed topic.
     pub(crate) sink_topic: Option<Arc<str>>,
     /// The repartition topics that are partitioned by the key bytes of the input records.
-    pub(crate) by_input: &'a [Arc<str>],
+    pub(crate) by_input_key: &'a [Arc<str>],
     pub(crate) hooks: &'a mut Hooks,
     /// The stores that the node may use.
     pub(crate) reachable: &'a [ReachableStore<'a>],
@@ -217,7 +217,7 @@ impl NodeScope<'_> {
     }
     /// Removes and returns the child that receives late records, if there is one.
     pub(crate) fn take_late<K: 'static, V: 'static>(&mut self) -> Option<Children<K, V>> {
-        let index = self.children.iter().position(|(_, port)| port.takes_late)?;
+        let index = self.children.iter().position(|(_, port)| port.takes_late_records)?;
         let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;
         Some(Children::One(port.clone()))
     }

@@ -40,7 +40,7 @@ pub struct TaskGraph {
     pub(crate) _deadlines: super::deadlines::DeadlinesGuard,
     pub(crate) hooks: Hooks,
     pub(crate) backfill: super::backfill::Backfill,
-    pub(crate) holders: Vec<super::poll::HolderNode>,
+    pub(crate) holders: Vec<super::poll::AsyncOperatorNode>,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
     pub(crate) timed: Vec<super::time::TimedNode>,
     pub(crate) headers: RefCell<Headers>,
@@ -95,7 +95,7 @@ impl TaskGraph {
     /// `timestamp` is the result of `extract_timestamp`.
     pub fn process(&self, source: SourceIndex, record: RawRecord<'_>, timestamp: i64) -> ProcessResult {
         let entry = self.entry(source)?;
-        self.switch_source(source)?;
+        self.flush_on_source_change(source)?;
         let by_pattern = record.topic.map(Rc::from);
         self.enter(entry, by_pattern, &entry.with_topic(&record), timestamp)
     }
@@ -109,7 +109,7 @@ impl TaskGraph {
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
-        self.switch_source(source)?;
+        self.flush_on_source_change(source)?;
         let by_pattern = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
         let timestamp = entry.port.extract_timestamp(&self.context, record, partition_time)?;

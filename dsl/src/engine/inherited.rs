@@ -18,9 +18,9 @@ impl TaskGraph {
     pub fn inherited_positions(store: &str, partitions: i32, positions: &[(i32, i64)]) -> Vec<(String, i64)> {
         let marks = positions
             .iter()
-            .map(|(n, position)| (Mark::Inherited.name(&id(store, *n)), *position));
+            .map(|(n, position)| (Mark::InheritedPosition.name(&id(store, *n)), *position));
         marks
-            .chain([(Mark::Inherited.name(store), partitions.into())])
+            .chain([(Mark::InheritedPosition.name(store), partitions.into())])
             .collect()
     }
 }
@@ -28,9 +28,9 @@ impl TaskGraph {
 impl Marks {
     /// Returns the emit position of each old partition. The result is empty if the store has inherited none.
     fn inherited(&self, store: &str) -> Vec<Option<i64>> {
-        let partitions = self.get(Mark::Inherited, store).unwrap_or(0) as i32;
+        let partitions = self.get(Mark::InheritedPosition, store).unwrap_or(0) as i32;
         (0..partitions)
-            .map(|n| self.get(Mark::Inherited, &id(store, n)))
+            .map(|n| self.get(Mark::InheritedPosition, &id(store, n)))
             .collect()
     }
 
@@ -43,11 +43,11 @@ impl Marks {
     }
 
     /// Removes the marks of a store once the task has reached all positions.
-    pub(crate) fn pass_inherited(&self, store: &str, reached: i64) {
+    pub(crate) fn drop_reached_inherited(&self, store: &str, reached: i64) {
         let positions = self.inherited(store);
         if !positions.is_empty() && positions.iter().all(|position| *position <= Some(reached)) {
-            (0..positions.len() as i32).for_each(|n| self.remove(Mark::Inherited, &id(store, n)));
-            self.remove(Mark::Inherited, store);
+            (0..positions.len() as i32).for_each(|n| self.remove(Mark::InheritedPosition, &id(store, n)));
+            self.remove(Mark::InheritedPosition, store);
         }
     }
 }

@@ -14,36 +14,36 @@ pub(crate) enum Mark {
     /// Per `rolling` operator: the time up to which the task had processed input before the operator was added, or -1.
     AddedAt,
     /// Per clock: the time up to which its operator has [closed](super::grace) windows.
-    Closed,
+    ClosedUntil,
     /// Per source topic: `restarts(32) identity(32)`, once its log has restarted and repeats earlier offsets.
     Log,
     /// Per operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
-    Filled,
+    BackfillProgress,
     /// Per `top_n` operator: the N that its results were merged for, or 0 while they are being merged again.
     MergedFor,
     /// Per store: its partition count before a move. Per store and old partition: the
     /// [emit position](super::inherited).
-    Inherited,
+    InheritedPosition,
 }
 
 impl Mark {
     const ALL: &[Self] = &[
         Self::AddedAt,
-        Self::Closed,
+        Self::ClosedUntil,
         Self::Log,
-        Self::Filled,
+        Self::BackfillProgress,
         Self::MergedFor,
-        Self::Inherited,
+        Self::InheritedPosition,
     ];
 
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::AddedAt => "#A",
-            Self::Closed => "#C",
+            Self::ClosedUntil => "#C",
             Self::Log => "#L",
-            Self::Filled => "#F",
+            Self::BackfillProgress => "#F",
             Self::MergedFor => "#M",
-            Self::Inherited => "#E",
+            Self::InheritedPosition => "#E",
         }
     }
 
@@ -112,13 +112,13 @@ impl TaskGraph {
         let mut filled = BTreeSet::new();
         for entries in tasks {
             let of = |mark: Mark| entries.iter().filter(move |(name, _)| name.starts_with(mark.prefix()));
-            if of(Mark::Filled).any(|(_, progress)| *progress != super::backfill::DONE)
+            if of(Mark::BackfillProgress).any(|(_, progress)| *progress != super::backfill::DONE)
                 || of(Mark::MergedFor).any(|(_, n)| *n == 0)
-                || of(Mark::Inherited).next().is_some()
+                || of(Mark::InheritedPosition).next().is_some()
             {
                 return false;
             }
-            filled.insert(BTreeSet::from_iter(of(Mark::Filled)));
+            filled.insert(BTreeSet::from_iter(of(Mark::BackfillProgress)));
         }
         filled.iter().filter(|marks| !marks.is_empty()).count() <= 1
     }
@@ -136,7 +136,7 @@ impl TaskGraph {
             // An emit position that has caught up implies the mark, and the metadata has no room for both.
             let is_implied = node.operator.emitted().is_some_and(|emitted| emitted.next.get() > 0) && !node.is_due();
             let grace = node.operator.grace().filter(|_| now >= 0 && !is_implied);
-            saved.extend(grace.map(|grace| (Mark::Closed.name(&node.id), grace.closed(now))));
+            saved.extend(grace.map(|grace| (Mark::ClosedUntil.name(&node.id), grace.closed(now))));
         }
         saved
     }
@@ -152,9 +152,9 @@ impl TaskGraph {
                 .collect(),
         );
         marks.source_times.replace(source_times.to_vec());
-        let closed = marks.take(Mark::Closed);
+        let closed = marks.take(Mark::ClosedUntil);
         for node in &self.timed {
-            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::Closed.name(&node.id))) {
+            if let Some((grace, time)) = node.operator.grace().zip(closed.get(&Mark::ClosedUntil.name(&node.id))) {
                 grace.close_until(*time);
             }
         }

@@ -13,14 +13,14 @@ use super::{
     calls::{CallRuntime, Notify},
     deadlines::Gate,
     punctuation::PunctuationQueue,
-    schedule::Feed,
+    schedule::InputOrigin,
 };
 
 /// The stamp (position in time order) and the lane of a record; see `docs/ordered-repartition.md`.
 pub(crate) type Stamp = (u128, usize);
 
 /// An async operator, which holds records until work outside the task is complete.
-pub(crate) trait Holder {
+pub(crate) trait AsyncOperator {
     fn connect(&self, cx: &TaskContext, runtime: &CallRuntime, notify: Notify, is_bounded: bool);
     /// Starts calls and receives their results. Changes no store.
     fn exchange(&self) -> ProcessResult;
@@ -40,8 +40,8 @@ pub(crate) trait Holder {
     fn stream_time(&self) -> Option<i64>;
 }
 
-pub(crate) struct HolderNode {
-    pub(crate) operator: Rc<dyn Holder>,
+pub(crate) struct AsyncOperatorNode {
+    pub(crate) operator: Rc<dyn AsyncOperator>,
     /// The number of timed operators that precede this one in topology order.
     pub(crate) timed_before: usize,
     /// The timers and TTLs that its results advance.
@@ -58,7 +58,7 @@ pub struct Holding {
 
 /// Why the current record is being forwarded.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum ForwardCause {
     #[default]
     Source,
     /// It comes from a cache, a buffer, a timer or a punctuation.
@@ -69,7 +69,7 @@ pub(crate) enum Cause {
 
 #[derive(Default)]
 pub(crate) struct PollState {
-    pub(crate) cause: Cell<Cause>,
+    pub(crate) cause: Cell<ForwardCause>,
     /// Identifies the call whose result is being forwarded, among those of its source record.
     pub(crate) call: Cell<u64>,
     pub(crate) is_polling: Cell<bool>,
@@ -98,7 +98,7 @@ impl TaskContext {
 
 #[doc(hidden)]
 impl TaskGraph {
-    fn holders(&self) -> impl Iterator<Item = &Rc<dyn Holder>> {
+    fn holders(&self) -> impl Iterator<Item = &Rc<dyn AsyncOperator>> {
         self.holders.iter().map(|node| &node.operator)
     }
 
@@ -180,8 +180,8 @@ impl TaskGraph {
             holder.exchange()?;
             while self.can_release(index) {
                 // For the caches upstream of a table join, each async operator counts as a separate source.
-                self.switch_source(SourceIndex(u32::MAX - index as u32))?;
-                let (feed, stamp) = (Feed::Results(index), holder.oldest_stamp().unwrap_or_default().0);
+                self.flush_on_source_change(SourceIndex(u32::MAX - index as u32))?;
+                let (feed, stamp) = (InputOrigin::Results(index), holder.oldest_stamp().unwrap_or_default().0);
                 let is_free = || !self.holders().skip(index + 1).any(|later| later.is_full());
                 if !self.run_first(feed, stamp, &mut || has_time() && is_free())? {
                     self.enter_feed(feed, stamp);

@@ -193,7 +193,7 @@ impl PunctuationQueue {
             }
             ran = true;
             tracing::trace!(node = &*entry.node, now, "punctuate");
-            cx.punctuating(|| (entry.punctuator)(cx, now))?;
+            cx.in_punctuation(|| (entry.punctuator)(cx, now))?;
             if let Some(next) = entry.next_due(due, now).filter(|_| !entry.cancelled.get()) {
                 self.entries.borrow_mut().push(next, entry);
             }

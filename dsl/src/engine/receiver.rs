@@ -78,11 +78,12 @@ impl<K, V> Children<K, V> {
 #[inline]
 pub(crate) fn deliver<K, V>(cx: &TaskContext, port: &StreamPort<K, V>, record: Record<'_, K, V>) -> ProcessResult {
     let result = port.receive(cx, record);
-    result.or_else(|error| settle(cx, error, record.timestamp, record.headers))
+    result.or_else(|error| handle_downstream_error(cx, error, record.timestamp, record.headers))
 }
 
+/// Propagates the error of a child. The processing handler sees it here if a sink directly after that child raised it.
 #[cold]
-pub(crate) fn settle(
+pub(crate) fn handle_downstream_error(
     cx: &TaskContext,
     mut error: Box<ProcessError>,
     timestamp: i64,
@@ -160,5 +161,5 @@ impl<K, V> TableChildren<K, V> {
 #[inline]
 fn deliver_change<K, V>(cx: &TaskContext, port: &TablePort<K, V>, change: Change<'_, K, V>) -> ProcessResult {
     let result = port.receive_change(cx, change);
-    result.or_else(|error| settle(cx, error, change.timestamp, change.headers))
+    result.or_else(|error| handle_downstream_error(cx, error, change.timestamp, change.headers))
 }

@@ -28,20 +28,20 @@ struct Pending {
     due: Option<Duration>,
 }
 
-/// Warns about one occurrence. `message` must be the same for all partitions; `place` says where this one occurred.
-pub fn warn(message: &str, place: String) {
-    warn_times(1, message, place);
+/// Warns about one occurrence. `message` must be the same for all partitions; `location` says where this one occurred.
+pub fn warn(message: &str, location: String) {
+    warn_times(1, message, location);
 }
 
 /// Like [`warn`], for several occurrences.
-pub fn warn_times(count: u64, message: &str, place: String) {
+pub fn warn_times(count: u64, message: &str, location: String) {
     let Some(repeats) = Repeats::current() else {
-        return log(message, count, &place);
+        return log(message, count, &location);
     };
     let mut all = repeats.lock();
     let pending = all.entry(message.to_owned()).or_default();
     if pending.count == 0 {
-        pending.first = place;
+        pending.first = location;
     }
     pending.count += count;
 }

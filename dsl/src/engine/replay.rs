@@ -26,7 +26,7 @@ impl TaskGraph {
     pub fn start_replay(&self, now_ms: i64) {
         self.context.replay_start_ms.set(Some(now_ms));
         // The emit interval would make results depend on where a round ends.
-        self.context.time.prompt.set(true);
+        self.context.time.emits_promptly.set(true);
     }
 
     /// Advances the wall clock of a replay, without running punctuations.

@@ -78,7 +78,7 @@ impl TimedNode {
 
 /// Selects operators by the source of their input.
 #[derive(Clone, Copy)]
-pub(super) enum Feed {
+pub(super) enum InputOrigin {
     /// The operators of one lane, or of all lanes in the test driver.
     Lane(Option<usize>),
     /// The operators fed by the async operator with this index.
@@ -86,21 +86,25 @@ pub(super) enum Feed {
 }
 
 impl TaskGraph {
-    fn scheduled(&self, feed: Feed) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
+    fn scheduled(&self, feed: InputOrigin) -> impl Iterator<Item = (&TimedNode, &Scheduled)> {
         let all = self
             .timed
             .iter()
             .filter_map(|node| Some((node, node.scheduled.as_ref()?)));
         all.filter(move |(_, scheduled)| match feed {
-            Feed::Lane(lane) => lane.is_none_or(|lane| lane == scheduled.lane),
-            Feed::Results(holder) => scheduled.released_by == Some(holder),
+            InputOrigin::Lane(lane) => lane.is_none_or(|lane| lane == scheduled.lane),
+            InputOrigin::Results(holder) => scheduled.released_by == Some(holder),
         })
     }
 
     /// Finds the earliest due work up to the stamp `limit`, and advances the other operators as far as it allows.
     ///
     /// Operators are visited in topology order, so none advances past work whose output may still reach it.
-    fn first_due(&self, feed: Feed, limit: u128) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
+    fn first_due(
+        &self,
+        feed: InputOrigin,
+        limit: u128,
+    ) -> Result<Option<(u128, &TimedNode, &Scheduled)>, Box<ProcessError>> {
         let mut first: Option<(u128, _, _)> = None;
         for (node, scheduled) in self.scheduled(feed) {
             let held = scheduled
@@ -113,7 +117,7 @@ impl TaskGraph {
                 .max(scheduled.current.get());
             let until = first.map_or(until, |(stamp, ..)| until.min(stamp));
             let time = node.time_at(scheduled, until);
-            node.operator.settle(&self.context, time)?;
+            node.operator.assume_no_input_before(&self.context, time)?;
             let stamp = node.due_stamp(scheduled);
             if stamp > until {
                 node.operator.clock().advance(time);
@@ -124,12 +128,17 @@ impl TaskGraph {
         Ok(first)
     }
 
-    pub(super) fn run_first(&self, feed: Feed, limit: u128, has_time: HasTime<'_>) -> Result<bool, Box<ProcessError>> {
+    pub(super) fn run_first(
+        &self,
+        feed: InputOrigin,
+        limit: u128,
+        has_time: HasTime<'_>,
+    ) -> Result<bool, Box<ProcessError>> {
         let Some((stamp, node, scheduled)) = self.first_due(feed, limit)? else {
             return Ok(false);
         };
-        let mates = self.scheduled(Feed::Lane(Some(scheduled.lane)));
-        for (mate, place) in mates.filter(|(_, mate)| mate.released_by == scheduled.released_by) {
+        let same_lane = self.scheduled(InputOrigin::Lane(Some(scheduled.lane)));
+        for (mate, place) in same_lane.filter(|(_, mate)| mate.released_by == scheduled.released_by) {
             mate.enter(place, stamp.max(place.current.get()));
         }
         let cx = &*self.context;
@@ -139,13 +148,14 @@ impl TaskGraph {
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));
         }
-        let emit = || cx.punctuating(|| node.operator.emit_next(cx, has_time));
+        let emit = || cx.in_punctuation(|| node.operator.emit_next(cx, has_time));
         cx.at_stream_time(time_of(stamp), emit).map(|()| true)
     }
 
     /// Announces that the next record has this stamp. The due work that precedes it must have run.
-    pub(super) fn enter_feed(&self, feed: Feed, stamp: u128) {
-        let is_direct = |scheduled: &Scheduled| matches!(feed, Feed::Results(_)) || scheduled.released_by.is_none();
+    pub(super) fn enter_feed(&self, feed: InputOrigin, stamp: u128) {
+        let is_direct =
+            |scheduled: &Scheduled| matches!(feed, InputOrigin::Results(_)) || scheduled.released_by.is_none();
         for (node, scheduled) in self.scheduled(feed).filter(|(_, scheduled)| is_direct(scheduled)) {
             node.enter(scheduled, stamp);
         }
@@ -156,7 +166,7 @@ impl TaskGraph {
 impl TaskGraph {
     /// Whether any operator of the lane is scheduled by stamp.
     pub fn has_schedule(&self, lane: Option<usize>) -> bool {
-        self.scheduled(Feed::Lane(lane)).next().is_some()
+        self.scheduled(InputOrigin::Lane(lane)).next().is_some()
     }
 
     /// Runs the earliest due work of a lane while `has_time` returns true. No future record may have a stamp below
@@ -167,12 +177,12 @@ impl TaskGraph {
         limit: u128,
         has_time: &mut dyn FnMut() -> bool,
     ) -> Result<bool, Box<ProcessError>> {
-        self.run_first(Feed::Lane(lane), limit, has_time)
+        self.run_first(InputOrigin::Lane(lane), limit, has_time)
     }
 
     /// Returns whether [`run_due`](Self::run_due) would find work, and a lower bound for the stamps of the lane's work.
     pub fn due_outlook(&self, lane: usize, limit: u128) -> Result<(bool, u128), Box<ProcessError>> {
-        let feed = Feed::Lane(Some(lane));
+        let feed = InputOrigin::Lane(Some(lane));
         let is_due = self.first_due(feed, limit)?.is_some();
         let stamps = self.scheduled(feed).map(|(node, scheduled)| node.due_stamp(scheduled));
         Ok((is_due, stamps.min().unwrap_or(u128::MAX)))
@@ -180,12 +190,12 @@ impl TaskGraph {
 
     /// Announces the stamp of a lane's next record. [`run_due`](Self::run_due) must have returned `false` for it.
     pub fn enter_stamp(&self, lane: usize, stamp: u128) {
-        self.enter_feed(Feed::Lane(Some(lane)), stamp);
+        self.enter_feed(InputOrigin::Lane(Some(lane)), stamp);
     }
 
     /// Returns a lower bound for the time of the task's next due work, or `None` if it has none.
     pub fn next_due_time(&self) -> Option<i64> {
-        let times = self.scheduled(Feed::Lane(None)).map(|(node, _)| node.due_time());
+        let times = self.scheduled(InputOrigin::Lane(None)).map(|(node, _)| node.due_time());
         times.min().filter(|time| *time < i64::MAX)
     }
 }

@@ -35,7 +35,7 @@ impl TaskContext {
     }
     /// Returns the minimum wall-clock interval, in milliseconds, between checks for due results.
     pub(crate) fn emit_interval_ms(&self) -> i64 {
-        if self.time.prompt.get() {
+        if self.time.emits_promptly.get() {
             0
         } else {
             self.shared.emit_interval_ms.get()

@@ -7,7 +7,7 @@ use super::{
 };
 
 /// How long a record may spend on the results that it makes due. The rest is emitted between commits.
-const INLINE_MS: u64 = 200;
+const INLINE_EMIT_BUDGET_MS: u64 = 200;
 
 /// Called after each emitted result. If it returns false, the remaining results wait for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
@@ -23,7 +23,7 @@ pub(crate) struct Clock {
     lag_ms: Cell<i64>,
     is_scheduled: Cell<bool>,
     /// Whether the operator's held results reach another timed operator, where a later result would make them late.
-    pub(crate) feeds_time: Cell<bool>,
+    pub(crate) feeds_timed_operator: Cell<bool>,
 }
 
 impl Default for Clock {
@@ -34,7 +34,7 @@ impl Default for Clock {
             shared: Cell::new(-1),
             lag_ms: Cell::new(0),
             is_scheduled: Cell::new(false),
-            feeds_time: Cell::new(false),
+            feeds_timed_operator: Cell::new(false),
         }
     }
 }
@@ -85,7 +85,7 @@ impl Clock {
 
 /// The emit position of a store: how far its rows have been emitted, in time order.
 #[derive(Default)]
-pub(crate) struct Emitted {
+pub(crate) struct EmitPosition {
     /// All rows before this time have been emitted.
     pub(crate) next: Cell<i64>,
     /// The number of rows of that time that have also been emitted.
@@ -108,16 +108,17 @@ pub(crate) trait TimedOperator {
     }
     /// Announces that no input will arrive before `time`, for an operator that scans to find
     /// [`next_due`](Self::next_due).
-    fn settle(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
+    fn assume_no_input_before(&self, _cx: &TaskContext, _time: i64) -> ProcessResult {
         Ok(())
     }
-    /// Emits the results of [`next_due`](Self::next_due). The clock has reached that time, and only `settle` moves it further.
+    /// Emits the results of [`next_due`](Self::next_due). The clock has reached that time, and only
+    /// `assume_no_input_before` moves it further.
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.emit_due(cx, has_time)
     }
     /// Receives the highest timestamp that the operator's sources had delivered before a restart.
     fn resume(&self, _source_time: i64) {}
-    fn emitted(&self) -> Option<&Emitted> {
+    fn emitted(&self) -> Option<&EmitPosition> {
         None
     }
     /// Called after the clock was rewound. The operator may have dropped or expired records up to `lost_until`.
@@ -172,9 +173,9 @@ impl NodeFactory for TimedFactory {
 }
 
 /// An operator that is reached both by records and by the time hook.
-pub(crate) struct Hooked<T>(Rc<T>);
+pub(crate) struct SharedTimedOperator<T>(Rc<T>);
 
-impl<K, V, T: Receiver<K, V>> Receiver<K, V> for Hooked<T> {
+impl<K, V, T: Receiver<K, V>> Receiver<K, V> for SharedTimedOperator<T> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         self.0.receive(cx, record)
     }
@@ -183,7 +184,7 @@ impl<K, V, T: Receiver<K, V>> Receiver<K, V> for Hooked<T> {
     }
 }
 
-impl<K, V, T: TableReceiver<K, V>> TableReceiver<K, V> for Hooked<T> {
+impl<K, V, T: TableReceiver<K, V>> TableReceiver<K, V> for SharedTimedOperator<T> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         self.0.receive_change(cx, change)
     }
@@ -191,10 +192,10 @@ impl<K, V, T: TableReceiver<K, V>> TableReceiver<K, V> for Hooked<T> {
 
 impl NodeScope<'_> {
     /// Connects an operator to the time hook. Its factory must have a [`Timing`].
-    pub(crate) fn on_time<T: TimedOperator + 'static>(&mut self, operator: T) -> Hooked<T> {
+    pub(crate) fn on_time<T: TimedOperator + 'static>(&mut self, operator: T) -> SharedTimedOperator<T> {
         let operator = Rc::new(operator);
         self.hooks.timed = Some(operator.clone());
-        Hooked(operator)
+        SharedTimedOperator(operator)
     }
 }
 
@@ -254,9 +255,9 @@ impl TimedNode {
 #[derive(Default)]
 pub(crate) struct TaskTime {
     /// Whether the topology has event-time settings. They disable Kafka Streams rules that break final results.
-    pub(crate) exact: Cell<bool>,
+    pub(crate) has_event_time_settings: Cell<bool>,
     /// Whether each result is emitted with the record that makes it due, regardless of the emit interval.
-    pub(crate) prompt: Cell<bool>,
+    pub(crate) emits_promptly: Cell<bool>,
     /// Whether an emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
@@ -264,12 +265,12 @@ pub(crate) struct TaskTime {
 }
 
 impl TaskContext {
-    /// Returns a `has_time` function that limits an emission caused by a record to `INLINE_MS`.
+    /// Returns a `has_time` function that limits an emission caused by a record to `INLINE_EMIT_BUDGET_MS`.
     pub(crate) fn inline_budget(&self) -> impl FnMut() -> bool + '_ {
         let mut start = None;
         move || {
             let now = self.timer.now_ms();
-            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_MS {
+            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_EMIT_BUDGET_MS {
                 self.time.interrupted.set(true);
             }
             !self.time.interrupted.get()
@@ -348,7 +349,7 @@ impl TaskGraph {
                     worked = true;
                     has_time() && !self.is_full_after(index + 1)
                 };
-                cx.punctuating(|| node.operator.emit_due(cx, after_result))?;
+                cx.in_punctuation(|| node.operator.emit_due(cx, after_result))?;
                 if node.is_due() {
                     cx.time.interrupted.set(true);
                     break;
@@ -361,9 +362,13 @@ impl TaskGraph {
     /// Ignores the emit interval if held results go to a repartition topic or another clock, where they would be overtaken.
     #[doc(hidden)]
     pub fn emit_promptly_before_clocks(&self) {
-        if self.timed.iter().any(|node| node.operator.clock().feeds_time.get()) && !is_injected("HeldResultsThrottled")
+        if self
+            .timed
+            .iter()
+            .any(|node| node.operator.clock().feeds_timed_operator.get())
+            && !is_injected("HeldResultsThrottled")
         {
-            self.context.time.prompt.set(true);
+            self.context.time.emits_promptly.set(true);
         }
     }
 

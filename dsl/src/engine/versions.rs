@@ -54,7 +54,7 @@ impl Versions {
         self.complete.get().map(CompleteUntil::get)
     }
 
-    pub(crate) fn lack(&self, time: i64) -> bool {
+    pub(crate) fn may_be_missing_at(&self, time: i64) -> bool {
         self.complete_until().is_some_and(|until| time > until)
     }
 }
@@ -67,7 +67,7 @@ impl TaskGraph {
         let versions = &self.context.versions;
         if versions.are_used.get() && versions.complete.set(complete.clone()).is_ok() {
             for entry in self.entries.iter_mut().filter(|entry| !entry.global) {
-                entry.port = Rc::new(WrappedSource(Waiting(entry.port.clone())));
+                entry.port = Rc::new(WrappedSource(VersionWaitingSource(entry.port.clone())));
             }
         }
     }
@@ -80,26 +80,26 @@ impl TaskGraph {
     /// or the wall clock, and cannot wait once they have begun.
     pub fn has_stale_versions(&self) -> bool {
         let cx = &self.context;
-        cx.versions.lack(cx.stream_time().max(cx.wall_clock_ms()))
+        cx.versions.may_be_missing_at(cx.stream_time().max(cx.wall_clock_ms()))
     }
 
     /// Returns the timestamp of the next input record, if it has to wait.
     pub fn awaited_version(&self) -> Option<i64> {
         let versions = &self.context.versions;
-        versions.awaited.get().filter(|time| versions.lack(*time))
+        versions.awaited.get().filter(|time| versions.may_be_missing_at(*time))
     }
 }
 
 /// A source that defers records before they have any effect.
-struct Waiting(Rc<dyn SourcePort>);
+struct VersionWaitingSource(Rc<dyn SourcePort>);
 
-impl SourceWrapper for Waiting {
+impl SourceWrapper for VersionWaitingSource {
     fn inner(&self) -> &dyn SourcePort {
         &*self.0
     }
 
     fn intercept(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        if !cx.versions.lack(timestamp) {
+        if !cx.versions.may_be_missing_at(timestamp) {
             return self.0.process(cx, raw, timestamp, headers);
         }
         cx.versions.awaited.set(Some(timestamp));

@@ -9,16 +9,16 @@ use std::{
 use super::{DropReason, TaskContext, TaskGraph, repeats};
 
 /// A task repeats a warning at most this often.
-const INTERVAL_MS: i64 = 60_000;
+const WARNING_INTERVAL_MS: i64 = 60_000;
 /// Smaller steps of stream time, and smaller differences between clocks, are not examined.
-pub(crate) const JUMP_MS: i64 = 5 * 60_000;
+pub(crate) const MIN_JUMP_MS: i64 = 5 * 60_000;
 /// A jump to a time in the past may be a gap in the data, so it is reported only above this size.
 const LARGE_JUMP_MS: i64 = 24 * 3_600_000;
 
 /// The input record that was being processed.
-struct Position(Option<Rc<str>>, i32, i64);
+struct InputPosition(Option<Rc<str>>, i32, i64);
 
-impl fmt::Display for Position {
+impl fmt::Display for InputPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self(Some(topic), partition, offset) => write!(f, "{topic}-{partition} offset {offset}"),
@@ -45,7 +45,7 @@ impl Throttle {
     fn take(&mut self, now: i64) -> Option<u64> {
         let is_recent = self
             .logged_at
-            .is_some_and(|at| (0..INTERVAL_MS).contains(&now.saturating_sub(at)));
+            .is_some_and(|at| (0..WARNING_INTERVAL_MS).contains(&now.saturating_sub(at)));
         (self.count > 0 && !is_recent).then(|| {
             self.logged_at = Some(now);
             std::mem::take(&mut self.count)
@@ -53,10 +53,10 @@ impl Throttle {
     }
 }
 
-struct Drops {
+struct DropWarning {
     operator: Arc<str>,
     reason: DropReason,
-    last: Position,
+    last: InputPosition,
     throttle: Throttle,
 }
 
@@ -65,9 +65,9 @@ struct Drops {
 pub(crate) struct Warnings {
     /// Whether to warn about jumps, which matter only if some operator of the topology depends on time.
     pub(crate) reports_jumps: Cell<bool>,
-    drops: RefCell<Vec<Drops>>,
+    drops: RefCell<Vec<DropWarning>>,
     jumps: RefCell<Throttle>,
-    last_jump: RefCell<Option<(i64, Position)>>,
+    last_jump: RefCell<Option<(i64, InputPosition)>>,
 }
 
 /// Returns a suffix for a message if the timestamp would be a date between 2001 and 2096 in another unit.
@@ -91,7 +91,7 @@ pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
 }
 
 /// Returns advice for the warning, or `None` if the drop is part of normal operation.
-fn remedy(reason: DropReason) -> Option<&'static str> {
+fn drop_advice(reason: DropReason) -> Option<&'static str> {
     Some(match reason {
         DropReason::Late => {
             "check that timestamps are in milliseconds, and raise the grace period, retention or TTL; after a repartition use \
@@ -109,15 +109,15 @@ fn remedy(reason: DropReason) -> Option<&'static str> {
 }
 
 impl TaskContext {
-    fn position(&self) -> Position {
-        Position(self.topic(), self.partition(), self.offset())
+    fn position(&self) -> InputPosition {
+        InputPosition(self.topic(), self.partition(), self.offset())
     }
 
     /// Counts a record that `operator` dropped, and warns about it.
     #[cold]
     pub(crate) fn drop_record(&self, operator: &Arc<str>, reason: DropReason) {
         self.count_dropped_as(reason);
-        if remedy(reason).is_none() || self.restores_until.get().is_some() {
+        if drop_advice(reason).is_none() || self.restores_until.get().is_some() {
             return;
         }
         let mut drops = self.warnings.drops.borrow_mut();
@@ -130,7 +130,7 @@ impl TaskContext {
             count: 1,
             logged_at: None,
         };
-        drops.push(Drops {
+        drops.push(DropWarning {
             operator: operator.clone(),
             reason,
             last: self.position(),
@@ -151,7 +151,7 @@ impl TaskContext {
             let (operator, reason, remedy) = (
                 &drops.operator,
                 drops.reason.name(),
-                remedy(drops.reason).unwrap_or_default(),
+                drop_advice(drops.reason).unwrap_or_default(),
             );
             repeats::warn_times(
                 count,
@@ -166,7 +166,7 @@ impl TaskContext {
         }
     }
 
-    /// Examines a record that is about to advance stream time by more than [`JUMP_MS`].
+    /// Examines a record that is about to advance stream time by more than [`MIN_JUMP_MS`].
     #[cold]
     pub(crate) fn note_jump(&self, source: &str, timestamp: i64, kafka_timestamp: i64) {
         if self.in_global.get() {
@@ -178,9 +178,9 @@ impl TaskContext {
         } else {
             now.min(kafka_timestamp)
         };
-        let is_future = timestamp.saturating_sub(written) > JUMP_MS;
+        let is_future = timestamp.saturating_sub(written) > MIN_JUMP_MS;
         // A jump to the present is normal after an idle period.
-        let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > JUMP_MS;
+        let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > MIN_JUMP_MS;
         let is_suspect = is_future || is_large || !hint.is_empty();
         // The first record of a task always jumps.
         if is_suspect || from >= 0 {

@@ -8,7 +8,7 @@ use crate::{
     serde::SharedSerde,
     stream::factory,
     table::{
-        KTable, Planned,
+        KTable, PlannedStore,
         output::{RowsPlan, WindowPlan},
         view::StoredView,
     },
@@ -17,9 +17,9 @@ use crate::{
 };
 
 use super::{
-    cut::{Cut, WindowedTable},
     operator_node::{StoreAndFactory, operator_node},
     stream::KGroupedStream,
+    window_kind::{WindowKind, WindowedTable},
 };
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
@@ -41,7 +41,7 @@ trait Member<K, A> {
     fn windowed(
         &self,
         initial: &Initializer<A>,
-        cut: &Cut<K, A>,
+        window_kind: &WindowKind<K, A>,
         plan: WindowPlan<K, A>,
         emission: Emission,
     ) -> Arc<dyn NodeFactory>;
@@ -80,11 +80,11 @@ impl<K: 'static, V: 'static, A: 'static> Member<K, A> for TypedMember<K, V, A> {
     fn windowed(
         &self,
         initial: &Initializer<A>,
-        cut: &Cut<K, A>,
+        window_kind: &WindowKind<K, A>,
         plan: WindowPlan<K, A>,
         emission: Emission,
     ) -> Arc<dyn NodeFactory> {
-        cut.operator(self.null_check.clone(), self.fold(initial), plan, emission)
+        window_kind.operator(self.null_check.clone(), self.fold(initial), plan, emission)
     }
 }
 
@@ -266,7 +266,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         let planned = materialized.plan_aggregate(&mut self.builder.borrow_mut(), &store, None, None);
         let view = StoredView::new(&planned.plan);
         let make = |member: &Rc<dyn Member<K, A>>| -> StoreAndFactory {
-            let Planned { plan, store } = planned.clone();
+            let PlannedStore { plan, store } = planned.clone();
             let (member, initial, send_old) = (member.clone(), initial.clone(), view.send_old.clone());
             let make = move || member.operator(&initial, plan.clone(), send_old.get());
             (store, Box::new(make))
@@ -283,7 +283,7 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
         &self,
         initial: impl Fn() -> A + Send + Sync + 'static,
         materialized: &Materialized<K, A>,
-        cut: Cut<K, A>,
+        window_kind: WindowKind<K, A>,
     ) -> KTable<Windowed<K>, A> {
         let initial: Initializer<A> = Arc::new(initial);
         let table = WindowedTable::new(
@@ -291,17 +291,17 @@ impl<K: 'static, A: 'static> CogroupedKStream<K, A> {
             materialized,
             AGGREGATE,
             (None, None),
-            (cut, EmitStrategy::OnWindowUpdate),
+            (window_kind, EmitStrategy::OnWindowUpdate),
         );
         let shares_clock = self.members.iter().any(|member| member.late().get().is_some());
         let make = |member: &Rc<dyn Member<K, A>>| {
             let (member, initial) = (member.clone(), initial.clone());
-            table.operator(move |cut, plan, emission| {
+            table.operator(move |window_kind, plan, emission| {
                 let emission = Emission {
                     shares_clock,
                     ..emission
                 };
-                member.windowed(&initial, cut, plan, emission)
+                member.windowed(&initial, window_kind, plan, emission)
             })
         };
         let place = (&table.store, Some(table.grace_ms()));

@@ -10,25 +10,25 @@ use crate::{
 
 use super::{
     CogroupedKStream,
-    cut::{Cut, TimeCut},
+    window_kind::{TimeWindowKind, WindowKind},
 };
 
 /// A cogrouped stream with time windows. Kafka Streams: `TimeWindowedCogroupedKStream`.
 pub struct TimeWindowedCogroupedKStream<K, A> {
     cogrouped: CogroupedKStream<K, A>,
-    cut: TimeCut,
+    window_kind: TimeWindowKind,
 }
 impl<K, A> Clone for TimeWindowedCogroupedKStream<K, A> {
     fn clone(&self) -> Self {
         Self {
             cogrouped: self.cogrouped.clone(),
-            cut: self.cut.clone(),
+            window_kind: self.window_kind.clone(),
         }
     }
 }
 impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
-    pub(super) fn new(cogrouped: CogroupedKStream<K, A>, cut: TimeCut) -> Self {
-        Self { cogrouped, cut }
+    pub(super) fn new(cogrouped: CogroupedKStream<K, A>, window_kind: TimeWindowKind) -> Self {
+        Self { cogrouped, window_kind }
     }
     /// Aggregates per key and window, starting from `initial`.
     ///
@@ -83,8 +83,8 @@ impl<K: 'static, A: 'static> TimeWindowedCogroupedKStream<K, A> {
         initial: impl Fn() -> A + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
-        let cut = Cut::Time(self.cut.clone());
-        self.cogrouped.aggregate_in(initial, &materialized.into(), cut)
+        let window_kind = WindowKind::Time(self.window_kind.clone());
+        self.cogrouped.aggregate_in(initial, &materialized.into(), window_kind)
     }
 }
 
@@ -165,7 +165,7 @@ impl<K: 'static, A: 'static> SessionWindowedCogroupedKStream<K, A> {
         merge: impl Fn(&K, A, A) -> Result<Option<A>, E> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, A>>,
     ) -> KTable<Windowed<K>, A> {
-        let cut = Cut::Session(self.windows, merger(merge));
-        self.cogrouped.aggregate_in(initial, &materialized.into(), cut)
+        let window_kind = WindowKind::Session(self.windows, merger(merge));
+        self.cogrouped.aggregate_in(initial, &materialized.into(), window_kind)
     }
 }

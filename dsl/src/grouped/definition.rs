@@ -3,7 +3,7 @@ use crate::window::{SessionWindows, SharedWindows, SlidingWindows, Windows};
 
 use super::{
     CogroupedKStream, KGroupedStream, SessionWindowedCogroupedKStream, SessionWindowedKStream,
-    TimeWindowedCogroupedKStream, TimeWindowedKStream, cut::TimeCut,
+    TimeWindowedCogroupedKStream, TimeWindowedKStream, window_kind::TimeWindowKind,
 };
 
 /// A window definition for a grouped stream: any [`Windows`], [`SlidingWindows`] or [`SessionWindows`].
@@ -29,10 +29,10 @@ impl<W: Windows> WindowDefinition for W {
     type Stream<K: 'static, V: 'static> = TimeWindowedKStream<K, V>;
     type Cogrouped<K: 'static, A: 'static> = TimeWindowedCogroupedKStream<K, A>;
     fn cut_stream<K: 'static, V: 'static>(self, grouped: KGroupedStream<K, V>) -> Self::Stream<K, V> {
-        TimeWindowedKStream::new(grouped, TimeCut::Aligned(SharedWindows::new(self)))
+        TimeWindowedKStream::new(grouped, TimeWindowKind::Aligned(SharedWindows::new(self)))
     }
     fn cut_cogrouped<K: 'static, A: 'static>(self, cogrouped: CogroupedKStream<K, A>) -> Self::Cogrouped<K, A> {
-        TimeWindowedCogroupedKStream::new(cogrouped, TimeCut::Aligned(SharedWindows::new(self)))
+        TimeWindowedCogroupedKStream::new(cogrouped, TimeWindowKind::Aligned(SharedWindows::new(self)))
     }
 }
 
@@ -40,10 +40,10 @@ impl WindowDefinition for SlidingWindows {
     type Stream<K: 'static, V: 'static> = TimeWindowedKStream<K, V>;
     type Cogrouped<K: 'static, A: 'static> = TimeWindowedCogroupedKStream<K, A>;
     fn cut_stream<K: 'static, V: 'static>(self, grouped: KGroupedStream<K, V>) -> Self::Stream<K, V> {
-        TimeWindowedKStream::new(grouped, TimeCut::Sliding(self))
+        TimeWindowedKStream::new(grouped, TimeWindowKind::Sliding(self))
     }
     fn cut_cogrouped<K: 'static, A: 'static>(self, cogrouped: CogroupedKStream<K, A>) -> Self::Cogrouped<K, A> {
-        TimeWindowedCogroupedKStream::new(cogrouped, TimeCut::Sliding(self))
+        TimeWindowedCogroupedKStream::new(cogrouped, TimeWindowKind::Sliding(self))
     }
 }
 

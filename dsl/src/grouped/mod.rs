@@ -2,13 +2,13 @@
 mod aggregation;
 mod cogrouped;
 mod cogrouped_windowed;
-pub(crate) mod cut;
 mod definition;
 mod operator_node;
 mod rolling;
 mod session;
 mod stream;
 mod table;
+pub(crate) mod window_kind;
 mod windowed;
 
 pub use cogrouped::CogroupedKStream;

@@ -45,7 +45,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         builder.keyed_operators.push(name.clone());
         builder.check_name(&name);
         if let Some(problem) = features.problem() {
-            builder.argument(&name, problem);
+            builder.invalid_argument(&name, problem);
         }
         let key = builder.resolve_serde(&name, key.as_ref(), parent.key_serde.as_ref());
         let (store, factory) = features.into_operator(key, Box::new(output));

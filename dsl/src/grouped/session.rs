@@ -15,8 +15,8 @@ use crate::{
 
 use super::{
     aggregation::{Aggregation, skip_count_index},
-    cut::Cut,
     stream::KGroupedStream,
+    window_kind::WindowKind,
 };
 
 /// A grouped stream with session windows. Kafka Streams: `SessionWindowedKStream`.
@@ -370,8 +370,8 @@ impl<K: 'static, V: 'static> SessionWindowedKStream<K, V> {
         merge: Merge<K, A>,
         materialized: Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
-        let cut = (Cut::Session(self.windows, merge), self.strategy);
-        self.grouped.aggregate_in(cut, aggregation, &materialized)
+        let window_kind = (WindowKind::Session(self.windows, merge), self.strategy);
+        self.grouped.aggregate_in(window_kind, aggregation, &materialized)
     }
 }
 

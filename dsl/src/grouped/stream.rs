@@ -15,15 +15,15 @@ use crate::{
     options::{Grouped, Materialized},
     serde::SharedSerde,
     stream::KStream,
-    table::{KTable, Planned, view::StoredView},
+    table::{KTable, PlannedStore, view::StoredView},
     topology::GraphId,
     window::{EmitStrategy, Windowed},
 };
 
 use super::{
     aggregation::{Aggregation, skip_count_index},
-    cut::{Cut, WindowedTable},
     operator_node::{StoreAndFactory, operator_node},
+    window_kind::{WindowKind, WindowedTable},
 };
 
 /// A stream grouped by its key. Kafka Streams: `KGroupedStream`.
@@ -468,7 +468,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     fn add<A: 'static>(&self, aggregation: Aggregation<K, V, A>, materialized: Materialized<K, A>) -> KTable<K, A> {
         let Aggregation { fold, prefix, value } = aggregation;
         let key = self.key_serde();
-        let (name, Planned { plan, store }) = {
+        let (name, PlannedStore { plan, store }) = {
             let mut builder = self.stream.builder.borrow_mut();
             let store = materialized.store_name(&mut builder, prefix);
             let name = builder.name_consuming_index(materialized.operator.name(), prefix);
@@ -486,7 +486,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     #[track_caller]
     pub(super) fn aggregate_in<A: 'static>(
         &self,
-        cut: (Cut<K, A>, EmitStrategy),
+        window_kind: (WindowKind<K, A>, EmitStrategy),
         Aggregation { fold, prefix, value }: Aggregation<K, V, A>,
         materialized: &Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
@@ -494,15 +494,16 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         let (table, name) = {
             let mut builder = self.stream.builder.borrow_mut();
             let inherited = (key.as_ref(), value.as_ref());
-            let table = WindowedTable::new(&mut builder, materialized, prefix, inherited, cut);
+            let table = WindowedTable::new(&mut builder, materialized, prefix, inherited, window_kind);
             (
                 table,
                 builder.name_consuming_index(materialized.operator.name(), prefix),
             )
         };
         let null_check = self.null_check();
-        let made =
-            table.operator(move |cut, plan, emission| cut.operator(null_check.clone(), fold.clone(), plan, emission));
+        let made = table.operator(move |window_kind, plan, emission| {
+            window_kind.operator(null_check.clone(), fold.clone(), plan, emission)
+        });
         let (parent, node) = self.attach(&name, made, Some(table.grace_ms()));
         if let Some(late) = self.late.take() {
             connect_late(&mut self.stream.builder.borrow_mut(), node, late, &parent.sources);

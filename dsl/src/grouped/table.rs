@@ -4,7 +4,7 @@ use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
 use crate::{
     engine::BoxError,
     operators::{
-        table_aggregate::{Step, TableFold, table_aggregate},
+        table_aggregate::{FoldFunction, TableFold, table_aggregate},
         table_group_by::{Selector, table_group_by},
     },
     options::{Grouped, Materialized},
@@ -137,11 +137,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let versioned = self.view.is_versioned();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (key, value) = serdes.clone();
-            let combined = writer
+            let combines_changes = writer
                 .config
                 .upgrade_from
                 .is_none_or(UpgradeFrom::knows_combined_changes);
-            let factory = table_group_by(selector.clone(), key, value, combined, versioned);
+            let factory = table_group_by(selector.clone(), key, value, combines_changes, versioned);
             writer.add_processor(name, parents, factory);
         };
         let node = builder.add(&[self.node], GraphNode::new(name, write));
@@ -201,8 +201,9 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
     #[must_use]
     #[track_caller]
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<K, i64> {
-        let step =
-            |by: i64| -> Step<K, V, i64> { Arc::new(move |_, _, old| Ok(Some(old.unwrap_or(0).wrapping_add(by)))) };
+        let step = |by: i64| -> FoldFunction<K, V, i64> {
+            Arc::new(move |_, _, old| Ok(Some(old.unwrap_or(0).wrapping_add(by))))
+        };
         let long: SharedSerde<i64> = Arc::new(I64Serde);
         let fold = TableFold {
             add: step(1),
@@ -303,8 +304,9 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         materialized: impl Into<Materialized<K, V>>,
     ) -> KTable<K, V> {
         let missing = || -> BoxError { "a reduction has no first value".into() };
-        let add: Step<K, V, V> = Arc::new(move |_, v, old| adder(old.ok_or_else(missing)?, v).map_err(Into::into));
-        let subtract: Step<K, V, V> =
+        let add: FoldFunction<K, V, V> =
+            Arc::new(move |_, v, old| adder(old.ok_or_else(missing)?, v).map_err(Into::into));
+        let subtract: FoldFunction<K, V, V> =
             Arc::new(move |_, v, old| subtractor(old.ok_or_else(missing)?, v).map_err(Into::into));
         let fold = TableFold {
             add,
@@ -444,7 +446,7 @@ impl<K: 'static, V: 'static> KGroupedTable<K, V> {
         if materialized.ttl.is_some() {
             let problem = "an aggregate of a table cannot have a TTL, because rows would later be subtracted from an expired \
                            result: give the TTL to the table before `group_by`";
-            builder.argument(&store, problem);
+            builder.invalid_argument(&store, problem);
         }
         let planned = materialized.plan_aggregate(&mut builder, &store, Some(&self.key), inherited_value);
         drop(builder);

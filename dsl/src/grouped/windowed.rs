@@ -11,31 +11,31 @@ use crate::{
 
 use super::{
     aggregation::{Aggregation, skip_count_index},
-    cut::{Cut, TimeCut},
     stream::KGroupedStream,
+    window_kind::{TimeWindowKind, WindowKind},
 };
 
 /// A grouped stream with time windows. Kafka Streams: `TimeWindowedKStream`.
 pub struct TimeWindowedKStream<K, V> {
     grouped: KGroupedStream<K, V>,
-    cut: TimeCut,
+    window_kind: TimeWindowKind,
     strategy: EmitStrategy,
 }
 impl<K, V> Clone for TimeWindowedKStream<K, V> {
     fn clone(&self) -> Self {
         Self {
             grouped: self.grouped.clone(),
-            cut: self.cut.clone(),
+            window_kind: self.window_kind.clone(),
             strategy: self.strategy,
         }
     }
 }
 
 impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
-    pub(super) fn new(grouped: KGroupedStream<K, V>, cut: TimeCut) -> Self {
+    pub(super) fn new(grouped: KGroupedStream<K, V>, window_kind: TimeWindowKind) -> Self {
         Self {
             grouped,
-            cut,
+            window_kind,
             strategy: EmitStrategy::default(),
         }
     }
@@ -153,7 +153,7 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
     pub fn count_with(&self, materialized: impl Into<Materialized<K, i64>>) -> KTable<Windowed<K>, i64> {
         let materialized = materialized.into();
         // Kafka Streams skips no name index for sliding windows.
-        if matches!(self.cut, TimeCut::Aligned(_)) {
+        if matches!(self.window_kind, TimeWindowKind::Aligned(_)) {
             skip_count_index(self.grouped.builder(), &materialized);
         }
         self.add(Aggregation::count(), materialized)
@@ -360,8 +360,8 @@ impl<K: 'static, V: 'static> TimeWindowedKStream<K, V> {
         aggregation: Aggregation<K, V, A>,
         materialized: Materialized<K, A>,
     ) -> KTable<Windowed<K>, A> {
-        let cut = (Cut::Time(self.cut.clone()), self.strategy);
-        self.grouped.aggregate_in(cut, aggregation, &materialized)
+        let window_kind = (WindowKind::Time(self.window_kind.clone()), self.strategy);
+        self.grouped.aggregate_in(window_kind, aggregation, &materialized)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::{
         NodeScope, ProcessError, ProcessResult, TaskContext,
         backfill::TableRole,
         grace::Grace,
-        time::{Clock, Emitted, HasTime, TimedOperator, Timing},
+        time::{Clock, EmitPosition, HasTime, TimedOperator, Timing},
     },
     window::{Emission, EmitStrategy, Window},
 };
@@ -63,13 +63,13 @@ impl<W: WindowOperator> TimedOperator for W {
     fn next_due(&self) -> i64 {
         self.closed().next_due()
     }
-    fn settle(&self, cx: &TaskContext, time: i64) -> ProcessResult {
-        self.closed().settle(cx, self.rows(), time)
+    fn assume_no_input_before(&self, cx: &TaskContext, time: i64) -> ProcessResult {
+        self.closed().assume_no_input_before(cx, self.rows(), time)
     }
     fn emit_next(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         self.closed().emit_next(cx, self.rows(), has_time)
     }
-    fn emitted(&self) -> Option<&Emitted> {
+    fn emitted(&self) -> Option<&EmitPosition> {
         Some(&self.closed().emitted)
     }
 }
@@ -88,7 +88,7 @@ pub(crate) fn timing(store: &Arc<str>, span_ms: i64, emission: Emission, has_inc
 /// The clock of an aggregation, and the progress of its final results.
 pub(crate) struct ClosedWindows {
     pub(crate) clock: Rc<Clock>,
-    pub(crate) emitted: Rc<Emitted>,
+    pub(crate) emitted: Rc<EmitPosition>,
     pub(crate) grace: Rc<Grace>,
     /// Whether the aggregation emits final results rather than updates.
     on_close: bool,
@@ -112,7 +112,7 @@ impl ClosedWindows {
         emission: Emission,
         (span_ms, grace_ms, offset_ms): (i64, i64, i64),
     ) -> Self {
-        let (emitted, grace) = (Rc::new(Emitted::default()), Rc::new(Grace::of(grace_ms)));
+        let (emitted, grace) = (Rc::new(EmitPosition::default()), Rc::new(Grace::of(grace_ms)));
         let on_close = emission.strategy == EmitStrategy::OnWindowClose;
         if on_close {
             scope.set_table_role(TableRole::Final);
@@ -136,7 +136,7 @@ impl ClosedWindows {
             );
         }
         // In Kafka Streams each stream of a cogroup has its own clock, so one can update a window that another has closed.
-        let shares_clock = emission.shares_clock || scope.context().time.exact.get();
+        let shares_clock = emission.shares_clock || scope.context().time.has_event_time_settings.get();
         let clock: Rc<Clock> = if shares_clock {
             scope.context().shared(store)
         } else {
@@ -149,7 +149,7 @@ impl ClosedWindows {
                 // The position of an ordered task stops after its newest record.
                 let next = Some(emitted.next.get()).filter(|next| *next <= clock.newest() || !clock.is_scheduled());
                 cx.marks
-                    .pass_inherited(&store, next.map_or(i64::MAX, |next| next.saturating_add(offset_ms)));
+                    .drop_reached_inherited(&store, next.map_or(i64::MAX, |next| next.saturating_add(offset_ms)));
                 Ok(())
             });
         }
@@ -169,7 +169,7 @@ impl ClosedWindows {
 
     /// The time up to which windows have closed.
     #[inline]
-    pub(crate) fn until(&self) -> i64 {
+    pub(crate) fn closed_until(&self) -> i64 {
         self.grace.closed(self.clock.now())
     }
 
@@ -182,7 +182,7 @@ impl ClosedWindows {
     }
 
     /// Emits the closed rows before `kept_from`. Call it before a write that makes the store expire them.
-    pub(crate) fn before_expiry(
+    pub(crate) fn emit_before_expiry(
         &self,
         cx: &TaskContext,
         rows: &dyn ClosedRows,
@@ -220,11 +220,11 @@ impl ClosedWindows {
     }
 
     /// Closes the windows up to `time`, so that they cannot change between this fetch and their emission.
-    pub(crate) fn settle(&self, cx: &TaskContext, rows: &dyn ClosedRows, time: i64) -> ProcessResult {
+    pub(crate) fn assume_no_input_before(&self, cx: &TaskContext, rows: &dyn ClosedRows, time: i64) -> ProcessResult {
         self.clock.advance(time);
         if self.next_due() <= self.clock.now() && self.fetched.borrow().is_empty() {
             let fetched = self.fetch(cx, rows, self.last_closed())?;
-            self.move_to_first(&fetched);
+            self.move_position_to_first(&fetched);
             self.fetched.replace(fetched);
         }
         Ok(())
@@ -241,7 +241,7 @@ impl ClosedWindows {
         rows: &dyn ClosedRows,
         to: i64,
     ) -> Result<VecDeque<ClosedRow>, Box<ProcessError>> {
-        let Emitted { next, rows: count, .. } = &*self.emitted;
+        let EmitPosition { next, rows: count, .. } = &*self.emitted;
         let mut fetched: VecDeque<_> = rows.fetch(cx, next.get(), to)?.into();
         self.fetched_to.set(to);
         if let Some(was_emitted) = cx.marks.emitted_before_move(&self.store) {
@@ -253,7 +253,7 @@ impl ClosedWindows {
         Ok(fetched)
     }
 
-    fn move_to_first(&self, fetched: &VecDeque<ClosedRow>) {
+    fn move_position_to_first(&self, fetched: &VecDeque<ClosedRow>) {
         let first = fetched
             .front()
             .map_or(self.fetched_to.get().saturating_add(1), |row| row.time);
@@ -270,7 +270,7 @@ impl ClosedWindows {
         headers: &Headers,
         has_time: HasTime<'_>,
     ) -> ProcessResult {
-        let Emitted { next, rows: count, .. } = &*self.emitted;
+        let EmitPosition { next, rows: count, .. } = &*self.emitted;
         if next.get() > to {
             return Ok(());
         }
@@ -279,13 +279,13 @@ impl ClosedWindows {
         let mut should_continue = true;
         while should_continue && next.get() <= to {
             if let Some(row) = fetched.pop_front() {
-                cx.deferred(&row.key, || rows.emit(cx, &row, headers))?;
+                cx.in_deferred_result(&row.key, || rows.emit(cx, &row, headers))?;
                 count.set(count.get() + 1);
                 should_continue = has_time();
             } else {
                 fetched = self.fetch(cx, rows, to)?;
             }
-            self.move_to_first(&fetched);
+            self.move_position_to_first(&fetched);
         }
         if !fetched.is_empty() {
             self.fetched.replace(fetched);

@@ -17,27 +17,27 @@ use crate::{
 use super::{Processing, repartition::added_repartition};
 
 /// Extracts the ID of a record.
-type Identify<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
+type IdExtractor<K, V, I> = Arc<dyn Fn(&K, &V) -> I + Send + Sync>;
 
-struct Rule<K, V, I> {
-    by: Identify<K, V, I>,
+struct DeduplicationRule<K, V, I> {
+    by: IdExtractor<K, V, I>,
     id: SharedSerde<I>,
     within: Duration,
 }
 
 struct Deduplicate<K, V, I> {
-    rule: Arc<Rule<K, V, I>>,
+    rule: Arc<DeduplicationRule<K, V, I>>,
     store: Arc<str>,
     /// The key serde, if this is a first stage that leaves duplicates with equal keys to the second. Only the second
     /// stage knows which records were forwarded, but without ordering it may receive duplicates too late.
     key: Option<SharedSerde<K>>,
     /// The forwarded IDs by timestamp. The value is the serialized record key if `key` is set, and empty otherwise.
-    seen: Option<WindowStore<I, Vec<u8>>>,
+    forwarded_ids: Option<WindowStore<I, Vec<u8>>>,
 }
 
 impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplicate<K, V, I> {
     fn init(&mut self, ctx: &FixedKeyContext<'_, '_, K, V>) -> Result<(), BoxError> {
-        self.seen = Some(ctx.store(&self.store)?);
+        self.forwarded_ids = Some(ctx.store(&self.store)?);
         Ok(())
     }
 
@@ -46,7 +46,10 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
         ctx: &FixedKeyContext<'_, '_, K, V>,
         record: FixedKeyRecord<'_, K, V>,
     ) -> Result<(), BoxError> {
-        let seen = self.seen.as_ref().ok_or("the processor has not been started")?;
+        let forwarded_ids = self
+            .forwarded_ids
+            .as_ref()
+            .ok_or("the processor has not been started")?;
         let (id, time) = ((self.rule.by)(record.key(), record.value()), record.timestamp());
         if self.rule.id.is_null(&id) {
             return Ok(ctx.forward(record)?);
@@ -57,19 +60,19 @@ impl<K: 'static, V: 'static, I: 'static> FixedKeyProcessor<K, V, V> for Deduplic
         }
         let within_ms = i64::try_from(self.rule.within.as_millis()).unwrap_or(i64::MAX);
         let (from, to) = (time.saturating_sub(within_ms).max(0), time.saturating_add(within_ms));
-        let original = seen.fetch(&id, from, to, false)?.next().transpose()?;
+        let original = forwarded_ids.fetch(&id, from, to, false)?.next().transpose()?;
         match original {
             Some((_, original)) if key.is_empty() || key != original => return Ok(()),
             Some(_) => {}
             None => {
-                seen.put(&id, Some(&key), time)?;
+                forwarded_ids.put(&id, Some(&key), time)?;
             }
         }
         Ok(ctx.forward(record)?)
     }
 }
 
-impl<K: 'static, V: 'static, I: DefaultSerde> Rule<K, V, I> {
+impl<K: 'static, V: 'static, I: DefaultSerde> DeduplicationRule<K, V, I> {
     fn store(&self, name: String) -> Store<I, Vec<u8>> {
         // Retention is twice the interval: a record may be one interval late, and looks back another.
         let mut store = Store::window(name, self.within.saturating_mul(2), self.within, false);
@@ -84,7 +87,7 @@ impl<K: 'static, V: 'static, I: DefaultSerde> Rule<K, V, I> {
                 rule: rule.clone(),
                 store: store.clone(),
                 key: key.clone(),
-                seen: None,
+                forwarded_ids: None,
             })
         })
     }
@@ -185,7 +188,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             .builder
             .borrow_mut()
             .name_or(named.into().name(), "KSTREAM-DEDUPLICATE-");
-        let rule = Arc::new(Rule {
+        let rule = Arc::new(DeduplicationRule {
             by: Arc::new(by),
             id: I::default_serde(),
             within,

@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// The result after a record.
-pub(crate) enum Folded<'a, A> {
+pub(crate) enum FoldResult<'a, A> {
     /// A value returned by the user's function.
     Owned(A),
     /// The record's value itself: the first record of a reduction.
@@ -15,7 +15,7 @@ pub(crate) enum Folded<'a, A> {
     /// The row is deleted.
     Nothing,
 }
-impl<A> Folded<'_, A> {
+impl<A> FoldResult<'_, A> {
     pub(crate) fn owned(&self) -> Option<&A> {
         self.as_ref().filter(|_| matches!(self, Self::Owned(_)))
     }
@@ -33,13 +33,13 @@ impl<A> Folded<'_, A> {
         }
     }
 }
-impl<A> From<Option<A>> for Folded<'_, A> {
+impl<A> From<Option<A>> for FoldResult<'_, A> {
     fn from(value: Option<A>) -> Self {
         value.map_or(Self::Nothing, Self::Owned)
     }
 }
 
-type Function<K, V, A> = Arc<dyn for<'a> Fn(&K, &'a V, Option<A>) -> Result<Folded<'a, A>, BoxError> + Send + Sync>;
+type Function<K, V, A> = Arc<dyn for<'a> Fn(&K, &'a V, Option<A>) -> Result<FoldResult<'a, A>, BoxError> + Send + Sync>;
 type Initializer<A> = Arc<dyn Fn() -> A + Send + Sync>;
 
 /// Computes the new result from a key, a value and the current result, if any.
@@ -71,7 +71,7 @@ impl<K, V, A> Fold<K, V, A> {
         node: &Arc<str>,
         serde: &SharedSerde<A>,
     ) -> Result<Option<A>, Box<ProcessError>> {
-        if cx.time.exact.get() {
+        if cx.time.has_event_time_settings.get() {
             return Ok(None);
         }
         Ok(self.first(cx, node)?.filter(|initial| !serde.is_null(initial)))
@@ -81,7 +81,7 @@ impl<K, V, A> Fold<K, V, A> {
 impl<K: 'static, V: 'static> Fold<K, V, i64> {
     pub(crate) fn count() -> Self {
         Self {
-            apply: Arc::new(|_, _, old| Ok(Folded::Owned(old.unwrap_or(0).wrapping_add(1)))),
+            apply: Arc::new(|_, _, old| Ok(FoldResult::Owned(old.unwrap_or(0).wrapping_add(1)))),
             initial: Some(Arc::new(|| 0)),
         }
     }
@@ -90,7 +90,7 @@ impl<K: 'static, V: 'static> Fold<K, V, V> {
     pub(crate) fn reduce<E: Into<BoxError>>(f: impl Fn(V, &V) -> Result<Option<V>, E> + Send + Sync + 'static) -> Self {
         Self {
             apply: Arc::new(move |_, value, old| match old {
-                None => Ok(Folded::Borrowed(value)),
+                None => Ok(FoldResult::Borrowed(value)),
                 Some(old) => f(old, value).map(Into::into).map_err(Into::into),
             }),
             initial: None,
@@ -103,7 +103,7 @@ impl<K: 'static, V: 'static> Fold<K, Option<V>, V> {
     ) -> Self {
         Self {
             apply: Arc::new(move |_, value, old| match old {
-                None => Ok(value.as_ref().map_or(Folded::Nothing, Folded::Borrowed)),
+                None => Ok(value.as_ref().map_or(FoldResult::Nothing, FoldResult::Borrowed)),
                 Some(old) => f(old, value.as_ref()).map(Into::into).map_err(Into::into),
             }),
             initial: None,

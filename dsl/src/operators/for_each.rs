@@ -14,7 +14,7 @@ impl<K, V, F: Fn(&K, &V) -> Result<(), BoxError>> Receiver<K, V> for ForEach<F> 
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         match cx.try_call(&self.name, || (self.function)(record.key, record.value)) {
             Ok(()) => {
-                cx.effects.note();
+                cx.effects.record_effect();
                 Ok(())
             }
             Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
@@ -137,7 +137,11 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let function = Arc::new(move |k: &K, v: &V| function(k, v).map_err(Into::<BoxError>::into));
         let nothing: Derived<(), ()> = Self::new_both();
         let name = self.next_name(&named.into(), "KSTREAM-FOREACH-");
-        self.builder.borrow_mut().history.terminals.insert(name.clone());
+        self.builder
+            .borrow_mut()
+            .history
+            .side_effect_processors
+            .insert(name.clone());
         self.chain(name, nothing, move |scope, _| ForEach {
             name: scope.name().clone(),
             function: function.clone(),

@@ -12,7 +12,7 @@ use crate::{
     topology::{GraphNode, TopologyWriter, global_joins::ReadsGlobal},
 };
 
-use super::row_join::{Found, Joiner, Lookup, RowJoin, inner_joiner};
+use super::row_join::{Joiner, Lookup, LookupResult, RowJoin, inner_joiner};
 
 type Selector<K, V, KT> = Arc<dyn Fn(&K, &V) -> Result<Option<KT>, BoxError> + Send + Sync>;
 
@@ -25,12 +25,12 @@ struct SelectedKey<K, V, KT, VT> {
     is_versioned: bool,
 }
 impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
-    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>> {
+    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<LookupResult<VT>, Box<ProcessError>> {
         let selected = cx.try_call(&self.node, || (self.selector)(record.key, record.value))?;
         let Some(key) = selected.filter(|key| !self.key.is_null(key)) else {
-            return Ok(Found::NoKey);
+            return Ok(LookupResult::NoKey);
         };
-        if self.is_versioned && cx.versions.lack(record.timestamp) {
+        if self.is_versioned && cx.versions.may_be_missing_at(record.timestamp) {
             let message = format!(
                 "an operator has moved a record to the time {}, for which the global table may still lack a version; \
                  repartition before the join, so that the record can wait",
@@ -43,7 +43,7 @@ impl<K, V, KT, VT> Lookup<K, V, VT> for SelectedKey<K, V, KT, VT> {
             ));
         }
         let row = self.table.get_as_of(cx, &key, None, record.timestamp)?;
-        Ok(Found::Row(row.map(|(value, _)| value)))
+        Ok(LookupResult::Row(row.map(|(value, _)| value)))
     }
 }
 

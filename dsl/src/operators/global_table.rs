@@ -55,7 +55,7 @@ impl StreamsBuilder {
     ) -> GlobalKTable<K, V> {
         // No operator consumes the updates, so a cache would have nothing to merge.
         let materialized = materialized.into().caching(false).logging(false);
-        let consumed = consumed.into().with_times_of_records();
+        let consumed = consumed.into().into_global_source();
         let mut builder = self.inner.borrow_mut();
         let table = TopicTable::new(&mut builder, &consumed, &materialized);
         if materialized.is_versioned() {

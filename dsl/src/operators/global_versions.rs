@@ -77,20 +77,20 @@ impl StreamsBuilder {
         let mut builder = self.inner.borrow_mut();
         let mut table = TopicTable::new(&mut builder, &consumed, &materialized);
         if lead_time < MIN_LEAD_TIME {
-            builder.argument(&table.name, "the lead time must be at least one second");
+            builder.invalid_argument(&table.name, "the lead time must be at least one second");
         }
         if matches!(
             consumed.extractor,
             TimestampExtractor::WallClock | TimestampExtractor::PartitionTime
         ) {
             let message = "the time of a version must come from its own record: use Consumed::event_time";
-            builder.argument(&table.name, message);
+            builder.invalid_argument(&table.name, message);
         }
         let store = &mut table.planned.store;
         let is_persistent = !store.default_backend && store.spec.backend == StoreBackend::Persistent;
         if is_persistent || !matches!(store.spec.kind, StoreKind::KeyValue { .. }) {
             let message = "a versioned global table keeps all versions in memory: set only a name and serdes";
-            builder.argument(&table.name, message);
+            builder.invalid_argument(&table.name, message);
         }
         store.spec.kind = StoreKind::Versioned {
             history_retention_ms: FOREVER_MS,
@@ -99,21 +99,21 @@ impl StreamsBuilder {
         (store.spec.backend, store.default_backend) = (StoreBackend::InMemory, false);
         (store.lead_ms, table.planned.plan.versioned) = (Some(lead_ms), true);
         let inner = table.make_source;
-        table.make_source = Arc::new(Effective { inner, lead_ms });
+        table.make_source = Arc::new(EffectiveTimeSource { inner, lead_ms });
         table.into_global(&mut builder, &consumed, &materialized)
     }
 }
 
 /// A source, or its factory, that gives each record the time at which it takes effect.
-struct Effective<S> {
+struct EffectiveTimeSource<S> {
     inner: S,
     lead_ms: i64,
 }
 
-impl SourceFactory for Effective<Arc<dyn SourceFactory>> {
+impl SourceFactory for EffectiveTimeSource<Arc<dyn SourceFactory>> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
         scope.context().versions.are_used.set(true);
-        Ok(Rc::new(Effective {
+        Ok(Rc::new(EffectiveTimeSource {
             inner: self.inner.instantiate(scope)?,
             lead_ms: self.lead_ms,
         }))
@@ -124,7 +124,7 @@ impl SourceFactory for Effective<Arc<dyn SourceFactory>> {
     }
 }
 
-impl SourcePort for Effective<Rc<dyn SourcePort>> {
+impl SourcePort for EffectiveTimeSource<Rc<dyn SourcePort>> {
     /// Returns the time at which the version was written. If inputs were ordered by effective time, a version that is
     /// scheduled for the future would block the next one.
     fn extract_timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, _: i64) -> Result<i64, Box<ProcessError>> {

@@ -14,7 +14,7 @@ use millstream_state::{RecordBuffer, StoreKind, Waited};
 use crate::{
     engine::{
         DropReason, KeyReuse, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
-        receiver::settle,
+        receiver::handle_downstream_error,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
     serde::{SerdeError, SharedSerde, write},
@@ -83,11 +83,11 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
                 Some(StoreKind::Versioned {
                     history_retention_ms, ..
                 }) if self.grace_ms <= *history_retention_ms => {}
-                Some(StoreKind::Versioned { .. }) => writer.argument(
+                Some(StoreKind::Versioned { .. }) => writer.invalid_argument(
                     join,
                     format!("the history of {table} must be kept for at least as long as the grace of the join"),
                 ),
-                _ => writer.argument(
+                _ => writer.invalid_argument(
                     join,
                     format!("a join with a grace period needs history, which {table} does not keep: make it versioned"),
                 ),
@@ -157,7 +157,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             let error = ProcessError::new(ProcessErrorKind::NullKey, &self.join.node, message);
             return Err(error);
         }
-        if record.timestamp < self.due() || !self.keep(cx, record)? {
+        if record.timestamp < self.due() || !self.buffer_record(cx, record)? {
             return self.join.join_record(cx, record);
         }
         self.clock.observe(record.timestamp);
@@ -178,7 +178,7 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
             .set(if is_complete { self.clock.now() } else { i64::MIN });
         Ok(())
     }
-    fn keep(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<bool, Box<ProcessError>> {
+    fn buffer_record(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<bool, Box<ProcessError>> {
         let GraceBuffer {
             key: key_serde,
             value: value_serde,
@@ -237,7 +237,7 @@ impl<K, V, VT, VR> TimedOperator for GraceJoin<K, V, VT, VR> {
                 let result = self
                     .emit(cx, row)
                     .or_else(|error| cx.operator_failed(error, timestamp, headers));
-                result.or_else(|error| settle(cx, error, timestamp, headers))
+                result.or_else(|error| handle_downstream_error(cx, error, timestamp, headers))
             })
         };
         self.release(emit, has_time)

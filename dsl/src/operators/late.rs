@@ -25,7 +25,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 let mut port = port(PassThrough::<K, V> {
                     children: scope.children()?,
                 });
-                port.takes_late = true;
+                port.takes_late_records = true;
                 Ok(port)
             });
             writer.add_processor(name, parents, pass);

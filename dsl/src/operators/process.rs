@@ -232,7 +232,7 @@ impl Processing {
     #[track_caller]
     pub(crate) fn resolve(self, builder: &mut Builder) -> (Vec<Arc<str>>, Vec<StoreBuilder>) {
         if let Some(name) = &self.timers {
-            builder.argument(name, "only the processors of a stream can have timers");
+            builder.invalid_argument(name, "only the processors of a stream can have timers");
         }
         let mut added = self.resolved;
         for store in self.added {

@@ -94,14 +94,14 @@ pub(crate) fn skip_repartition_names(builder: &mut Builder, name: &str) -> Arc<s
 }
 
 /// A repartition topic that can be merged with others.
-struct Shared<K, V> {
+struct MergeableTopic<K, V> {
     topic: Arc<str>,
     shareable: bool,
     /// The serdes that were set explicitly or inherited from the stream.
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
 }
-impl<K: 'static, V: 'static> MergeRepartition for Shared<K, V> {
+impl<K: 'static, V: 'static> MergeRepartition for MergeableTopic<K, V> {
     fn can_be_merged(&self) -> bool {
         self.shareable
     }
@@ -128,7 +128,7 @@ impl<K: 'static, V: 'static> MergeRepartition for Shared<K, V> {
             value,
             reuse_key_bytes: false,
             // Downstream operators may each use a different serde for the same key.
-            lend_key_bytes: same_keys,
+            forwards_key_bytes: same_keys,
             partitioner: None,
         };
         let role = Self {
@@ -147,7 +147,7 @@ struct Plan<K, V> {
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     reuse_key_bytes: bool,
-    lend_key_bytes: bool,
+    forwards_key_bytes: bool,
     partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
 
@@ -182,10 +182,10 @@ fn write_topic<K: 'static, V: 'static>(
         if plan.partitioner.is_none() {
             writer.partitioned_by(source, &topic, &key);
             if plan.reuse_key_bytes && !key.has_unique_encoding() {
-                writer.passes_keys(&names.sink, &topic.name);
+                writer.record_key_preserving_sink(&names.sink, &topic.name);
             }
         }
-        let factory = if plan.lend_key_bytes {
+        let factory = if plan.forwards_key_bytes {
             source_factory(key, value, TimestampExtractor::Record)
         } else {
             source_factory_without_key_bytes(key, value)
@@ -209,7 +209,7 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
     let key = builder.resolve_serde(&source, parts.key.as_ref(), stream.key_serde.as_ref());
     let value = builder.resolve_serde(&source, parts.value.as_ref(), stream.value_serde.as_ref());
     let topic = InternalTopic::repartition(&names.topic, parts.partitions);
-    let role = Shared {
+    let role = MergeableTopic {
         topic: names.topic.clone(),
         shareable: parts.shareable,
         key: parts.key.clone().or_else(|| stream.key_serde.clone()),
@@ -219,7 +219,7 @@ pub(crate) fn repartition<K: 'static, V: 'static>(
         key: key.clone(),
         value: value.clone(),
         reuse_key_bytes: parts.key.is_none() && stream.key_serde.is_some(),
-        lend_key_bytes: true,
+        forwards_key_bytes: true,
         partitioner: parts.partitioner,
     };
     let mut node = GraphNode::new(source.clone(), write_topic(names, topic, plan));
@@ -252,7 +252,7 @@ pub(super) fn added_repartition<K: 'static, V: 'static>(
         key,
         value,
         reuse_key_bytes: false,
-        lend_key_bytes: true,
+        forwards_key_bytes: true,
         partitioner: None,
     };
     let write = write_topic(names, topic, plan);
@@ -338,7 +338,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         if repartitioned.partitions.is_some_and(|p| p < 1) {
             self.builder
                 .borrow_mut()
-                .argument(&name, "a topic must have at least one partition");
+                .invalid_argument(&name, "a topic must have at least one partition");
         }
         repartition(
             self,

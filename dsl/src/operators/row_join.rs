@@ -10,7 +10,7 @@ use crate::{
 pub(super) type Joiner<K, V, VT, VR> = Arc<dyn Fn(&K, &V, Option<&VT>) -> Result<VR, BoxError> + Send + Sync>;
 
 /// The result of a table lookup.
-pub(super) enum Found<VT> {
+pub(super) enum LookupResult<VT> {
     /// The record has no key to look up.
     NoKey,
     /// The row, if there is one.
@@ -19,7 +19,7 @@ pub(super) enum Found<VT> {
 
 /// Looks up the table row for a record.
 pub(super) trait Lookup<K, V, VT> {
-    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>>;
+    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<LookupResult<VT>, Box<ProcessError>>;
     /// See [`Receiver::expect`].
     fn expect(&self, _next: &[Upcoming<'_>]) -> bool {
         false
@@ -32,14 +32,14 @@ pub(super) struct SameKey<K, VT> {
     pub(super) table: Rc<dyn ValueGetter<K, VT>>,
 }
 impl<K, V, VT> Lookup<K, V, VT> for SameKey<K, VT> {
-    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Found<VT>, Box<ProcessError>> {
+    fn find(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<LookupResult<VT>, Box<ProcessError>> {
         if self.key.as_ref().is_some_and(|serde| serde.is_null(record.key)) {
-            return Ok(Found::NoKey);
+            return Ok(LookupResult::NoKey);
         }
         let row = self
             .table
             .get_as_of(cx, record.key, record.key_bytes, record.timestamp)?;
-        Ok(Found::Row(row.map(|(value, _)| value)))
+        Ok(LookupResult::Row(row.map(|(value, _)| value)))
     }
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
         self.table.expect(next)
@@ -59,13 +59,13 @@ pub(super) struct RowJoin<K, V, VT, VR, L> {
 impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
     fn join(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Option<VR>, Box<ProcessError>> {
         let row = match self.lookup.find(cx, record)? {
-            Found::NoKey if self.left => None,
-            Found::NoKey => {
+            LookupResult::NoKey if self.left => None,
+            LookupResult::NoKey => {
                 cx.drop_record(&self.node, DropReason::Null);
                 return Ok(None);
             }
-            Found::Row(None) if !self.left => return Ok(None),
-            Found::Row(row) => row,
+            LookupResult::Row(None) if !self.left => return Ok(None),
+            LookupResult::Row(row) => row,
         };
         cx.try_call(&self.node, || (self.joiner)(record.key, record.value, row.as_ref()))
             .map(Some)

@@ -117,15 +117,18 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         clock.observe(record.timestamp);
         if self.closed.is_due() {
             self.closed
-                .before_expiry(cx, self, self.store.kept_from(record.timestamp), record.headers)?;
+                .emit_before_expiry(cx, self, self.store.kept_from(record.timestamp), record.headers)?;
         }
-        let closed = self.closed.until().saturating_sub(self.windows.gap_ms);
+        let closed = self.closed.closed_until().saturating_sub(self.windows.gap_ms);
         let (from, to) = (
             record.timestamp.saturating_sub(self.windows.gap_ms),
             record.timestamp.saturating_add(self.windows.gap_ms),
         );
         // Kafka Streams extends a closed session as long as the store has it, which counts its records in two final results.
-        let is_strict = self.late.is_some() || clock.is_ahead() || cx.time.exact.get() || cx.time.interrupted.get();
+        let is_strict = self.late.is_some()
+            || clock.is_ahead()
+            || cx.time.has_event_time_settings.get()
+            || cx.time.interrupted.get();
         let is_strict = is_strict || self.closed.grace.is_ahead(clock.now());
         let from = if is_strict { from.max(closed) } else { from };
         self.store
@@ -205,14 +208,14 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             let replaced = found
                 .rows()
                 .next()
-                .filter(|_| is_single && self.output.send_old && cx.time.exact.get());
+                .filter(|_| is_single && self.output.send_old && cx.time.has_event_time_settings.get());
             let old = replaced.map(|row| self.read(row.value)).transpose()?;
             return self.forward(cx, key, session, new.as_ref(), old.as_ref());
         };
         let row_key = [key, &session.end.to_be_bytes(), &session.start.to_be_bytes()];
         let stored = bytes.map_or(0, <[u8]>::len);
         decoded.keep(cx, row_key, new.into_owned(), stored, deferred.is_some());
-        self.output.make_room(cx, &*self.store)
+        self.output.flush_cache_if_full(cx, &*self.store)
     }
 
     fn read(&self, bytes: &[u8]) -> Result<A, Box<ProcessError>> {
@@ -228,7 +231,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             return Ok(());
         }
         if self.store.is_cached() {
-            return self.output.make_room(cx, &*self.store);
+            return self.output.flush_cache_if_full(cx, &*self.store);
         }
         self.send(cx, key, window, new, old, cx.no_headers())
     }

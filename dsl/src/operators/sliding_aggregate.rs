@@ -24,7 +24,7 @@ use crate::{
 use super::{
     closed_windows::{ClosedRows, ClosedWindows, WindowOperator, timing},
     fold::Fold,
-    window_results::{Base, WindowResults},
+    window_results::{BaseAggregate, WindowResults},
 };
 
 struct SlidingAggregate<K, V, A> {
@@ -57,7 +57,7 @@ pub(crate) fn sliding_aggregate<K: 'static, V: 'static, A: 'static>(
 }
 
 /// The record that is being applied to the windows of its key.
-struct Step<'a, K, V> {
+struct CurrentInput<'a, K, V> {
     record: &'a Record<'a, K, V>,
     key: &'a [u8],
     closed: i64,
@@ -108,7 +108,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
-        let closed = self.results.closed.until();
+        let closed = self.results.closed.closed_until();
         let last = self.window(record.timestamp);
         if last.end < closed {
             self.results.drop_late(cx, record.timestamp, last, closed);
@@ -120,7 +120,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
             let error = ProcessError::new(ProcessErrorKind::InvalidArgument, &self.results.node, what);
             return Err(error);
         }
-        let step = Step { record, key, closed };
+        let step = CurrentInput { record, key, closed };
         if record.timestamp < self.windows.difference_ms {
             // Kafka Streams does not emit closed windows for such early records.
             return self.add_early(cx, &step, found, buffer);
@@ -128,7 +128,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         let results = &self.results;
         if results.closed.is_due() {
             let kept_from = results.store.readable_from(results.closed.clock.now());
-            results.closed.before_expiry(cx, results, kept_from, record.headers)?;
+            results
+                .closed
+                .emit_before_expiry(cx, results, kept_from, record.headers)?;
         }
         self.find_neighbours(&step, found)?;
         if let Some(neighbours) = self.update_existing(cx, &step, found, buffer)? {
@@ -138,7 +140,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     }
 
     /// Reads the windows that hold the record, newest first, and the newest one that ends before it.
-    fn find_neighbours(&self, step: &Step<'_, K, V>, found: &mut WindowList) -> ProcessResult {
+    fn find_neighbours(&self, step: &CurrentInput<'_, K, V>, found: &mut WindowList) -> ProcessResult {
         let timestamp = step.record.timestamp;
         let from = timestamp.saturating_sub(self.windows.difference_ms.saturating_mul(2));
         // Read one millisecond further to include the record's right window.
@@ -155,7 +157,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn update_existing<'a>(
         &self,
         cx: &TaskContext,
-        step: &Step<'_, K, V>,
+        step: &CurrentInput<'_, K, V>,
         found: &'a WindowList,
         buffer: &mut Vec<u8>,
     ) -> Result<Option<Neighbours<'a>>, Box<ProcessError>> {
@@ -163,7 +165,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         let mut neighbours = Neighbours::default();
         for row in found.rows() {
             let window = self.window(row.window_start());
-            let base = Base::Result(row.value, row.timestamp);
+            let base = BaseAggregate::Result(row.value, row.timestamp);
             if window.start > timestamp {
                 neighbours.right_exists = true;
             } else if window.end > timestamp {
@@ -188,7 +190,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn create_windows(
         &self,
         cx: &TaskContext,
-        step: &Step<'_, K, V>,
+        step: &CurrentInput<'_, K, V>,
         neighbours: &Neighbours<'_>,
         found: &WindowList,
         buffer: &mut Vec<u8>,
@@ -197,7 +199,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
             if !is_among(found, right_of_previous) && right_of_previous.end >= timestamp {
-                self.update(cx, step, right_of_previous, Base::Initial, buffer)?;
+                self.update(cx, step, right_of_previous, BaseAggregate::Initial, buffer)?;
             }
         }
         let left = Window {
@@ -206,8 +208,10 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         };
         if !neighbours.left_exists {
             let base = match (&neighbours.left, neighbours.previous) {
-                (Some(known), Some(previous)) if left.start <= previous => Base::Neighbour(known.value, timestamp),
-                _ => Base::Initial,
+                (Some(known), Some(previous)) if left.start <= previous => {
+                    BaseAggregate::Neighbour(known.value, timestamp)
+                }
+                _ => BaseAggregate::Initial,
             };
             self.update(cx, step, left, base, buffer)?;
         }
@@ -216,7 +220,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn create_right_window(
         &self,
         cx: &TaskContext,
-        step: &Step<'_, K, V>,
+        step: &CurrentInput<'_, K, V>,
         neighbours: &Neighbours<'_>,
     ) -> ProcessResult {
         let timestamp = step.record.timestamp;
@@ -235,7 +239,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
     fn add_early(
         &self,
         cx: &TaskContext,
-        step: &Step<'_, K, V>,
+        step: &CurrentInput<'_, K, V>,
         found: &mut WindowList,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
@@ -253,7 +257,7 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 neighbours.previous = Some(row.timestamp).filter(|previous| *previous < timestamp);
             } else if start <= timestamp {
                 neighbours.right = Some(row);
-                let base = Base::Result(row.value, row.timestamp);
+                let base = BaseAggregate::Result(row.value, row.timestamp);
                 self.update(cx, step, self.window(start), base, buffer)?;
             } else {
                 neighbours.right_exists = true;
@@ -267,19 +271,21 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
         if let Some(previous) = neighbours.previous {
             let right_of_previous = self.window(previous.saturating_add(1));
             if !is_among(found, right_of_previous) {
-                self.update(cx, step, right_of_previous, Base::Initial, buffer)?;
+                self.update(cx, step, right_of_previous, BaseAggregate::Initial, buffer)?;
             }
         }
-        let base = combined.map_or(Base::Initial, |known| Base::Result(known.value, known.timestamp));
+        let base = combined.map_or(BaseAggregate::Initial, |known| {
+            BaseAggregate::Result(known.value, known.timestamp)
+        });
         self.update(cx, step, self.window(0), base, buffer)
     }
 
     fn update(
         &self,
         cx: &TaskContext,
-        step: &Step<'_, K, V>,
+        step: &CurrentInput<'_, K, V>,
         window: Window,
-        base: Base<'_>,
+        base: BaseAggregate<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         if window.end < step.closed {

@@ -9,13 +9,13 @@ use crate::{
     stream::factory,
     table::{
         output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
-        store::Placed,
+        store::PutOutcome,
     },
 };
 
 use super::{
-    fold::{Fold, Folded},
-    updated::{Updated, forward},
+    fold::{Fold, FoldResult},
+    updated::{AggregateUpdate, forward},
 };
 
 struct StreamAggregate<K, V, A> {
@@ -76,7 +76,7 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
         cx: &TaskContext,
         record: &Record<'a, K, V>,
         scratch: &'a mut Scratch,
-    ) -> Result<Updated<'a, A, Folded<'a, A>>, Box<ProcessError>> {
+    ) -> Result<AggregateUpdate<'a, A, FoldResult<'a, A>>, Box<ProcessError>> {
         let Scratch {
             key: key_buffer,
             value: value_buffer,
@@ -100,22 +100,22 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
         let timestamp = stored.map_or(record.timestamp, |stored| stored.max(record.timestamp));
         let origin = (record.timestamp, record.headers);
         let defers = stored.is_some() && decoded.is_some_and(|all| all.can_defer(cx, new.owned(), key, value_buffer));
-        let placed = match defers {
+        let put_outcome = match defers {
             true => self.rows.put_bytes(cx, key, Some(value_buffer), timestamp, origin)?,
             false => self.rows.put(cx, key, new.as_ref(), timestamp, origin, value_buffer)?,
         };
         if let Some(decoded) = decoded {
             // The record cache forwards the new value when it is flushed.
-            let value = std::mem::replace(&mut new, Folded::Nothing).into_owned();
-            let value = value.filter(|_| placed != Placed::Rejected);
+            let value = std::mem::replace(&mut new, FoldResult::Nothing).into_owned();
+            let value = value.filter(|_| put_outcome != PutOutcome::Rejected);
             decoded.keep(cx, [key, &[], &[]], value, value_buffer.len(), defers);
         }
-        Ok(Updated {
+        Ok(AggregateUpdate {
             key,
             new,
             old: forwarded_old,
             timestamp,
-            placed,
+            put_outcome,
         })
     }
 }

@@ -36,16 +36,16 @@ pub(crate) struct JoinTime {
     pub(crate) grace: Grace,
     /// No waiting record is due until the clock has passed this time.
     pub(crate) open_until: Cell<i64>,
-    /// Like `rows_from`, for the side with the shorter window.
-    pub(crate) short_rows_from: Cell<u64>,
+    /// Like `scan_from`, for the side with the shorter window.
+    pub(crate) short_side_scan_from: Cell<u64>,
     /// A lower bound for the earliest waiting record, or `i64::MAX` if none is known.
-    pub(crate) earliest: Cell<i64>,
+    pub(crate) earliest_waiting: Cell<i64>,
     /// Whether the store is known to be empty. Initially `false`, because rows may have survived a restart.
     pub(crate) empty: Cell<bool>,
-    pub(crate) next_emission: Cell<i64>,
+    pub(crate) next_emission_ms: Cell<i64>,
     /// A lower bound, in key order, for the times of waiting rows. Scans start here to avoid the tombstones of emitted
     /// rows.
-    pub(crate) rows_from: Cell<u64>,
+    pub(crate) scan_from: Cell<u64>,
 }
 impl Default for JoinTime {
     fn default() -> Self {
@@ -53,11 +53,11 @@ impl Default for JoinTime {
             clock: Clock::default(),
             grace: Grace::of(0),
             open_until: Cell::new(-1),
-            short_rows_from: Cell::new(0),
-            earliest: Cell::new(i64::MAX),
+            short_side_scan_from: Cell::new(0),
+            earliest_waiting: Cell::new(i64::MAX),
             empty: Cell::new(false),
-            next_emission: Cell::new(i64::MIN),
-            rows_from: Cell::new(0),
+            next_emission_ms: Cell::new(i64::MIN),
+            scan_from: Cell::new(0),
         }
     }
 }
@@ -65,11 +65,11 @@ impl Default for JoinTime {
 impl JoinTime {
     /// Registers a new unmatched record.
     fn register_unmatched(&self, timestamp: i64) {
-        self.earliest.set(self.earliest.get().min(timestamp));
+        self.earliest_waiting.set(self.earliest_waiting.get().min(timestamp));
         self.empty.set(false);
-        self.short_rows_from
-            .set(self.short_rows_from.get().min(in_key_order(timestamp)));
-        self.rows_from.set(self.rows_from.get().min(in_key_order(timestamp)));
+        self.short_side_scan_from
+            .set(self.short_side_scan_from.get().min(in_key_order(timestamp)));
+        self.scan_from.set(self.scan_from.get().min(in_key_order(timestamp)));
     }
 }
 
@@ -99,12 +99,12 @@ fn row_key(time: i64, side: JoinSide, key: &[u8], out: &mut Vec<u8>) {
     out.push(side.byte());
     out.extend_from_slice(key);
 }
-fn short() -> SerdeError {
+fn too_short_error() -> SerdeError {
     SerdeError::new("a row of an outer join is too short")
 }
 pub(crate) fn split_row(row: &[u8]) -> Result<WaitingRow<'_>, SerdeError> {
-    let (time, rest) = row.split_first_chunk::<8>().ok_or_else(short)?;
-    let (side, key) = rest.split_first().ok_or_else(short)?;
+    let (time, rest) = row.split_first_chunk::<8>().ok_or_else(too_short_error)?;
+    let (side, key) = rest.split_first().ok_or_else(too_short_error)?;
     let side = if *side == 1 { JoinSide::Left } else { JoinSide::Right };
     Ok(WaitingRow {
         time: i64::from_be_bytes(*time),
@@ -114,8 +114,8 @@ pub(crate) fn split_row(row: &[u8]) -> Result<WaitingRow<'_>, SerdeError> {
 }
 /// The number of values in a list, and where they begin.
 fn split_count(list: &[u8]) -> Result<(u32, &[u8]), SerdeError> {
-    let (_, rest) = list.split_first().ok_or_else(short)?;
-    let (count, rest) = rest.split_first_chunk::<4>().ok_or_else(short)?;
+    let (_, rest) = list.split_first().ok_or_else(too_short_error)?;
+    let (count, rest) = rest.split_first_chunk::<4>().ok_or_else(too_short_error)?;
     Ok((u32::from_be_bytes(*count), rest))
 }
 /// How many values are in a list.
@@ -126,7 +126,7 @@ pub(crate) fn count(list: &[u8]) -> Result<u32, SerdeError> {
 pub(crate) fn values(list: &[u8]) -> Result<impl Iterator<Item = Result<&[u8], SerdeError>>, SerdeError> {
     let (count, mut rest) = split_count(list)?;
     Ok((0..count).map(move |_| {
-        let (value, after) = split_value(rest).ok_or_else(short)?;
+        let (value, after) = split_value(rest).ok_or_else(too_short_error)?;
         rest = after;
         Ok(value)
     }))
@@ -146,7 +146,7 @@ fn append<V>(list: &mut Vec<u8>, side: JoinSide, value: &V, serde: &dyn Serde<V>
     let count = list
         .get_mut(1..)
         .and_then(|rest| rest.first_chunk_mut::<4>())
-        .ok_or_else(short)?;
+        .ok_or_else(too_short_error)?;
     *count = u32::from_be_bytes(*count).wrapping_add(1).to_be_bytes();
     let at = list.len();
     list.extend_from_slice(&[0; 4]);

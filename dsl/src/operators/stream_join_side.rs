@@ -13,7 +13,7 @@ use crate::{
         TaskContext,
         grace::Grace,
         port,
-        receiver::settle,
+        receiver::handle_downstream_error,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
     serde::{SharedSerde, read_into},
@@ -97,10 +97,10 @@ struct Buffers<K, V, VO> {
     matches: WindowList,
     waiting: RowList,
     /// The last deserialized values, kept to reuse their allocations.
-    read: Read<K, V, VO>,
+    read: DecodedBuffers<K, V, VO>,
 }
 
-struct Read<K, V, VO> {
+struct DecodedBuffers<K, V, VO> {
     key: Option<K>,
     own: Option<V>,
     other: Option<VO>,
@@ -113,7 +113,7 @@ impl<K, V, VO> Default for Buffers<K, V, VO> {
             waiting_row: Default::default(),
             matches: WindowList::default(),
             waiting: RowList::default(),
-            read: Read {
+            read: DecodedBuffers {
                 key: None,
                 own: None,
                 other: None,
@@ -187,7 +187,11 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         }
         let open_until = to.saturating_add(plan.windows.grace_ms);
         // Kafka Streams ignores the grace period here.
-        let waits_until = if cx.time.exact.get() { open_until } else { to };
+        let waits_until = if cx.time.has_event_time_settings.get() {
+            open_until
+        } else {
+            to
+        };
         match &waiting {
             // A matching record can still arrive.
             Some((waiting, context)) if waits_until >= self.time.clock.now() => {
@@ -242,24 +246,24 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         let Some(waiting) = self.waiting.as_ref().filter(|_| !self.time.clock.is_scheduled()) else {
             return Ok(());
         };
-        if cx.time.prompt.get() {
+        if cx.time.emits_promptly.get() {
             // Emit the unmatched records first, or this record's results would make them late downstream.
-            let (cannot_stop, mut has_time) = (self.time.clock.feeds_time.get(), cx.inline_budget());
+            let (cannot_stop, mut has_time) = (self.time.clock.feeds_timed_operator.get(), cx.inline_budget());
             return self.emit_closed(cx, record.headers, buffers, &mut || cannot_stop || has_time());
         }
         // The rest emits at the same moments as Kafka Streams. The time hook emits any records that remain.
         if record.timestamp < self.time.clock.now()
-            || self.is_open(self.time.earliest.get(), self.plan.windows.after_ms)
+            || self.is_open(self.time.earliest_waiting.get(), self.plan.windows.after_ms)
         {
             return Ok(());
         }
-        if cx.wall_clock_ms() < self.time.next_emission.get() {
+        if cx.wall_clock_ms() < self.time.next_emission_ms.get() {
             return Ok(());
         }
         self.time
-            .next_emission
+            .next_emission_ms
             .set(cx.wall_clock_ms().saturating_add(cx.emit_interval_ms()));
-        self.time.earliest.set(i64::MAX);
+        self.time.earliest_waiting.set(i64::MAX);
         if self.time.empty.replace(true) {
             return Ok(());
         }
@@ -288,9 +292,9 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             JoinSide::Right => (windows.before_ms, windows.after_ms),
         };
         let (mut left_open, mut right_open) = (false, false);
-        let (mut rows_from, mut has_time) = (None, cx.inline_budget());
+        let (mut scan_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
-        from.extend_from_slice(&self.time.rows_from.get().to_be_bytes());
+        from.extend_from_slice(&self.time.scan_from.get().to_be_bytes());
         let (mut rows, most) = ROWS_PER_READ;
         'all: loop {
             waiting.list(from, rows, list)?;
@@ -298,7 +302,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             for (row_key, row) in list.iter() {
                 last = Some(row_key);
                 let place = split_row(row_key).map_err(|e| faults::row::<K>(&self.node, waiting.store.name(), e))?;
-                self.time.earliest.set(place.time);
+                self.time.earliest_waiting.set(place.time);
                 self.time.empty.set(false);
                 if left_open && right_open {
                     break 'all;
@@ -309,7 +313,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 };
                 if self.is_open(place.time, ahead) {
                     *is_open = true;
-                    rows_from.get_or_insert(place.time);
+                    scan_from.get_or_insert(place.time);
                     // Kafka Streams visits each value of a row, and stops at the first value after both sides are open.
                     let fault = |e| faults::row::<V>(&self.node, waiting.store.name(), e);
                     if left_open && right_open && count(row).map_err(fault)? > 1 {
@@ -317,7 +321,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     continue;
                 }
-                cx.deferred(place.key, || self.emit_row(cx, record.headers, (&place, row), read))?;
+                cx.in_deferred_result(place.key, || self.emit_row(cx, record.headers, (&place, row), read))?;
                 // Delete only after all values are emitted, so that a failure repeats them instead of losing them.
                 waiting.remove(row_key, &context)?;
                 if !has_time() {
@@ -331,7 +335,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
             from.push(0);
             rows = (rows * 4).min(most);
         }
-        self.time.rows_from.set(rows_from.map_or(u64::MAX, in_key_order));
+        self.time.scan_from.set(scan_from.map_or(u64::MAX, in_key_order));
         Ok(())
     }
 
@@ -358,10 +362,10 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         // The first pass covers the times at which both sides have closed, the second those at which only the shorter
         // window has.
         for (cursor, ahead) in [
-            (&time.rows_from, own.max(other)),
-            (&time.short_rows_from, own.or(other).min(other.or(own))),
+            (&time.scan_from, own.max(other)),
+            (&time.short_side_scan_from, own.or(other).min(other.or(own))),
         ] {
-            let mut from = cursor.get().max(time.rows_from.get()).to_be_bytes().to_vec();
+            let mut from = cursor.get().max(time.scan_from.get()).to_be_bytes().to_vec();
             'pass: loop {
                 waiting.list(&from, ROWS_PER_READ.0, &mut buffers.waiting)?;
                 from.clear();
@@ -375,7 +379,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                     }
                     row_key.clone_into(&mut from);
                     if end(place.time, if place.side == plan.side { own } else { other }) < time.clock.now() {
-                        cx.deferred(place.key, || {
+                        cx.in_deferred_result(place.key, || {
                             self.emit_row(cx, headers, (&place, row), &mut buffers.read)
                         })?;
                         waiting.remove(row_key, &cx.update_context(place.time, headers))?;
@@ -401,7 +405,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
         cx: &TaskContext,
         headers: &Headers,
         (place, row): (&WaitingRow<'_>, &[u8]),
-        Read { key, own, other }: &mut Read<K, V, VO>,
+        DecodedBuffers { key, own, other }: &mut DecodedBuffers<K, V, VO>,
     ) -> ProcessResult {
         let plan = &*self.plan;
         let store = plan.waiting_store.as_deref().unwrap_or_default();
@@ -430,7 +434,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> Side<K, V, VO, VR> {
                 self.children.forward(cx, unmatched)
             });
             sent.or_else(|error| cx.operator_failed(error, place.time, headers))
-                .or_else(|error| settle(cx, error, place.time, headers))?;
+                .or_else(|error| handle_downstream_error(cx, error, place.time, headers))?;
         }
         Ok(())
     }
@@ -473,7 +477,7 @@ struct StoreRecords<K, V> {
     late: Option<Children<K, V>>,
     time: Rc<JoinTime>,
     /// How long after its timestamp a record is on time, apart from the grace period.
-    open_ms: i64,
+    on_time_ms: i64,
     children: Children<K, V>,
     buffers: RefCell<(Vec<u8>, Vec<u8>)>,
 }
@@ -491,7 +495,7 @@ pub(crate) fn store_records_factory<K: 'static, V: 'static, VO: 'static, VR: 'st
             store: getter::window(scope, &store)?,
             late: scope.take_late(),
             time: scope.context().shared(&plan.join),
-            open_ms: plan.windows.after_ms.max(plan.windows.grace_ms.saturating_neg()),
+            on_time_ms: plan.windows.after_ms.max(plan.windows.grace_ms.saturating_neg()),
             children: scope.children()?,
             buffers: RefCell::default(),
         }))
@@ -520,7 +524,7 @@ impl<K, V> StoreRecords<K, V> {
 impl<K, V> Receiver<K, V> for StoreRecords<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         if let Some(late) = &self.late
-            && record.timestamp.saturating_add(self.open_ms) < self.time.grace.closed(self.time.clock.now())
+            && record.timestamp.saturating_add(self.on_time_ms) < self.time.grace.closed(self.time.clock.now())
         {
             return late.forward(cx, record);
         }

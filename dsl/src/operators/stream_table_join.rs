@@ -228,7 +228,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let waiting = joined.grace_ms.map(|grace_ms| {
             if !table.view.is_versioned() {
                 let problem = "a join with a grace period needs a table with history: make it versioned";
-                builder.argument(&name, problem);
+                builder.invalid_argument(&name, problem);
             }
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);

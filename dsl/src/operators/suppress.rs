@@ -16,7 +16,7 @@ use crate::{
     engine::{
         Change, KeyReuse, NodeFactory, ProcessError, ProcessErrorKind, ProcessResult, TableChildren, TableReceiver,
         TaskContext,
-        backfill::{Position, Switch, TableRole},
+        backfill::{BackfillSwitch, SwitchPosition, TableRole},
         table_port,
         time::{Clock, HasTime, TimedOperator, Timing},
     },
@@ -39,12 +39,12 @@ use crate::{
 const PREFIX: &str = "KTABLE-SUPPRESS-";
 
 /// The rule that decides when a buffered update is due.
-struct Rule<K> {
+struct SuppressRule<K> {
     until: Until<K>,
     wait_ms: i64,
     bounds: Bounds,
 }
-impl<K> Rule<K> {
+impl<K> SuppressRule<K> {
     fn exceeds_bounds(&self, totals: BufferTotals) -> bool {
         totals.records > self.bounds.max_records || totals.bytes > self.bounds.max_bytes
     }
@@ -65,7 +65,7 @@ struct Buffers {
 
 struct Suppress<K, V> {
     node: Arc<str>,
-    rule: Arc<Rule<K>>,
+    rule: Arc<SuppressRule<K>>,
     serdes: Arc<Serdes<K, V>>,
     buffer: Rc<SuppressBuffer>,
     children: TableChildren<K, V>,
@@ -74,7 +74,7 @@ struct Suppress<K, V> {
     released_at: Cell<i64>,
     /// The timestamp of a buffered update when the task was opened.
     stored_time: i64,
-    switch: Option<Rc<Switch>>,
+    switch: Option<Rc<BackfillSwitch>>,
     buffers: RefCell<Buffers>,
 }
 
@@ -84,13 +84,13 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
         if self
             .switch
             .as_ref()
-            .is_some_and(|switch| switch.0.get() == Position::OnPath)
+            .is_some_and(|switch| switch.0.get() == SwitchPosition::OnPath)
         {
             return self.children.forward(cx, change);
         }
         self.clock.observe(change.timestamp);
         let mut buffers = self.buffers.take();
-        let kept = self.keep(cx, &change, &mut buffers);
+        let kept = self.buffer_update(cx, &change, &mut buffers);
         self.buffers.replace(buffers);
         kept.and_then(|()| self.release(cx))
             .or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
@@ -98,7 +98,7 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for Suppress<K, V> {
 }
 
 impl<K: 'static, V: 'static> Suppress<K, V> {
-    fn keep(&self, cx: &TaskContext, change: &Change<'_, K, V>, buffers: &mut Buffers) -> ProcessResult {
+    fn buffer_update(&self, cx: &TaskContext, change: &Change<'_, K, V>, buffers: &mut Buffers) -> ProcessResult {
         let reusable = change.key_bytes.filter(|_| self.serdes.reuse_key_bytes.applies(cx));
         let key = encode::key(&self.node, &self.serdes.key, change.key, reusable, &mut buffers.key)?;
         let new = encode::value(&self.node, &self.serdes.value, change.new, &mut buffers.new)?;
@@ -127,11 +127,11 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
         }
         match self.rule.bounds.when_full {
             WhenFull::Emit => self.evict(cx, |_, totals| self.rule.exceeds_bounds(totals)),
-            WhenFull::ShutDown => Err(self.full(totals)),
+            WhenFull::ShutDown => Err(self.buffer_full_error(totals)),
         }
     }
     #[cold]
-    fn full(&self, totals: BufferTotals) -> Box<ProcessError> {
+    fn buffer_full_error(&self, totals: BufferTotals) -> Box<ProcessError> {
         let Bounds {
             max_records, max_bytes, ..
         } = self.rule.bounds;
@@ -345,7 +345,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         });
         // The value before the buffered updates is the old value of the first one.
         self.view.enable_old_values(true);
-        let rule = Arc::new(Rule {
+        let rule = Arc::new(SuppressRule {
             until: suppressed.until,
             wait_ms,
             bounds: suppressed.bounds,
@@ -397,7 +397,7 @@ fn warn_of_retractions(writer: &mut TopologyWriter, name: &str, needs_old_values
 #[track_caller]
 fn suppress_factory<K: 'static, V: 'static>(
     store: Arc<str>,
-    rule: Arc<Rule<K>>,
+    rule: Arc<SuppressRule<K>>,
     serdes: Arc<Serdes<K, V>>,
 ) -> Arc<dyn NodeFactory> {
     let span_ms = matches!(rule.until, Until::TimeLimit(_)).then_some(rule.wait_ms);
@@ -411,7 +411,7 @@ fn suppress_factory<K: 'static, V: 'static>(
     timing.of(factory(move |scope| {
         let buffer = getter::suppress(scope, &store)?;
         // Kafka Streams forwards the old value of the last update, which no operator downstream has seen.
-        if scope.context().time.exact.get() {
+        if scope.context().time.has_event_time_settings.get() {
             buffer.evict_prior_values();
         }
         match rule.until {
@@ -455,7 +455,7 @@ fn names(builder: &mut Builder, given: Option<&Arc<str>>) -> (Arc<str>, Arc<str>
     }
 }
 
-fn store_builder<K>(name: &Arc<str>, rule: &Rule<K>) -> StoreBuilder {
+fn store_builder<K>(name: &Arc<str>, rule: &SuppressRule<K>) -> StoreBuilder {
     let (bounds, settings) = (&rule.bounds, Settings::of(Kind::Suppression));
     let settings = match rule.until {
         Until::WindowCloses(_) => settings.with(Setting::Emit, ON_WINDOW_CLOSE),

@@ -10,15 +10,15 @@ use crate::{
     table::output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
 };
 
-use super::updated::{Updated, forward};
+use super::updated::{AggregateUpdate, forward};
 
 /// Computes the new result from a key, a value and the current result, if any. Returning `None` deletes the row.
-pub(crate) type Step<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A>, BoxError> + Send + Sync>;
+pub(crate) type FoldFunction<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A>, BoxError> + Send + Sync>;
 
 /// The adder and subtractor of a table aggregation.
 pub(crate) struct TableFold<K, V, A> {
-    pub(crate) add: Step<K, V, A>,
-    pub(crate) subtract: Step<K, V, A>,
+    pub(crate) add: FoldFunction<K, V, A>,
+    pub(crate) subtract: FoldFunction<K, V, A>,
     /// Set for `reduce`, where the first value of a group becomes its result without a call of `add`.
     pub(crate) first: Option<fn(&V) -> &A>,
 }
@@ -77,7 +77,7 @@ impl<K, V, A> TableAggregate<K, V, A> {
         cx: &TaskContext,
         record: &Record<'a, K, GroupedChange<V>>,
         scratch: &'a mut Scratch,
-    ) -> Result<Updated<'a, A, Outcome<'a, A>>, Box<ProcessError>> {
+    ) -> Result<AggregateUpdate<'a, A, Outcome<'a, A>>, Box<ProcessError>> {
         let Scratch {
             key: key_buffer,
             value: value_buffer,
@@ -112,15 +112,15 @@ impl<K, V, A> TableAggregate<K, V, A> {
             outcome = Outcome::Owned(result);
         }
         let origin = (record.timestamp, record.headers);
-        let placed = self
+        let put_outcome = self
             .rows
             .put(cx, key, outcome.as_ref(), timestamp, origin, value_buffer)?;
-        Ok(Updated {
+        Ok(AggregateUpdate {
             key,
             new: outcome,
             old: forwarded_old,
             timestamp,
-            placed,
+            put_outcome,
         })
     }
 }

@@ -30,7 +30,12 @@ struct TableFilter<K, V> {
     old: OldValue,
 }
 impl<K: 'static, V: 'static> TableFilter<K, V> {
-    fn keep<'a>(&self, cx: &TaskContext, key: &K, value: Option<&'a V>) -> Result<Option<&'a V>, Box<ProcessError>> {
+    fn passing_value<'a>(
+        &self,
+        cx: &TaskContext,
+        key: &K,
+        value: Option<&'a V>,
+    ) -> Result<Option<&'a V>, Box<ProcessError>> {
         match value {
             None => Ok(None),
             Some(value) => Ok(cx
@@ -43,9 +48,9 @@ impl<K: 'static, V: 'static> TableFilter<K, V> {
         cx: &TaskContext,
         change: &Change<'a, K, V>,
     ) -> Result<(Option<&'a V>, Option<&'a V>), Box<ProcessError>> {
-        let new = self.keep(cx, change.key, change.new)?;
+        let new = self.passing_value(cx, change.key, change.new)?;
         let old = if self.output.send_old && self.old_from_update {
-            self.keep(cx, change.key, change.old)?
+            self.passing_value(cx, change.key, change.old)?
         } else {
             None
         };
@@ -69,7 +74,7 @@ impl<K: 'static, V: 'static> TableReceiver<K, V> for TableFilter<K, V> {
 }
 
 /// Returns a view of the upstream table's rows that pass the predicate.
-fn passing<K: 'static, V: 'static>(predicate: Predicate<K, V>) -> Derive<K, V, V> {
+fn filtered_view<K: 'static, V: 'static>(predicate: Predicate<K, V>) -> Derive<K, V, V> {
     Box::new(move |View { factory, stores }| {
         let predicate = predicate.clone();
         View {
@@ -77,8 +82,8 @@ fn passing<K: 'static, V: 'static>(predicate: Predicate<K, V>) -> Derive<K, V, V
                 let (node, predicate) = (scope.name().clone(), predicate.clone());
                 Ok(getter::derived(factory(scope)?, move |cx, key, row| {
                     let Some((value, timestamp)) = row else { return Ok(None) };
-                    let keep = cx.try_call(&node, || predicate(key, &value))?;
-                    Ok(keep.then_some((value, timestamp)))
+                    let passing_value = cx.try_call(&node, || predicate(key, &value))?;
+                    Ok(passing_value.then_some((value, timestamp)))
                 }))
             }),
             stores,
@@ -214,7 +219,11 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         }
         let name = builder.name_consuming_index(materialized.operator.name(), PREFIX);
         let planned = materialized.planned(&mut builder, self.key_serde.as_ref(), self.value_serde.as_ref());
-        let view = Rc::new(DerivedView::new(self, planned.as_ref(), passing(predicate.clone())));
+        let view = Rc::new(DerivedView::new(
+            self,
+            planned.as_ref(),
+            filtered_view(predicate.clone()),
+        ));
         // Old values cost nothing if the parent is materialized, and avoid tombstones for rows that never passed.
         view.send_old_if_known();
         let key_serde = materialized.key.clone().or_else(|| self.key_serde.clone());

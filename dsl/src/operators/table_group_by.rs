@@ -24,7 +24,7 @@ struct TableGroupBy<K, V, K2, V2> {
     key: SharedSerde<K2>,
     value: SharedSerde<V2>,
     /// Whether the old and the new value of one group are sent in one record. Older versions cannot read such records.
-    combined: bool,
+    combines_changes: bool,
     versioned: bool,
     children: Children<K2, GroupedChange<V2>>,
     keys: RefCell<KeyPair>,
@@ -37,7 +37,7 @@ pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(
     selector: Selector<K, V, K2, V2>,
     key: SharedSerde<K2>,
     value: SharedSerde<V2>,
-    combined: bool,
+    combines_changes: bool,
     versioned: bool,
 ) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
@@ -47,7 +47,7 @@ pub(crate) fn table_group_by<K: 'static, V: 'static, K2: 'static, V2: 'static>(
             selector: selector.clone(),
             key: key.clone(),
             value: value.clone(),
-            combined,
+            combines_changes,
             versioned,
             children: scope.children()?,
             keys: RefCell::default(),
@@ -73,7 +73,7 @@ impl<K, V, K2, V2> TableGroupBy<K, V, K2, V2> {
         let old = self.select(cx, change.key, change.old)?;
         keys.clear();
         let (new, old) = match (new, old) {
-            (Some((key, new)), Some((old_key, old))) if self.combined => {
+            (Some((key, new)), Some((old_key, old))) if self.combines_changes => {
                 let same = keys.same(&*self.key, &old_key, &key);
                 if same.map_err(|e| faults::write("key", &self.node, e))? {
                     return Ok([Some((key, GroupedChange::of(Some(new), Some(old)))), None]);

@@ -235,7 +235,7 @@ fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
             joiner: joiner.clone(),
             children: scope.table_children()?,
         })
-        .joining())
+        .into_table_join_side())
     })
 }
 

@@ -48,11 +48,11 @@ pub(super) type MakeMapRow<K, V, V2> =
     Arc<dyn Fn(&mut NodeScope<'_>) -> Result<Rc<dyn MapRow<K, V, V2>>, Box<ProcessError>> + Send + Sync>;
 
 /// Maps rows with a user function, which is never called for a tombstone.
-struct ByFunction<K, V, V2> {
+struct FunctionMapper<K, V, V2> {
     node: Arc<str>,
     f: Mapper<K, V, V2>,
 }
-impl<K, V, V2> MapRow<K, V, V2> for ByFunction<K, V, V2> {
+impl<K, V, V2> MapRow<K, V, V2> for FunctionMapper<K, V, V2> {
     fn map(
         &self,
         cx: &TaskContext,
@@ -248,7 +248,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             self.builder.borrow_mut().new_store_name(PREFIX);
         }
         let make: MakeMapRow<K, V, V2> = Arc::new(move |scope| {
-            Ok(Rc::new(ByFunction {
+            Ok(Rc::new(FunctionMapper {
                 node: scope.name().clone(),
                 f: mapper.clone(),
             }))

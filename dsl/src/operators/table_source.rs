@@ -14,20 +14,20 @@ use crate::{
     serde::{OptionSerde, SharedSerde},
     stream::{Consumed, ExtractInput, KStream, StreamsBuilder, TimestampExtractor, factory, source_factory},
     table::{
-        KTable, Planned,
+        KTable, PlannedStore,
         output::{Forwarder, OpenRows, Rows, RowsPlan, Scratch, ScratchCell},
-        store::Placed,
+        store::PutOutcome,
     },
     topology::{Builder, GraphNode, SourceTopics, StoreSource, TopologyWriter, node::Role},
 };
 
 /// Unwraps a nullable key or value.
-type Present<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
+type UnwrapNullable<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
 
 /// How the records of a stream become rows.
 struct Input<KI, VI, K, V> {
-    key: Present<KI, K>,
-    value: Present<VI, V>,
+    key: UnwrapNullable<KI, K>,
+    value: UnwrapNullable<VI, V>,
 }
 impl<KI, VI, K, V> Clone for Input<KI, VI, K, V> {
     fn clone(&self) -> Self {
@@ -91,16 +91,20 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
         let (mut scratch, mut old) = (self.scratch.take(), self.old.take());
         let result = match put(cx, rows, output, &change, &mut scratch, &mut old) {
             Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-            Ok(written) if rows.store.is_cached() || written.placed == Placed::Rejected => {
-                output.make_room(cx, &rows.store)
+            Ok(written) if rows.store.is_cached() || written.put_outcome == PutOutcome::Rejected => {
+                output.flush_cache_if_full(cx, &rows.store)
             }
-            Ok(Written { key_bytes, old, placed }) => {
+            Ok(WrittenRow {
+                key_bytes,
+                old,
+                put_outcome,
+            }) => {
                 let change = change.with_values(change.new, old);
                 output.children.forward(
                     cx,
                     Change {
-                        key_bytes: rows.lend_key_bytes.then_some(key_bytes),
-                        is_latest: placed == Placed::Newest,
+                        key_bytes: rows.forwards_key_bytes.then_some(key_bytes),
+                        is_latest: put_outcome == PutOutcome::Newest,
                         ..change
                     },
                 )
@@ -122,10 +126,10 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
 }
 
 /// A written row, with its old value if a downstream operator needs it.
-struct Written<'a, V> {
+struct WrittenRow<'a, V> {
     key_bytes: &'a [u8],
     old: Option<&'a V>,
-    placed: Placed,
+    put_outcome: PutOutcome,
 }
 
 /// Writes the row. Returns the key bytes, and the old value if a downstream operator needs it.
@@ -136,7 +140,7 @@ fn put<'a, K: 'static, V: 'static>(
     change: &Change<'a, K, V>,
     scratch: &'a mut Scratch,
     last_old: &'a mut Option<V>,
-) -> Result<Written<'a, V>, Box<ProcessError>> {
+) -> Result<WrittenRow<'a, V>, Box<ProcessError>> {
     let Scratch {
         key: key_buffer,
         value: value_buffer,
@@ -158,7 +162,7 @@ fn put<'a, K: 'static, V: 'static>(
         rows.decode_into(value_buffer, last_old)?;
         had_old = true;
     }
-    let placed = rows.put(
+    let put_outcome = rows.put(
         cx,
         key,
         change.new,
@@ -166,10 +170,10 @@ fn put<'a, K: 'static, V: 'static>(
         (change.timestamp, change.headers),
         value_buffer,
     )?;
-    Ok(Written {
+    Ok(WrittenRow {
         key_bytes: key,
         old: last_old.as_ref().filter(|_| had_old),
-        placed,
+        put_outcome,
     })
 }
 
@@ -201,7 +205,7 @@ pub(super) struct TopicTable<K, V> {
     pub(super) name: Arc<str>,
     pub(super) key: SharedSerde<K>,
     pub(super) value: SharedSerde<V>,
-    pub(super) planned: Planned<RowsPlan<K, V>>,
+    pub(super) planned: PlannedStore<RowsPlan<K, V>>,
     pub(super) make_source: Arc<dyn SourceFactory>,
 }
 impl<K: 'static, V: 'static> TopicTable<K, V> {
@@ -431,7 +435,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         materialized: Materialized<K, U>,
         inherited_value: Option<&SharedSerde<U>>,
         sent_value: Option<SharedSerde<V>>,
-        present: impl FnOnce(SharedSerde<U>) -> Present<V, U>,
+        present: impl FnOnce(SharedSerde<U>) -> UnwrapNullable<V, U>,
     ) -> KTable<K, U> {
         let name = self.next_name(&materialized.operator, TO_TABLE);
         let store = materialized.store_name(&mut self.builder.borrow_mut(), TO_TABLE);
@@ -453,7 +457,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let view = materialized.source_view(store, Some(&planned.plan));
         let (key_serde, value_serde) = (Some(planned.plan.key.clone()), Some(planned.plan.value.clone()));
         let key = planned.plan.key.clone();
-        let key: Present<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
+        let key: UnwrapNullable<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
         let input = Input {
             key,
             value: present(planned.plan.value.clone()),

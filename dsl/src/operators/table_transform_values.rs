@@ -6,7 +6,7 @@ use millstream_state::Headers;
 use crate::{
     engine::{BoxError, NodeScope, ProcessError, ProcessResult, TaskContext},
     options::Materialized,
-    processor::{Connected, ProcessorContext, Punctuate, Punctuation, TransformContext, ValueTransformer},
+    processor::{ProcessorConnections, ProcessorContext, Punctuate, Punctuation, TransformContext, ValueTransformer},
     table::KTable,
 };
 
@@ -16,17 +16,17 @@ use super::{
 };
 
 /// A user's transformer in its task.
-struct Transforming<K, V, V2, T> {
+struct RunningTransformer<K, V, V2, T> {
     transformer: RefCell<T>,
-    connected: Connected<(), ()>,
+    connected: ProcessorConnections<(), ()>,
     /// Whether some store of the transformer keeps headers with cached updates.
     keeps_headers: bool,
     types: PhantomData<fn(K, V) -> V2>,
 }
 
-impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'static> Transforming<K, V, V2, T> {
+impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'static> RunningTransformer<K, V, V2, T> {
     fn start(transformer: T, scope: &mut NodeScope<'_>) -> Rc<Self> {
-        let connected = Connected::without_children(scope);
+        let connected = ProcessorConnections::without_children(scope);
         let this = Rc::new(Self {
             transformer: RefCell::new(transformer),
             keeps_headers: connected.keeps_headers(),
@@ -61,7 +61,7 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
             headers,
         };
         let kept = self.keeps_headers.then_some(headers);
-        cx.at(timestamp, kept, || {
+        cx.with_record_time(timestamp, kept, || {
             self.connected
                 .run(&self.transformer, cx, |t| f(t, &ctx))
                 .map_err(|e| e.error)
@@ -70,7 +70,7 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
 }
 
 impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'static> MapRow<K, V, V2>
-    for Transforming<K, V, V2, T>
+    for RunningTransformer<K, V, V2, T>
 {
     fn map(
         &self,
@@ -89,12 +89,12 @@ impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'stati
         value: Option<&V>,
         timestamp: i64,
     ) -> Result<Option<V2>, Box<ProcessError>> {
-        cx.punctuating(|| self.map(cx, key, value, (timestamp, cx.no_headers())))
+        cx.in_punctuation(|| self.map(cx, key, value, (timestamp, cx.no_headers())))
     }
 }
 
 impl<K: 'static, V: 'static, V2: 'static, T: ValueTransformer<K, V, V2> + 'static> Punctuate
-    for Transforming<K, V, V2, T>
+    for RunningTransformer<K, V, V2, T>
 {
     fn punctuate(&self, cx: &TaskContext, punctuation: Punctuation) -> ProcessResult {
         let origin = (punctuation.timestamp, cx.no_headers());
@@ -198,7 +198,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         V2: 'static,
         T: ValueTransformer<K, V, V2> + 'static,
     {
-        let make: MakeMapRow<K, V, V2> = Arc::new(move |scope| Ok(Transforming::start(supplier(), scope)));
+        let make: MakeMapRow<K, V, V2> = Arc::new(move |scope| Ok(RunningTransformer::start(supplier(), scope)));
         self.add_mapping("KTABLE-TRANSFORMVALUES-", make, &materialized.into(), processing)
     }
 }

@@ -12,12 +12,12 @@ use crate::{
 struct ToStream<K, V> {
     children: Children<K, Option<V>>,
     /// Clones a value, because a stream record needs an owned `Option<V>`.
-    owned: Arc<dyn Fn(&V) -> V + Send + Sync>,
+    clone_value: Arc<dyn Fn(&V) -> V + Send + Sync>,
 }
 impl<K, V: 'static> TableReceiver<K, V> for ToStream<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let value = change.new.map(|value| (self.owned)(value));
-        let _lent = cx.encoded.pass_on(change.new, &value);
+        let value = change.new.map(|value| (self.clone_value)(value));
+        let _json_guard = cx.encoded.transfer_to_clone(change.new, &value);
         self.children.forward(
             cx,
             Record {
@@ -72,10 +72,10 @@ impl<K: 'static, V: Clone + 'static> KTable<K, V> {
     pub fn to_stream_with(&self, named: impl Into<Named>) -> KStream<K, Option<V>> {
         let name = self.next_name(&named.into(), "KTABLE-TOSTREAM-");
         let factory = factory(|scope| {
-            let owned: Arc<dyn Fn(&V) -> V + Send + Sync> = Arc::new(V::clone);
+            let clone_value: Arc<dyn Fn(&V) -> V + Send + Sync> = Arc::new(V::clone);
             let mut port = table_port(ToStream::<K, V> {
                 children: scope.children()?,
-                owned,
+                clone_value,
             });
             port.only_writes = scope.children_only_write();
             Ok(port)

@@ -18,7 +18,7 @@ use crate::{
 use super::{
     closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, timing},
     fold::Fold,
-    window_results::{Base, WindowResults},
+    window_results::{BaseAggregate, WindowResults},
 };
 
 struct WindowAggregate<K, V, A> {
@@ -87,13 +87,13 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         let results = &self.results;
-        let closed = results.closed.until();
+        let closed = results.closed.closed_until();
         // The window definition may be user code.
         let updated = cx.call(&results.node, || {
             self.windows.each(record.timestamp, |window| {
                 if results.closed.is_due() {
                     let kept_from = results.store.readable_from(window.start);
-                    results.closed.before_expiry(cx, self, kept_from, record.headers)?;
+                    results.closed.emit_before_expiry(cx, self, kept_from, record.headers)?;
                 }
                 self.update_window(cx, record, (key, window), closed, (stored, buffer))
             })
@@ -119,7 +119,9 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
             .store
             .get(key, window.start, stored)
             .map_err(|e| faults::store(&results.node, e))?;
-        let base = timestamp.map_or(Base::Initial, |timestamp| Base::Result(stored, timestamp));
+        let base = timestamp.map_or(BaseAggregate::Initial, |timestamp| {
+            BaseAggregate::Result(stored, timestamp)
+        });
         results.update(cx, record, (key, window), base, buffer)
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 
 /// The aggregate that a record is added to.
 #[derive(Clone, Copy)]
-pub(crate) enum Base<'a> {
+pub(crate) enum BaseAggregate<'a> {
     /// The window has no result yet.
     Initial,
     /// A result with its timestamp.
@@ -37,7 +37,7 @@ pub(crate) struct WindowResults<K, V, A> {
     late: Option<Children<K, V>>,
     /// The number of closed windows that the current record has missed. Counted only if there is a stream of late
     /// records.
-    missed: Cell<u32>,
+    missed_windows: Cell<u32>,
     /// Whether the current record has been added to any window.
     is_aggregated: Cell<bool>,
     fold: Fold<K, V, A>,
@@ -66,7 +66,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
             emission,
             closed: ClosedWindows::open(scope, &plan.store, emission, times_ms),
             late,
-            missed: Cell::new(0),
+            missed_windows: Cell::new(0),
             is_aggregated: Cell::new(false),
             fold: fold.clone(),
             output,
@@ -104,9 +104,9 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         });
         self.scratch.replace(scratch);
         if let Some(late) = &self.late {
-            match self.missed.take() {
+            match self.missed_windows.take() {
                 1.. if !self.is_aggregated.get() => result = result.and_then(|()| late.forward(cx, *record)),
-                missed => (0..missed).for_each(|_| cx.drop_record(&self.node, DropReason::Late)),
+                missed_windows => (0..missed_windows).for_each(|_| cx.drop_record(&self.node, DropReason::Late)),
             }
         }
         result.or_else(|error| cx.operator_failed(error, record.timestamp, record.headers))
@@ -115,7 +115,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     /// Handles a record for a window that has closed.
     pub(crate) fn drop_late(&self, cx: &TaskContext, timestamp: i64, window: Window, closed: i64) {
         if self.late.is_some() {
-            return self.missed.set(self.missed.get().saturating_add(1));
+            return self.missed_windows.set(self.missed_windows.get().saturating_add(1));
         }
         tracing::debug!(
             node = &*self.node,
@@ -145,7 +145,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         cx: &TaskContext,
         record: &Record<'_, K, V>,
         (key, window): (&[u8], Window),
-        base: Base<'_>,
+        base: BaseAggregate<'_>,
         buffer: &mut Vec<u8>,
     ) -> ProcessResult {
         self.is_aggregated.set(true);
@@ -153,8 +153,8 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let row_key = [key, &start, &[0; 4]];
         let kept = decoded.and_then(|decoded| decoded.take(row_key));
         let (old, timestamp) = match base {
-            Base::Initial => (None, record.timestamp),
-            Base::Result(bytes, time) | Base::Neighbour(bytes, time) => (
+            BaseAggregate::Initial => (None, record.timestamp),
+            BaseAggregate::Result(bytes, time) | BaseAggregate::Neighbour(bytes, time) => (
                 Some(kept.map_or_else(|| self.read(bytes), Ok)?),
                 time.max(record.timestamp),
             ),
@@ -162,13 +162,15 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         // The function consumes the old result, so it is deserialized again if it must be forwarded.
         let forwarded_old = match base {
             _ if !self.emission.send_old || !self.forwards_immediately() => None,
-            Base::Neighbour(..) if cx.time.exact.get() => None,
-            Base::Result(bytes, _) | Base::Neighbour(bytes, _) => Some(self.read(bytes)?),
-            Base::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
+            BaseAggregate::Neighbour(..) if cx.time.has_event_time_settings.get() => None,
+            BaseAggregate::Result(bytes, _) | BaseAggregate::Neighbour(bytes, _) => Some(self.read(bytes)?),
+            BaseAggregate::Initial => self.fold.old_of_first(cx, &self.node, &self.plan.value)?,
         };
         let new = cx.try_call(&self.node, || (self.fold.apply)(record.key, record.value, old))?;
         let deferred = match (decoded, base) {
-            (Some(decoded), Base::Result(bytes, _)) => decoded.can_defer(cx, new.owned(), key, bytes).then_some(bytes),
+            (Some(decoded), BaseAggregate::Result(bytes, _)) => {
+                decoded.can_defer(cx, new.owned(), key, bytes).then_some(bytes)
+            }
             _ => None,
         };
         let bytes = match deferred {
@@ -227,7 +229,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     fn defer_forwarding(&self, cx: &TaskContext) -> ProcessResult {
         match self.emission.strategy {
             EmitStrategy::OnWindowClose => Ok(()),
-            EmitStrategy::OnWindowUpdate => self.output.make_room(cx, &*self.store),
+            EmitStrategy::OnWindowUpdate => self.output.flush_cache_if_full(cx, &*self.store),
         }
     }
 

@@ -55,7 +55,7 @@ impl CallError {
     }
 
     /// Removes the mark of [`permanent`](Self::permanent).
-    pub(crate) fn unmarked(self) -> Self {
+    pub(crate) fn without_permanent_mark(self) -> Self {
         match &self {
             Self::Failed(error) => error.downcast_ref().map(|Permanent(inner)| Self::Failed(inner.clone())),
             _ => None,

@@ -10,7 +10,7 @@ use crate::{
     store::{StoreSerdes, check_segments, default_segment_ms},
     stream::Named,
     table::{
-        Planned,
+        PlannedStore,
         output::{RowsPlan, WindowPlan},
         view::SourceView,
     },
@@ -176,7 +176,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     #[must_use]
     pub fn ttl_by_clock(self, ttl: Duration) -> Self {
         Self {
-            ttl: Some(Ttl::by_clock(ttl)),
+            ttl: Some(Ttl::by_wall_clock(ttl)),
             stored: true,
             ..self
         }
@@ -310,7 +310,7 @@ impl<K: 'static, V: 'static> From<&str> for Materialized<K, V> {
 
 /// The extent of a window definition, in milliseconds.
 #[derive(Clone, Copy)]
-pub(crate) struct Extent {
+pub(crate) struct WindowExtent {
     /// Length of a window; the gap of sessions.
     pub(crate) size_ms: i64,
     pub(crate) grace_ms: i64,
@@ -347,7 +347,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         builder: &mut Builder,
         inherited_key: Option<&SharedSerde<K>>,
         inherited_value: Option<&SharedSerde<V>>,
-    ) -> Option<Planned<RowsPlan<K, V>>> {
+    ) -> Option<PlannedStore<RowsPlan<K, V>>> {
         self.check_ttl_name(builder, &"table".into());
         let store = self.name.as_ref().filter(|_| self.stored)?;
         Some(self.plan(builder, store, inherited_key, inherited_value))
@@ -361,12 +361,12 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         store: &Arc<str>,
         inherited_key: Option<&SharedSerde<K>>,
         inherited_value: Option<&SharedSerde<V>>,
-    ) -> Planned<RowsPlan<K, V>> {
+    ) -> PlannedStore<RowsPlan<K, V>> {
         let key = builder.resolve_serde(store, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store, self.value.as_ref(), inherited_value);
         self.check_ttl_name(builder, store);
         if self.is_versioned() && self.name.is_none() {
-            builder.argument(store, "a versioned table needs a name");
+            builder.invalid_argument(store, "a versioned table needs a name");
         }
         let kind = match (self.max_entries, self.history_ms) {
             (_, Some((history_retention_ms, segment_interval_ms))) => StoreKind::Versioned {
@@ -383,7 +383,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         // A cache would merge out-of-order updates with the latest one, so versioned stores have none.
         let caching = self.caching.unwrap_or(true) && !self.is_versioned();
         let settings = (Settings::of(Kind::Table), kind);
-        Planned {
+        PlannedStore {
             store: self.builder(store, settings, key.clone(), value.clone(), caching),
             plan: RowsPlan {
                 store: store.clone(),
@@ -403,7 +403,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         store: &Arc<str>,
         inherited_key: Option<&SharedSerde<K>>,
         inherited_value: Option<&SharedSerde<V>>,
-    ) -> Planned<RowsPlan<K, V>> {
+    ) -> PlannedStore<RowsPlan<K, V>> {
         let mut planned = self.plan(builder, store, inherited_key, inherited_value);
         planned.store.holds_aggregates();
         planned
@@ -413,7 +413,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
     #[track_caller]
     fn check_ttl_name(&self, builder: &mut Builder, table: &Arc<str>) {
         if self.ttl.is_some() && self.name.is_none() {
-            builder.argument(table, "a table with a TTL needs a name: use `Materialized::named`");
+            builder.invalid_argument(table, "a table with a TTL needs a name: use `Materialized::named`");
         }
     }
 
@@ -439,9 +439,9 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         builder: &mut Builder,
         store_name: &Arc<str>,
         inherited: (Option<&SharedSerde<K>>, Option<&SharedSerde<V>>),
-        (extent, settings): (Extent, Settings),
+        (extent, settings): (WindowExtent, Settings),
         on_close: bool,
-    ) -> Planned<WindowPlan<K, V>> {
+    ) -> PlannedStore<WindowPlan<K, V>> {
         let (inherited_key, inherited_value) = inherited;
         let key = builder.resolve_serde(store_name, self.key.as_ref(), inherited_key);
         let value = builder.resolve_serde(store_name, self.value.as_ref(), inherited_value);
@@ -451,7 +451,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
                 "windows of {} ms with a grace of {} ms must be kept for at least {} ms, not {retention_ms} ms",
                 extent.size_ms, extent.grace_ms, extent.min_retention_ms
             );
-            builder.argument(store_name, message);
+            builder.invalid_argument(store_name, message);
         }
         let segment_interval_ms = (retention_ms / 2).max(60_000);
         let kept_ms = if on_close && !extent.sessions && self.is_persistent(builder) {
@@ -481,7 +481,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         if kept_ms != retention_ms && !self.topic_config.iter().any(|(key, _)| key == "retention.ms") {
             store = store.topic_config("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
         }
-        Planned {
+        PlannedStore {
             store,
             plan: WindowPlan {
                 store: store_name.clone(),
@@ -531,7 +531,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
             .with_serdes(StoreSerdes { key, value });
         store.default_backend = self.backend.is_none();
         store.default_caching = self.caching.is_none();
-        (store.ttl, store.retracts) = (self.ttl, true);
+        (store.ttl, store.forwards_expiry) = (self.ttl, true);
         store.topic_config.clone_from(&self.topic_config);
         store
     }

@@ -9,7 +9,7 @@ use crate::{
     store::Handle,
 };
 
-use super::node::Connected;
+use super::node::ProcessorConnections;
 
 /// An error from forwarding a record. Propagate it with `?`: downstream error handlers have already run.
 #[derive(Debug)]
@@ -239,7 +239,7 @@ pub struct Punctuation {
 /// ```
 pub struct ProcessorContext<'a, K, V> {
     pub(crate) cx: &'a TaskContext,
-    pub(crate) node: &'a Connected<K, V>,
+    pub(crate) node: &'a ProcessorConnections<K, V>,
 }
 
 impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {

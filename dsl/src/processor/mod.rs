@@ -10,6 +10,6 @@ pub use context::{ForwardError, ProcessorContext, Punctuation, RecordMetadata, S
 pub(crate) use fixed_key::FixedKey;
 pub use fixed_key::{FixedKeyContext, FixedKeyProcessor, FixedKeyRecord};
 pub use node::Processor;
-pub(crate) use node::{Connected, Punctuate, process_node};
+pub(crate) use node::{ProcessorConnections, Punctuate, process_node};
 pub use timers::Timer;
 pub use transformer::{TransformContext, ValueTransformer};

@@ -188,7 +188,7 @@ pub(crate) trait Punctuate {
 }
 
 /// The children, stores and schedules of a processor.
-pub(crate) struct Connected<K, V> {
+pub(crate) struct ProcessorConnections<K, V> {
     pub(crate) name: Arc<str>,
     pub(crate) children: Vec<(Arc<str>, StreamPort<K, V>)>,
     pub(crate) stores: Vec<StoreAccess>,
@@ -205,7 +205,7 @@ impl Punctuate for NoPunctuator {
     }
 }
 
-impl<K: 'static, V: 'static> Connected<K, V> {
+impl<K: 'static, V: 'static> ProcessorConnections<K, V> {
     /// Collects the connections from the node's scope.
     pub(crate) fn new(scope: &mut NodeScope<'_>) -> Result<Self, Box<ProcessError>> {
         Ok(Self {
@@ -256,16 +256,16 @@ impl<K: 'static, V: 'static> Connected<K, V> {
     }
 }
 
-struct Inner<K, V, K2, V2, P> {
+struct RunningProcessor<K, V, K2, V2, P> {
     processor: RefCell<P>,
-    connected: Connected<K2, V2>,
+    connected: ProcessorConnections<K2, V2>,
     /// Whether any store of the processor needs the record's headers.
     keeps_headers: bool,
     types: PhantomData<fn(K, V)>,
 }
 
 /// The operator that runs a custom processor.
-pub(crate) struct ProcessorNode<K, V, K2, V2, P>(Rc<Inner<K, V, K2, V2, P>>);
+pub(crate) struct ProcessorNode<K, V, K2, V2, P>(Rc<RunningProcessor<K, V, K2, V2, P>>);
 
 impl<K, V, K2, V2, P> ProcessorNode<K, V, K2, V2, P>
 where
@@ -276,16 +276,16 @@ where
     P: Processor<K, V, K2, V2> + 'static,
 {
     /// Hooks the processor into its task.
-    pub(crate) fn start(processor: P, connected: Connected<K2, V2>, scope: &mut NodeScope<'_>) -> Self {
+    pub(crate) fn start(processor: P, connected: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Self {
         scope.context().set_headers_may_change();
         let keeps_headers = connected.keeps_headers();
-        let inner = Rc::new(Inner {
+        let inner = Rc::new(RunningProcessor {
             processor: RefCell::new(processor),
             connected,
             keeps_headers,
             types: PhantomData::<fn(K, V)>,
         });
-        let weak: Weak<Inner<K, V, K2, V2, P>> = Rc::downgrade(&inner);
+        let weak: Weak<RunningProcessor<K, V, K2, V2, P>> = Rc::downgrade(&inner);
         *inner.connected.this.borrow_mut() = weak;
         let node = inner.clone();
         scope.on_init(move |cx| {
@@ -313,7 +313,7 @@ where
     P: Processor<K, V, K2, V2> + 'static,
 {
     let make = factory(move |scope: &mut NodeScope<'_>| -> Result<AnyPort, Box<ProcessError>> {
-        let mut connected = Connected::<K2, V2>::new(scope)?;
+        let mut connected = ProcessorConnections::<K2, V2>::new(scope)?;
         let timers = Timers::<K>::open(scope)?;
         connected.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
         let node = ProcessorNode::<K, V, K2, V2, P>::start(supplier(), connected, scope);
@@ -330,7 +330,7 @@ where
     Arc::new(crate::engine::factory::ObservesOrder(make))
 }
 
-impl<K, V, K2, V2, P> Inner<K, V, K2, V2, P>
+impl<K, V, K2, V2, P> RunningProcessor<K, V, K2, V2, P>
 where
     K2: 'static,
     V2: 'static,
@@ -352,11 +352,11 @@ where
             node: &self.connected,
         };
         let headers = cx.no_headers();
-        let result = cx.at(timestamp, self.keeps_headers.then_some(headers), || {
+        let result = cx.with_record_time(timestamp, self.keeps_headers.then_some(headers), || {
             self.run(cx, |p| f(p, &ctx))
         });
         let result = result.or_else(|e| cx.operator_failed(e.error, timestamp, headers));
-        result.or_else(|e| receiver::settle(cx, e, timestamp, headers))
+        result.or_else(|e| receiver::handle_downstream_error(cx, e, timestamp, headers))
     }
 }
 
@@ -379,7 +379,7 @@ fn classify_error(name: &Arc<str>, error: BoxError) -> ForwardError {
     ForwardError::new(ProcessError::caused(kind, name, error))
 }
 
-impl<K, V, K2, V2, P> Punctuate for Inner<K, V, K2, V2, P>
+impl<K, V, K2, V2, P> Punctuate for RunningProcessor<K, V, K2, V2, P>
 where
     P: Processor<K, V, K2, V2>,
     K2: 'static,
@@ -408,7 +408,7 @@ where
             None => record,
         };
         let headers = node.keeps_headers.then_some(record.headers);
-        let result = cx.at(record.timestamp, headers, || node.run(cx, |p| p.process(&ctx, record)));
+        let result = cx.with_record_time(record.timestamp, headers, || node.run(cx, |p| p.process(&ctx, record)));
         result.or_else(|e| cx.operator_failed(e.error, record.timestamp, record.headers))
     }
 }

@@ -181,7 +181,7 @@ impl<K: 'static> Timers<K> {
             timestamp,
             headers: &Headers::new(),
         };
-        let result = cx.deferred(key_bytes, || f(timer));
+        let result = cx.in_deferred_result(key_bytes, || f(timer));
         self.firing.set(None);
         result
     }

@@ -13,7 +13,7 @@ use super::{
 pub(crate) use replay::decode_everything;
 
 /// Deserializes `bytes` and, on success, checks that the value round-trips.
-pub(crate) fn survives<T: PartialEq + Debug>(serde: &impl Serde<T>, bytes: &[u8]) {
+pub(crate) fn check_round_trip<T: PartialEq + Debug>(serde: &impl Serde<T>, bytes: &[u8]) {
     let _partition = serde.partition_bytes(bytes);
     let Ok(value) = serde.deserialize(bytes) else { return };
     let mut written = Vec::new();
@@ -30,21 +30,21 @@ pub(crate) fn survives<T: PartialEq + Debug>(serde: &impl Serde<T>, bytes: &[u8]
 #[test]
 fn plain_decoders_take_any_bytes() {
     decode_everything("serde-plain", |bytes| {
-        survives(&StringSerde, bytes);
-        survives(&BytesSerde, bytes);
-        survives(&I32Serde, bytes);
-        survives(&I64Serde, bytes);
-        survives(&F64Serde, bytes);
-        survives(&OptionSerde::new(StringSerde), bytes);
+        check_round_trip(&StringSerde, bytes);
+        check_round_trip(&BytesSerde, bytes);
+        check_round_trip(&I32Serde, bytes);
+        check_round_trip(&I64Serde, bytes);
+        check_round_trip(&F64Serde, bytes);
+        check_round_trip(&OptionSerde::new(StringSerde), bytes);
     });
 }
 
 #[test]
 fn json_decoders_take_any_bytes() {
     decode_everything("serde-json", |bytes| {
-        survives(&json::<String>(), bytes);
-        survives(&json::<Vec<Option<i64>>>(), bytes);
-        survives(
+        check_round_trip(&json::<String>(), bytes);
+        check_round_trip(&json::<Vec<Option<i64>>>(), bytes);
+        check_round_trip(
             &json::<std::collections::BTreeMap<String, Vec<Option<String>>>>(),
             bytes,
         );
@@ -54,16 +54,16 @@ fn json_decoders_take_any_bytes() {
 #[test]
 fn decoders_of_windowed_keys_take_any_bytes() {
     decode_everything("serde-windowed", |bytes| {
-        survives(&TimeWindowedSerde::new(StringSerde, 10_000), bytes);
-        survives(&TimeWindowedSerde::new(StringSerde, i64::MAX), bytes);
-        survives(&SessionWindowedSerde::new(BytesSerde), bytes);
+        check_round_trip(&TimeWindowedSerde::new(StringSerde, 10_000), bytes);
+        check_round_trip(&TimeWindowedSerde::new(StringSerde, i64::MAX), bytes);
+        check_round_trip(&SessionWindowedSerde::new(BytesSerde), bytes);
     });
 }
 
 #[test]
 fn the_decoder_of_grouped_changes_takes_any_bytes() {
     decode_everything("grouped-change", |bytes| {
-        survives(&GroupedChangeSerde::new(Arc::new(BytesSerde)), bytes);
-        survives(&GroupedChangeSerde::new(Arc::new(StringSerde)), bytes);
+        check_round_trip(&GroupedChangeSerde::new(Arc::new(BytesSerde)), bytes);
+        check_round_trip(&GroupedChangeSerde::new(Arc::new(StringSerde)), bytes);
     });
 }

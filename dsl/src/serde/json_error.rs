@@ -30,7 +30,7 @@ const KINDS: [&str; 9] = [
     "byte array",
 ];
 /// Prefixes of messages that name a field of the type.
-const NAMED: [&str; 2] = ["missing field ", "duplicate field "];
+const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
 /// A key that no value contains.
 const OTHER_KEY: &str = "\u{1}";
 
@@ -72,7 +72,7 @@ pub(super) fn deserialize_error<T: DeserializeOwned>(text: &[u8], error: &serde_
 
 /// Returns the expected and the actual kind, or `None` if the message may contain payload.
 pub(super) fn mismatch(text: &str) -> Option<String> {
-    if NAMED.iter().any(|named| text.starts_with(named)) {
+    if FIELD_NAME_PREFIXES.iter().any(|named| text.starts_with(named)) {
         return Some(text.to_owned());
     }
     let (prefix, what) = MISMATCH_PREFIXES.iter().find(|(prefix, _)| text.starts_with(prefix))?;
@@ -131,7 +131,10 @@ fn is_field<T: DeserializeOwned>(text: &[u8], parents: &[&Segment], key: &str) -
     Some(match serde_path_to_error::deserialize::<_, T>(whole) {
         Ok(_) => true,
         // Any other error may come from a map entry or an earlier position.
-        Err(error) => error.path().iter().count() == parents.len() && error.inner().to_string().starts_with(NAMED[0]),
+        Err(error) => {
+            error.path().iter().count() == parents.len()
+                && error.inner().to_string().starts_with(FIELD_NAME_PREFIXES[0])
+        }
     })
 }
 

@@ -246,13 +246,13 @@ impl StoreAccess {
         &self,
         raw: Option<Rc<S>>,
         kind: &str,
-    ) -> Result<Typed<K, V, S>, String> {
+    ) -> Result<TypedStore<K, V, S>, String> {
         let raw = raw.ok_or_else(|| format!("it is no {kind} store"))?;
         let serdes = self.serdes.as_ref().and_then(|s| s.downcast_ref::<StoreSerdes<K, V>>());
         let Some(serdes) = serdes else {
             return Err(format!("its types are not {}", std::any::type_name::<(K, V)>()));
         };
-        Ok(Typed {
+        Ok(TypedStore {
             name: self.name.clone(),
             raw,
             serdes: serdes.clone(),
@@ -264,7 +264,7 @@ impl StoreAccess {
 }
 
 /// The raw store, serdes and reused buffers of a handle.
-pub(crate) struct Typed<K, V, S> {
+pub(crate) struct TypedStore<K, V, S> {
     pub(crate) name: Arc<str>,
     pub(crate) raw: Rc<S>,
     pub(super) serdes: StoreSerdes<K, V>,
@@ -272,7 +272,7 @@ pub(crate) struct Typed<K, V, S> {
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
 }
-impl<K, V, S> Typed<K, V, S> {
+impl<K, V, S> TypedStore<K, V, S> {
     pub(crate) fn context(&self) -> RecordContext {
         self.context.current_context()
     }

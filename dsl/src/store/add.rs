@@ -91,7 +91,7 @@ pub(crate) fn check_segments(builder: &mut Builder, store: &Arc<str>, kind: &Sto
     } = kind
         && *segment_interval_ms < 1
     {
-        builder.argument(store, "segments must have a length of at least one millisecond");
+        builder.invalid_argument(store, "segments must have a length of at least one millisecond");
     }
 }
 
@@ -455,7 +455,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
     /// Like [`ttl`](Self::ttl), by the wall clock. A row that is written without a timestamp gets the wall-clock time.
     #[must_use]
     pub fn ttl_by_clock(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(Ttl::by_clock(ttl));
+        self.ttl = Some(Ttl::by_wall_clock(ttl));
         self
     }
 
@@ -677,7 +677,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
                 if retention_ms < window_size_ms {
                     let problem =
                         format!("windows of {window_size_ms} ms do not fit into a retention of {retention_ms} ms");
-                    builder.argument(&name, problem);
+                    builder.invalid_argument(&name, problem);
                 }
             }
             StoreKind::KeyValue { .. } if self.ttl.is_some() => spec.kind = StoreKind::KeyValue { timestamped: true },
@@ -694,7 +694,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         store.ttl = self.ttl;
         if let Some(resolve) = self.collection {
             if self.key.is_some() {
-                builder.argument(
+                builder.invalid_argument(
                     &name,
                     "pass the serdes of a collection to `map_with` or `list_with`, not to `with`",
                 );

@@ -6,7 +6,7 @@ use millstream_state::{KeyValueStore, Row};
 
 use super::{
     StoreAccess, StoreFailure, StoreSerdes,
-    access::Typed,
+    access::TypedStore,
     composite::{key_of, prefix_of},
 };
 use crate::{
@@ -96,7 +96,7 @@ impl Assemble for Collection {
 
 /// The rows of a collection store in a task. A row's value is a length-prefixed field, so that an element can be null.
 pub(super) struct Elements<K, V> {
-    pub(super) rows: Typed<K, V, KeyValueStore>,
+    pub(super) rows: TypedStore<K, V, KeyValueStore>,
     ttl: Option<(Rc<Expiry>, Rc<TaskContext>)>,
 }
 

@@ -5,7 +5,7 @@ use millstream_state::Headers;
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
-    access::{RowContents, Typed},
+    access::{RowContents, TypedStore},
 };
 use crate::engine::{TaskContext, deadlines::Expiry};
 
@@ -115,7 +115,7 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K, V, ValueTimestampHeaders<V>>;
 
 /// The reads and writes that all key-value handles share. `shape` converts a row to the handle's result type.
-struct Rows<K, V>(Typed<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
+struct Rows<K, V>(TypedStore<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
@@ -160,7 +160,7 @@ impl<K, V> Rows<K, V> {
         })
     }
     /// Returns the timestamp for a write that specifies none. An out-of-order record does not shorten the TTL of a row.
-    fn time_for(&self, key: &K) -> Result<i64, StoreFailure> {
+    fn default_timestamp(&self, key: &K) -> Result<i64, StoreFailure> {
         let Some((ttl, cx)) = &self.1 else {
             return Ok(self.0.time());
         };
@@ -244,7 +244,7 @@ impl<K, V> KeyValueStore<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn put(&self, key: &K, value: &V) -> Result<(), StoreFailure> {
-        self.0.put(key, value, self.0.time_for(key)?, None)
+        self.0.put(key, value, self.0.default_timestamp(key)?, None)
     }
     /// Sets the value if the key is absent. Otherwise returns the existing value.
     ///

@@ -15,7 +15,7 @@ use crate::serde::{Serde, SharedSerde, framing::SequenceSerde};
 
 const MAX_HINTS: usize = 16_384;
 /// An upper bound for element numbers.
-const LIMIT: u64 = 1 << 62;
+const ELEMENT_NUMBER_LIMIT: u64 = 1 << 62;
 
 impl<K: 'static, V: 'static> Store<K, Vec<V>> {
     /// Defines a store with a list for each key. Processors open it as a [`ListStore`], and a query returns all elements
@@ -33,7 +33,7 @@ impl<K: 'static, V: 'static> Store<K, Vec<V>> {
         let mut definition = Self::timestamped_key_value(name.clone());
         definition.collection = Some(Box::new(move |builder, store| {
             if store.spec.caching {
-                builder.argument(&name, "a list store has no record cache: leave out `caching(true)`");
+                builder.invalid_argument(&name, "a list store has no record cache: leave out `caching(true)`");
             }
             let key = builder.resolve_serde(&name, key.as_ref(), None);
             let value = builder.resolve_serde(&name, value.as_ref(), None);
@@ -79,7 +79,7 @@ impl<K, V> ListStore<K, V> {
     fn seek(&self, list: &List, from: u64, highest: bool) -> Result<Option<u64>, StoreFailure> {
         let Some(row) = self
             .elements
-            .scan(&list.row(from), &list.row(LIMIT), highest)
+            .scan(&list.row(from), &list.row(ELEMENT_NUMBER_LIMIT), highest)
             .next()
             .transpose()?
         else {

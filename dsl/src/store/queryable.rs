@@ -38,7 +38,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
             format: |serdes| {
                 let StoreSerdes { key, value } = serdes.downcast_ref::<StoreSerdes<K, V>>()?.clone();
                 Some(RowFormat {
-                    keys: Arc::new(Plain(key)),
+                    keys: Arc::new(PlainKeys(key)),
                     value,
                 })
             },
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static> Queryable<Windowed<K>, V> {
             format: |serdes| {
                 let StoreSerdes { key, value } = serdes.downcast_ref::<StoreSerdes<K, V>>()?.clone();
                 Some(RowFormat {
-                    keys: Arc::new(InWindows(key)),
+                    keys: Arc::new(WindowedKeys(key)),
                     value,
                 })
             },
@@ -168,8 +168,8 @@ trait Keys<K>: Send + Sync {
     }
 }
 
-struct Plain<K>(SharedSerde<K>);
-struct InWindows<K>(SharedSerde<K>);
+struct PlainKeys<K>(SharedSerde<K>);
+struct WindowedKeys<K>(SharedSerde<K>);
 
 fn bytes_of<K>(serde: &SharedSerde<K>, key: &K) -> Result<Vec<u8>, SerdeError> {
     let mut bytes = Vec::new();
@@ -179,7 +179,7 @@ fn bytes_of<K>(serde: &SharedSerde<K>, key: &K) -> Result<Vec<u8>, SerdeError> {
     }
 }
 
-impl<K> Keys<K> for Plain<K> {
+impl<K> Keys<K> for PlainKeys<K> {
     fn write(&self, key: &K) -> Result<QueryKey, SerdeError> {
         let bytes = bytes_of(&self.0, key)?;
         Ok(QueryKey { bytes, window: None })
@@ -192,7 +192,7 @@ impl<K> Keys<K> for Plain<K> {
     }
 }
 
-impl<K: 'static> Keys<Windowed<K>> for InWindows<K> {
+impl<K: 'static> Keys<Windowed<K>> for WindowedKeys<K> {
     fn write(&self, key: &Windowed<K>) -> Result<QueryKey, SerdeError> {
         let (bytes, window) = (bytes_of(&self.0, &key.key)?, Some(key.window));
         Ok(QueryKey { bytes, window })

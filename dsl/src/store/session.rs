@@ -5,7 +5,7 @@ use crate::window::Window;
 
 use super::{
     AggregationWithHeaders, Handle, StoreAccess, StoreFailure,
-    access::{Row, RowContents, Typed},
+    access::{Row, RowContents, TypedStore},
 };
 
 /// A store of aggregates by key and session. Kafka Streams: `SessionStore`.
@@ -83,7 +83,7 @@ pub struct SessionStore<K, V>(Sessions<K, V>);
 pub struct SessionStoreWithHeaders<K, V>(Sessions<K, V>);
 
 /// The reads and writes that both session handles share. `shape` converts a row to the handle's result type.
-struct Sessions<K, V>(Typed<K, V, millstream_state::SessionStore>);
+struct Sessions<K, V>(TypedStore<K, V, millstream_state::SessionStore>);
 
 impl<K: 'static, V: 'static> Sessions<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {

@@ -1,5 +1,5 @@
 //! Versioned stores for processors.
-use super::{Handle, StoreAccess, StoreFailure, access::Typed};
+use super::{Handle, StoreAccess, StoreFailure, access::TypedStore};
 
 /// A key-value store that keeps the history of each key. Kafka Streams: `VersionedKeyValueStore`.
 ///
@@ -24,7 +24,7 @@ use super::{Handle, StoreAccess, StoreFailure, access::Typed};
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub struct VersionedKeyValueStore<K, V>(Typed<K, V, millstream_state::VersionedStore>);
+pub struct VersionedKeyValueStore<K, V>(TypedStore<K, V, millstream_state::VersionedStore>);
 
 /// A value and its validity interval. Kafka Streams: `VersionedRecord`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

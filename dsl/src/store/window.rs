@@ -5,7 +5,7 @@ use millstream_state::{Headers, WindowRow};
 
 use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
-    access::{RowContents, Typed},
+    access::{RowContents, TypedStore},
 };
 
 type Raw = millstream_state::WindowStore;
@@ -134,7 +134,7 @@ pub struct TimestampedWindowStore<K, V, R = ValueAndTimestamp<V>>(Windows<K, V>,
 pub type TimestampedWindowStoreWithHeaders<K, V> = TimestampedWindowStore<K, V, ValueTimestampHeaders<V>>;
 
 /// The reads and writes that all window handles share. `shape` converts a row to the handle's result type.
-struct Windows<K, V>(Typed<K, V, Raw>);
+struct Windows<K, V>(TypedStore<K, V, Raw>);
 
 impl<K: 'static, V: 'static> Windows<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {

@@ -219,7 +219,7 @@ impl StreamsBuilder {
         SV: 'static,
         P: Processor<K, V, (), ()> + 'static,
     {
-        let consumed = consumed.into().with_times_of_records();
+        let consumed = consumed.into().into_global_source();
         let mut inner = self.inner.borrow_mut();
         let source_name = inner.suffixed(consumed.name.name(), "-source", "KSTREAM-SOURCE-");
         let name = inner.name_consuming_index(consumed.name.name(), "KTABLE-SOURCE-");
@@ -372,7 +372,7 @@ impl StreamsBuilder {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn use_serde_of<T: DefaultSerde>(&self) {
-        self.inner.borrow_mut().learn::<T>();
+        self.inner.borrow_mut().register_default_serde::<T>();
     }
 
     /// Validates and returns the immutable topology.

@@ -418,7 +418,7 @@ impl TopologyBuilder {
         P: Processor<K, V, (), ()> + 'static,
     {
         let node = process_node::<K, V, (), (), P>(supplier);
-        let consumed = consumed.into().with_times_of_records();
+        let consumed = consumed.into().into_global_source();
         if let Some(filled) = self.filled_store(store, source, &consumed) {
             let source = (&filled.source, filled.factory);
             self.writer

@@ -37,7 +37,7 @@ impl<K, V> Consumed<K, V> {
     }
 
     /// Applies [`max_ahead`](Self::max_ahead). A source without a limit is returned unchanged.
-    pub(super) fn bounded(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
+    pub(super) fn with_max_ahead_check(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         let Some(limit_ms) = self.max_ahead.map(whole_millis) else {
             return source;
         };
@@ -45,7 +45,7 @@ impl<K, V> Consumed<K, V> {
         Arc::new(
             move |scope: &mut NodeScope<'_>| -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
                 let (name, inner) = (scope.name().clone(), source.instantiate(scope)?);
-                Ok(Rc::new(WrappedSource(Bounded {
+                Ok(Rc::new(WrappedSource(MaxAheadSource {
                     name,
                     inner,
                     limit_ms,
@@ -68,14 +68,14 @@ impl<K, V> Consumed<K, V> {
     }
 }
 
-struct Bounded {
+struct MaxAheadSource {
     name: Arc<str>,
     inner: Rc<dyn SourcePort>,
     limit_ms: i64,
     is_custom: bool,
 }
 
-impl SourceWrapper for Bounded {
+impl SourceWrapper for MaxAheadSource {
     fn inner(&self) -> &dyn SourcePort {
         &*self.inner
     }
@@ -83,8 +83,8 @@ impl SourceWrapper for Bounded {
     /// Returns the bitwise complement of a rejected timestamp. Callers pass negative times only to `process`.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
-        let by_clock = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
-        let mut latest = cx.restores_until.get().unwrap_or(by_clock);
+        let wall_clock_limit = cx.real_time_ms().max(0).saturating_add(self.limit_ms);
+        let mut latest = cx.restores_until.get().unwrap_or(wall_clock_limit);
         if self.is_custom && raw.timestamp >= 0 {
             latest = latest.min(raw.timestamp.saturating_add(self.limit_ms));
         }

@@ -38,7 +38,7 @@ impl<K, V> Consumed<K, V> {
 
     /// Adds the options that apply to every kind of source.
     pub(crate) fn configure(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
-        let source = self.bounded(source);
+        let source = self.with_max_ahead_check(source);
         match self.errors.is_set() {
             true => Arc::new(WithErrors(source, self.errors.clone())),
             false => source,

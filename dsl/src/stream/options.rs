@@ -86,7 +86,7 @@ pub struct Consumed<K, V> {
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) name: Named,
     /// Registers the types' default serdes with the builder, if they are known to have them.
-    learn: Option<fn(&mut Builder)>,
+    register_default_serdes: Option<fn(&mut Builder)>,
 }
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
@@ -102,7 +102,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             is_global: false,
             reset: None,
             name: Named::default(),
-            learn: None,
+            register_default_serdes: None,
         }
     }
     /// Reads one topic.
@@ -227,7 +227,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
 }
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Marks the source as global and removes the extractor, which Kafka Streams ignores for global stores.
-    pub(crate) fn with_times_of_records(mut self) -> Self {
+    pub(crate) fn into_global_source(mut self) -> Self {
         self.is_global = true;
         self.timestamps(TimestampExtractor::default())
     }
@@ -251,8 +251,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     #[track_caller]
     pub(crate) fn serdes(&self, name: &Arc<str>, builder: &mut Builder) -> (SharedSerde<K>, SharedSerde<V>) {
         self.check_global_limit(name, builder);
-        if let Some(learn) = self.learn {
-            learn(builder);
+        if let Some(register_default_serdes) = self.register_default_serdes {
+            register_default_serdes(builder);
         }
         let key = builder.resolve_serde(name, self.key.as_ref(), None);
         if let SourceTopics::Names(topics) = &self.topics {
@@ -270,9 +270,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
 impl<K: DefaultSerde, V: DefaultSerde> From<&str> for Consumed<K, V> {
     fn from(topic: &str) -> Self {
         Self {
-            learn: Some(|builder| {
-                builder.learn::<K>();
-                builder.learn::<V>();
+            register_default_serdes: Some(|builder| {
+                builder.register_default_serde::<K>();
+                builder.register_default_serde::<V>();
             }),
             ..Self::topic(topic)
         }

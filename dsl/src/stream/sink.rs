@@ -131,7 +131,7 @@ struct Sink<K, V> {
     topic: Arc<str>,
     options: SinkOptions<K, V>,
     /// Whether the key bytes of the source record select the partition.
-    by_input: bool,
+    by_input_key: bool,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
 }
@@ -143,17 +143,20 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
 
 impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        let (by_input, has_input_keys) = (scope.by_input.contains(&self.topic), scope.context().keeps_input_keys);
+        let (by_input_key, has_input_keys) = (
+            scope.by_input_key.contains(&self.topic),
+            scope.context().keeps_input_keys,
+        );
         Ok(port(Sink {
             name: scope.name().clone(),
             index: scope.sink(),
             topic: scope.sink_topic.clone().unwrap_or_else(|| self.topic.clone()),
             options: SinkOptions {
                 reuse_key_bytes: self.reuse_key_bytes
-                    && (self.key.has_unique_encoding() || (by_input && has_input_keys)),
+                    && (self.key.has_unique_encoding() || (by_input_key && has_input_keys)),
                 ..self.clone()
             },
-            by_input: by_input && !has_input_keys,
+            by_input_key: by_input_key && !has_input_keys,
             key_buffer: RefCell::default(),
             value_buffer: RefCell::default(),
         }))
@@ -183,7 +186,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
             }
         };
         let topic = chosen.as_deref().unwrap_or(&self.topic);
-        let input_key = self.by_input.then(|| self.input_key(cx, &record)).flatten();
+        let input_key = self.by_input_key.then(|| self.input_key(cx, &record)).flatten();
         let mut key_buffer = self.key_buffer.borrow_mut();
         let mut value_buffer = self.value_buffer.borrow_mut();
         let key = match record.key_bytes {
@@ -193,7 +196,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
                 match self.write(cx, &self.options.key, record.key, &at, &mut key_buffer) {
                     Ok(true) => Some(key_buffer.as_slice()),
                     Ok(false) => None,
-                    Err(error) => return self.not_serialized(cx, "key", error, &record),
+                    Err(error) => return self.serialization_failed(cx, "key", error, &record),
                 }
             }
         };
@@ -207,7 +210,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Sink<K, V> {
             Some(bytes) => Some(bytes.as_slice()),
             None => match self.write(cx, serde, record.value, &at, &mut value_buffer) {
                 Ok(has_bytes) => has_bytes.then_some(value_buffer.as_slice()),
-                Err(error) => return self.not_serialized(cx, "value", error, &record),
+                Err(error) => return self.serialization_failed(cx, "value", error, &record),
             },
         };
         let key = (key, input_key.as_deref().or(key));
@@ -262,7 +265,7 @@ impl<K, V> Sink<K, V> {
             .map_err(|error| ProcessError::caused(ProcessErrorKind::Serialization, &self.name, error))
     }
     #[cold]
-    fn not_serialized(
+    fn serialization_failed(
         &self,
         cx: &TaskContext,
         what: &str,
@@ -292,7 +295,7 @@ impl<K, V> Sink<K, V> {
             Some(partitioner) => {
                 let count = match cx.collector().partition_count(topic) {
                     Ok(count) => count,
-                    Err(error) => return self.not_produced(cx, name, error, record),
+                    Err(error) => return self.handle_produce_error(cx, name, error, record),
                 };
                 match cx.call(&self.name, || {
                     partitioner.partitions(name, record.key, record.value, count)
@@ -312,8 +315,8 @@ impl<K, V> Sink<K, V> {
                 timestamp: record.timestamp,
                 headers: record.headers,
             });
-            sent.map(|()| cx.effects.note())
-                .or_else(|error| self.not_produced(cx, name, error, record))
+            sent.map(|()| cx.effects.record_effect())
+                .or_else(|error| self.handle_produce_error(cx, name, error, record))
         };
         match chosen {
             None => one(None),
@@ -327,7 +330,7 @@ impl<K, V> Sink<K, V> {
 
     /// Passes a rejected record to the production handler. An error that prevents all writes stops the task.
     #[cold]
-    fn not_produced(
+    fn handle_produce_error(
         &self,
         cx: &TaskContext,
         topic: &str,

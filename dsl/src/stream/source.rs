@@ -24,29 +24,29 @@ struct Source<K, V> {
     extractor: TimestampExtractor<K, V>,
     children: Children<K, V>,
     /// Whether downstream operators may reuse the key bytes.
-    lend_key_bytes: bool,
+    forwards_key_bytes: bool,
     /// The last record's key and value, kept to reuse their allocations.
-    last: Cell<Option<Box<Pair<K, V>>>>,
+    last: Cell<Option<Box<DecodedRecord<K, V>>>>,
     /// Records that were decoded before processing, at most one per topic.
-    ready: RefCell<Vec<Ready<K, V>>>,
+    predecoded: RefCell<Vec<PredecodedRecord<K, V>>>,
 }
 
 /// A decoded record.
-struct Pair<K, V> {
+struct DecodedRecord<K, V> {
     key: Option<K>,
     value: Option<V>,
 }
-impl<K, V> Default for Pair<K, V> {
+impl<K, V> Default for DecodedRecord<K, V> {
     fn default() -> Self {
         Self { key: None, value: None }
     }
 }
 
 /// A record that was decoded for a custom extractor, kept so that processing need not decode it again.
-struct Ready<K, V> {
+struct PredecodedRecord<K, V> {
     topic: String,
     id: RecordId,
-    pair: Option<Box<Pair<K, V>>>,
+    pair: Option<Box<DecodedRecord<K, V>>>,
 }
 
 /// Identifies a record by the address of its bytes, which also works if the topic was recreated.
@@ -71,7 +71,7 @@ impl RecordId {
 
 impl<K, V> Source<K, V> {
     /// Decodes a record, reusing the previous one's allocations if they are free.
-    fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Result<Box<Pair<K, V>>, Box<ProcessError>> {
+    fn decode(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Result<Box<DecodedRecord<K, V>>, Box<ProcessError>> {
         let headers = Headers::new();
         raw.headers.read_into(&headers);
         self.decode_with(cx, raw, &headers)
@@ -81,19 +81,19 @@ impl<K, V> Source<K, V> {
         cx: &TaskContext,
         raw: &RawRecord<'_>,
         headers: &Headers,
-    ) -> Result<Box<Pair<K, V>>, Box<ProcessError>> {
+    ) -> Result<Box<DecodedRecord<K, V>>, Box<ProcessError>> {
         let mut pair = self.last.take().unwrap_or_default();
         cx.call(&self.name, || self.read(raw, headers, &mut pair))??;
         Ok(pair)
     }
 
     /// Keeps one decoded record per topic, because the head of each topic is decoded before the earliest is processed.
-    fn keep_ready(&self, raw: &RawRecord<'_>, pair: Box<Pair<K, V>>) {
+    fn keep_predecoded(&self, raw: &RawRecord<'_>, pair: Box<DecodedRecord<K, V>>) {
         let (topic, id, pair) = (raw.topic.unwrap_or_default(), RecordId::of(raw), Some(pair));
-        let mut ready = self.ready.borrow_mut();
-        match ready.iter_mut().find(|ready| ready.topic == topic) {
-            Some(ready) => (ready.id, ready.pair) = (id, pair),
-            None => ready.push(Ready {
+        let mut predecoded = self.predecoded.borrow_mut();
+        match predecoded.iter_mut().find(|record| record.topic == topic) {
+            Some(record) => (record.id, record.pair) = (id, pair),
+            None => predecoded.push(PredecodedRecord {
                 topic: topic.to_owned(),
                 id,
                 pair,
@@ -101,25 +101,30 @@ impl<K, V> Source<K, V> {
         }
     }
     #[inline]
-    fn take_ready(&self, raw: &RawRecord<'_>) -> Option<Box<Pair<K, V>>> {
-        let is_empty = self.ready.borrow().is_empty();
-        if is_empty { None } else { self.find_ready(raw) }
+    fn take_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<DecodedRecord<K, V>>> {
+        let is_empty = self.predecoded.borrow().is_empty();
+        if is_empty { None } else { self.find_predecoded(raw) }
     }
     #[inline(never)]
-    fn find_ready(&self, raw: &RawRecord<'_>) -> Option<Box<Pair<K, V>>> {
-        let mut ready = self.ready.borrow_mut();
+    fn find_predecoded(&self, raw: &RawRecord<'_>) -> Option<Box<DecodedRecord<K, V>>> {
+        let mut predecoded = self.predecoded.borrow_mut();
         let topic = raw.topic.unwrap_or_default();
-        let ready = ready.iter_mut().find(|ready| ready.topic == topic)?;
-        ready.pair.take().filter(|_| ready.id == RecordId::of(raw))
+        let predecoded = predecoded.iter_mut().find(|record| record.topic == topic)?;
+        predecoded.pair.take().filter(|_| predecoded.id == RecordId::of(raw))
     }
 
     #[cold]
-    fn nothing_decoded(&self) -> Box<ProcessError> {
+    fn nothing_decoded_error(&self) -> Box<ProcessError> {
         let message = "the serde returned no value".to_owned();
         ProcessError::new(ProcessErrorKind::Deserialization, &self.name, message)
     }
 
-    fn read(&self, raw: &RawRecord<'_>, headers: &Headers, pair: &mut Pair<K, V>) -> Result<(), Box<ProcessError>> {
+    fn read(
+        &self,
+        raw: &RawRecord<'_>,
+        headers: &Headers,
+        pair: &mut DecodedRecord<K, V>,
+    ) -> Result<(), Box<ProcessError>> {
         let topic = raw.topic.unwrap_or_default();
         let fail = |what: &str, error: crate::serde::SerdeError| {
             let mut error = ProcessError::caused(ProcessErrorKind::Deserialization, &self.name, error);
@@ -184,7 +189,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
                         partition_time,
                     };
                     let extracted = cx.call(&self.name, || f(input));
-                    self.keep_ready(raw, pair);
+                    self.keep_predecoded(raw, pair);
                     extracted
                 }
             },
@@ -192,7 +197,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     }
 
     fn expect(&self, next: &[Upcoming<'_>]) -> bool {
-        self.lend_key_bytes && self.children.expect(next)
+        self.forwards_key_bytes && self.children.expect(next)
     }
 
     fn reencoded_key(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> Option<Vec<u8>> {
@@ -210,20 +215,20 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
     }
 
     fn can_read(&self, cx: &TaskContext, raw: &RawRecord<'_>) -> bool {
-        let decoded = self.take_ready(raw).map_or_else(|| self.decode(cx, raw), Ok);
-        decoded.map(|pair| self.keep_ready(raw, pair)).is_ok()
+        let decoded = self.take_predecoded(raw).map_or_else(|| self.decode(cx, raw), Ok);
+        decoded.map(|pair| self.keep_predecoded(raw, pair)).is_ok()
     }
 
     fn process(&self, cx: &TaskContext, raw: &RawRecord<'_>, timestamp: i64, headers: &Headers) -> ProcessResult {
         let pair = match self
-            .take_ready(raw)
+            .take_predecoded(raw)
             .map_or_else(|| self.decode_with(cx, raw, headers), Ok)
         {
             Ok(pair) => pair,
             Err(error) => return cx.deserialization_failed(error, raw, headers),
         };
         let (Some(key), Some(value)) = (&pair.key, &pair.value) else {
-            return cx.deserialization_failed(self.nothing_decoded(), raw, headers);
+            return cx.deserialization_failed(self.nothing_decoded_error(), raw, headers);
         };
         if timestamp < 0 {
             tracing::warn!(
@@ -235,7 +240,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             cx.drop_record(&self.name, DropReason::InvalidTimestamp);
             return Ok(());
         }
-        if timestamp - crate::engine::warnings::JUMP_MS > cx.stream_time() {
+        if timestamp - crate::engine::warnings::MIN_JUMP_MS > cx.stream_time() {
             cx.note_jump(&self.name, timestamp, raw.timestamp);
         }
         cx.advance_stream_time(timestamp);
@@ -244,7 +249,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
             value,
             timestamp,
             headers,
-            key_bytes: raw.key.filter(|_| self.lend_key_bytes),
+            key_bytes: raw.key.filter(|_| self.forwards_key_bytes),
             is_copy: false,
         };
         let result = self.children.forward(cx, record);
@@ -274,7 +279,7 @@ fn new_source<K: 'static, V: 'static>(
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     extractor: TimestampExtractor<K, V>,
-    lend_key_bytes: bool,
+    forwards_key_bytes: bool,
 ) -> Arc<dyn SourceFactory> {
     Arc::new(move |scope: &mut NodeScope<'_>| {
         let source: Rc<dyn SourcePort> = Rc::new(Source {
@@ -283,9 +288,9 @@ fn new_source<K: 'static, V: 'static>(
             value: value.clone(),
             extractor: extractor.clone(),
             children: scope.source_children()?,
-            lend_key_bytes: lend_key_bytes && scope.context().passes_key_bytes(&key),
+            forwards_key_bytes: forwards_key_bytes && scope.context().passes_key_bytes(&key),
             last: Cell::default(),
-            ready: RefCell::default(),
+            predecoded: RefCell::default(),
         });
         Ok(source)
     })

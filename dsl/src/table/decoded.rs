@@ -28,27 +28,28 @@ struct Entry<A> {
     bytes: usize,
     /// The size of the records that were added since `value` was last encoded. If it is above 0, the stored bytes are
     /// stale.
-    unencoded: usize,
+    unencoded_bytes: usize,
 }
 
 /// A row key in parts: the record key, and up to two suffixes that the store appends in its changelog.
 pub(crate) type RowKey<'a> = [&'a [u8]; 3];
 
 /// The decoded aggregates of one store. Their memory is limited to the size of its record cache, in addition to it.
-pub(crate) struct Decoded<A> {
+pub(crate) struct DecodedAggregates<A> {
     node: Arc<str>,
     serde: SharedSerde<A>,
     state: TaskState,
     store: StoreIndex,
     entries: RefCell<FxHashMap<Vec<u8>, Entry<A>>>,
     bytes: Cell<usize>,
-    /// [`Entry::unencoded`] of the aggregates that the current record has taken. It stays above 0 if that record fails.
-    taken: Cell<usize>,
+    /// [`Entry::unencoded_bytes`] of the aggregates that the current record has taken. It stays above 0 if
+    /// that record fails.
+    taken_unencoded_bytes: Cell<usize>,
     /// Two reusable key buffers: one for lookups, and one recovered from the last entry that was taken.
     keys: RefCell<[Vec<u8>; 2]>,
 }
 
-impl<A> Decoded<A> {
+impl<A> DecodedAggregates<A> {
     /// Returns `None` if the aggregates of this cached store must always be read from it.
     pub(crate) fn open(scope: &NodeScope<'_>, store: StoreIndex, serde: &SharedSerde<A>) -> Option<Self> {
         // Other serdes may round or truncate, so skipping their round trip would change the aggregate.
@@ -59,14 +60,14 @@ impl<A> Decoded<A> {
             store,
             entries: RefCell::default(),
             bytes: Cell::new(0),
-            taken: Cell::new(0),
+            taken_unencoded_bytes: Cell::new(0),
             keys: RefCell::default(),
         })
     }
 
     /// Fails if an aggregate was lost. Must precede each record and each flush.
     pub(crate) fn check(&self) -> Result<(), Box<ProcessError>> {
-        if self.taken.get() == 0 {
+        if self.taken_unencoded_bytes.get() == 0 {
             return Ok(());
         }
         let message =
@@ -81,19 +82,19 @@ impl<A> Decoded<A> {
         let (key, entry) = self.entries.borrow_mut().remove_entry(wanted.as_slice())?;
         *spare = key;
         self.bytes.update(|bytes| bytes - entry.bytes);
-        self.taken.update(|taken| taken + entry.unencoded);
+        self.taken_unencoded_bytes.update(|bytes| bytes + entry.unencoded_bytes);
         Some(entry.value)
     }
 
     /// Returns whether the store may keep its `stored` bytes instead of those of the new aggregate.
     pub(crate) fn can_defer(&self, cx: &TaskContext, new: Option<&A>, key: &[u8], stored: &[u8]) -> bool {
-        cx.failures_stop()
+        cx.errors_stop_task()
             && new.is_some_and(|new| !self.serde.is_null(new))
-            && self.has_room(cx, key.len() + stored.len() + self.unencoded(cx))
+            && self.has_room(cx, key.len() + stored.len() + self.unencoded_bytes(cx))
     }
 
-    fn unencoded(&self, cx: &TaskContext) -> usize {
-        self.taken.get() + cx.record_bytes().max(1)
+    fn unencoded_bytes(&self, cx: &TaskContext) -> usize {
+        self.taken_unencoded_bytes.get() + cx.record_bytes().max(1)
     }
 
     fn has_room(&self, cx: &TaskContext, bytes: usize) -> bool {
@@ -103,9 +104,9 @@ impl<A> Decoded<A> {
 
     /// Completes the update of a row that was written with `stored` bytes. If `is_deferred`, those bytes are stale.
     pub(crate) fn keep(&self, cx: &TaskContext, key: RowKey<'_>, new: Option<A>, stored: usize, is_deferred: bool) {
-        let unencoded = if is_deferred { self.unencoded(cx) } else { 0 };
-        self.taken.set(0);
-        let bytes = key[0].len() + stored + unencoded;
+        let unencoded_bytes = if is_deferred { self.unencoded_bytes(cx) } else { 0 };
+        self.taken_unencoded_bytes.set(0);
+        let bytes = key[0].len() + stored + unencoded_bytes;
         let is_kept = |new: &A| is_deferred || (!self.serde.is_null(new) && self.has_room(cx, bytes));
         let Some(value) = new.filter(is_kept) else { return };
         let (mut owned, bytes) = (
@@ -116,7 +117,7 @@ impl<A> Decoded<A> {
         let entry = Entry {
             value,
             bytes,
-            unencoded,
+            unencoded_bytes,
         };
         let replaced = self.entries.borrow_mut().insert(owned, entry);
         self.bytes
@@ -130,12 +131,12 @@ impl<A> Decoded<A> {
             return Ok(None);
         };
         self.bytes.update(|bytes| bytes - entry.bytes);
-        if entry.unencoded > 0 {
-            self.taken.set(entry.unencoded);
+        if entry.unencoded_bytes > 0 {
+            self.taken_unencoded_bytes.set(entry.unencoded_bytes);
             write(&*self.serde, &entry.value, stored).map_err(|e| faults::write("value", &self.node, e))?;
-            self.taken.set(0);
+            self.taken_unencoded_bytes.set(0);
         }
-        Ok(Some((entry.value, entry.unencoded > 0)))
+        Ok(Some((entry.value, entry.unencoded_bytes > 0)))
     }
 }
 

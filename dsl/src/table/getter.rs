@@ -93,7 +93,7 @@ impl<K, V> Clone for View<K, V> {
 
 /// Returns a key-value store of the task.
 pub(crate) fn key_value(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<KeyValueStore>, Box<ProcessError>> {
-    of_task(scope, store, TaskState::key_value)
+    find_task_store(scope, store, TaskState::key_value)
 }
 /// The store of a table.
 pub(crate) fn table_store(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<TableStore, Box<ProcessError>> {
@@ -104,21 +104,21 @@ pub(crate) fn table_store(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Tab
 }
 /// A window store of the task.
 pub(crate) fn window(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<WindowStore>, Box<ProcessError>> {
-    of_task(scope, store, TaskState::window)
+    find_task_store(scope, store, TaskState::window)
 }
 /// A session store of the task.
 pub(crate) fn session(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<SessionStore>, Box<ProcessError>> {
-    of_task(scope, store, TaskState::session)
+    find_task_store(scope, store, TaskState::session)
 }
 /// The buffer of a suppressed table of the task.
 pub(crate) fn suppress(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<SuppressBuffer>, Box<ProcessError>> {
-    of_task(scope, store, TaskState::suppress)
+    find_task_store(scope, store, TaskState::suppress)
 }
 /// Returns the record buffer of a stream-table join.
 pub(crate) fn record_buffer(scope: &NodeScope<'_>, store: &Arc<str>) -> Result<Rc<RecordBuffer>, Box<ProcessError>> {
-    of_task(scope, store, TaskState::record_buffer)
+    find_task_store(scope, store, TaskState::record_buffer)
 }
-fn of_task<S>(
+fn find_task_store<S>(
     scope: &NodeScope<'_>,
     store: &Arc<str>,
     find: impl FnOnce(&TaskState, &str) -> Option<S>,

@@ -20,7 +20,7 @@ use crate::{
 };
 
 pub use global::GlobalKTable;
-pub(crate) use plan::Planned;
+pub(crate) use plan::PlannedStore;
 use view::TableView;
 
 /// A table: the latest value of each key. Values are never null: a null deletes the row. Kafka Streams: `KTable`. Cheap
@@ -116,7 +116,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         self.view.queryable().unwrap_or_else(|| {
             let problem =
                 "the table is to be queried, but it has no store of its own: give it one with `Materialized::named`";
-            self.builder.borrow_mut().argument(&self.name, problem);
+            self.builder.borrow_mut().invalid_argument(&self.name, problem);
             Queryable::of(self.name.clone())
         })
     }

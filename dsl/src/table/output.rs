@@ -20,9 +20,9 @@ use crate::{
 };
 
 use super::{
-    decoded::Decoded,
+    decoded::DecodedAggregates,
     encode, faults, getter,
-    store::{Placed, TableStore},
+    store::{PutOutcome, TableStore},
 };
 
 /// Decodes a key that is flushed from a cache. Also returns the key bytes if a sink may reuse them.
@@ -41,7 +41,7 @@ pub(crate) struct Forwarder<K, V> {
     /// For sessions: returns the timestamp of an update, which is the end of its window.
     time_of: Option<fn(&K) -> i64>,
     /// The decoded values. An aggregation that enables them must use them for every update.
-    decoded: OnceCell<Decoded<V>>,
+    decoded: OnceCell<DecodedAggregates<V>>,
 }
 
 type FlushTo<'a> = &'a mut dyn FnMut(CachedUpdate<'_>) -> Result<(), StateError>;
@@ -68,7 +68,7 @@ cached!(TableStore, KeyValueStore, WindowStore, SessionStore);
 impl<K, V: 'static> Forwarder<K, V> {
     /// Flushes the whole record cache if an update has filled it, even if the current record has more keys to update.
     #[inline]
-    pub(crate) fn make_room(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
+    pub(crate) fn flush_cache_if_full(&self, cx: &TaskContext, store: &impl Cached) -> ProcessResult {
         if !store.cache_is_full() {
             return Ok(());
         }
@@ -77,14 +77,14 @@ impl<K, V: 'static> Forwarder<K, V> {
 
     /// Keeps the values in the record cache of this store decoded, if that is safe.
     pub(crate) fn keep_decoded(&self, scope: &NodeScope<'_>, store: StoreIndex) {
-        if let Some(decoded) = Decoded::open(scope, store, &self.value) {
+        if let Some(decoded) = DecodedAggregates::open(scope, store, &self.value) {
             self.decoded.get_or_init(|| decoded);
         }
     }
 
     /// Returns the decoded values for the update of one row.
     #[inline]
-    pub(crate) fn decoded(&self) -> Result<Option<&Decoded<V>>, Box<ProcessError>> {
+    pub(crate) fn decoded(&self) -> Result<Option<&DecodedAggregates<V>>, Box<ProcessError>> {
         self.decoded
             .get()
             .map(|decoded| decoded.check().map(|()| decoded))
@@ -118,7 +118,7 @@ impl<K, V: 'static> Forwarder<K, V> {
             None => update.new.map_or(update.context.timestamp, |(_, timestamp)| timestamp),
         };
         let bytes = update.new.filter(|_| self.value.is_json()).map(|(bytes, _)| bytes);
-        let _lent = cx.encoded.lend(new.as_ref().zip(bytes));
+        let _json_guard = cx.encoded.remember(new.as_ref().zip(bytes));
         let change = Change {
             key: &key,
             new: new.as_ref(),
@@ -211,7 +211,7 @@ pub(crate) struct Rows<K, V> {
     /// Whether the `key_bytes` of records were serialized by `key`.
     pub(crate) reuse_key_bytes: bool,
     /// Whether operators downstream may reuse the bytes of stored keys.
-    pub(crate) lend_key_bytes: bool,
+    pub(crate) forwards_key_bytes: bool,
     ttl: Option<Rc<Expiry>>,
 }
 
@@ -249,19 +249,19 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
     pub(crate) fn open(&self, scope: &mut NodeScope<'_>, send_old: bool) -> Result<OpenRows<K, V>, Box<ProcessError>> {
         let store = getter::table_store(scope, &self.store)?;
         let key = self.key.clone();
-        let lend_key_bytes = scope.context().passes_key_bytes(&key);
+        let forwards_key_bytes = scope.context().passes_key_bytes(&key);
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
-            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
+            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, forwards_key_bytes.then_some(bytes)))),
             without_headers: false,
             time_of: None,
             decoded: OnceCell::new(),
         });
-        forwarder.offer_rows(scope, store.clone());
+        forwarder.register_backfill_scan(scope, store.clone());
         if store.is_cached() {
             if let (TableStore::Plain(store), false) = (&store, send_old) {
                 store.skip_old_values();
@@ -272,7 +272,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
         let ttl = scope.context().expiry(&self.store);
         if let Some(ttl) = &ttl {
             let (forwarder, rows) = (forwarder.clone(), ttl.rows.clone());
-            ttl.on_due(move |cx, key, time| cx.deferred(key, || forwarder.expire(cx, &rows, key, time)));
+            ttl.on_due(move |cx, key, time| cx.in_deferred_result(key, || forwarder.expire(cx, &rows, key, time)));
         }
         let rows = Rows {
             ttl,
@@ -281,7 +281,7 @@ impl<K: 'static, V: 'static> RowsPlan<K, V> {
             key: self.key.clone(),
             value: self.value.clone(),
             reuse_key_bytes: self.reuse_key_bytes.applies(scope.context()),
-            lend_key_bytes,
+            forwards_key_bytes,
         };
         Ok((rows, forwarder))
     }
@@ -331,7 +331,7 @@ impl<K, V> Rows<K, V> {
         timestamp: i64,
         origin: (i64, &millstream_state::Headers),
         buffer: &mut Vec<u8>,
-    ) -> Result<Placed, Box<ProcessError>> {
+    ) -> Result<PutOutcome, Box<ProcessError>> {
         let bytes = encode::value(&self.node, &self.value, value, buffer)?;
         self.put_bytes(cx, key, bytes, timestamp, origin)
     }
@@ -344,23 +344,23 @@ impl<K, V> Rows<K, V> {
         bytes: Option<&[u8]>,
         timestamp: i64,
         origin: (i64, &millstream_state::Headers),
-    ) -> Result<Placed, Box<ProcessError>> {
+    ) -> Result<PutOutcome, Box<ProcessError>> {
         if let Some(ttl) = &self.ttl
             && bytes.is_some()
             && ttl.rejects(key, timestamp).map_err(|e| faults::store(&self.node, e))?
         {
             cx.drop_record(&self.node, DropReason::Late);
-            return Ok(Placed::Rejected);
+            return Ok(PutOutcome::Rejected);
         }
         let context = cx.update_context(origin.0, origin.1);
-        let placed = self
+        let put_outcome = self
             .store
             .put(key, bytes, timestamp, &context)
             .map_err(|e| faults::store(&self.node, e))?;
-        if placed == Placed::Rejected {
+        if put_outcome == PutOutcome::Rejected {
             cx.drop_record(&self.node, DropReason::Late);
         }
-        Ok(placed)
+        Ok(put_outcome)
     }
 }
 
@@ -463,10 +463,10 @@ impl<K: 'static, V: 'static> Output<K, V> {
             return self.omit(cx, change);
         }
         let origin = (change.timestamp, change.headers);
-        let placed = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;
-        if rows.store.is_cached() || placed == Placed::Rejected {
+        let put_outcome = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;
+        if rows.store.is_cached() || put_outcome == PutOutcome::Rejected {
             self.scratch.replace(scratch);
-            return forwarder.make_room(cx, &rows.store);
+            return forwarder.flush_cache_if_full(cx, &rows.store);
         }
         let old_value = match old {
             _ if !self.send_old => None,
@@ -474,8 +474,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
             OldValue::Stored | OldValue::StoredUnlessBothAbsent => stored.as_ref(),
         };
         let forwarded = Change {
-            key_bytes: rows.lend_key_bytes.then_some(key),
-            is_latest: placed == Placed::Newest,
+            key_bytes: rows.forwards_key_bytes.then_some(key),
+            is_latest: put_outcome == PutOutcome::Newest,
             ..change.with_values(change.new, old_value)
         };
         let result = forwarder.children.forward(cx, forwarded);
@@ -538,7 +538,7 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
             time_of: None,
             decoded: OnceCell::new(),
         });
-        forwarder.offer_rows(scope, store.clone());
+        forwarder.register_backfill_scan(scope, store.clone());
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
             match strategy {
@@ -568,19 +568,19 @@ impl<K: 'static, V: 'static> WindowPlan<K, V> {
     ) -> Result<OpenSession<K, V>, Box<ProcessError>> {
         let store = getter::session(scope, &self.store)?;
         let key = SessionWindowedSerde::new(self.key.clone());
-        let lend_key_bytes = scope.context().passes_key_bytes(&self.key);
+        let forwards_key_bytes = scope.context().passes_key_bytes(&self.key);
         let forwarder = Rc::new(Forwarder {
             node: scope.name().clone(),
             store: self.store.clone(),
             children: scope.table_children()?,
             send_old,
             value: self.value.clone(),
-            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, lend_key_bytes.then_some(bytes)))),
+            decode_key: Box::new(move |bytes| Ok((key.deserialize(bytes)?, forwards_key_bytes.then_some(bytes)))),
             without_headers: store.is_header_aware(),
             time_of: Some(|key| key.window.end),
             decoded: OnceCell::new(),
         });
-        forwarder.offer_rows(scope, store.clone());
+        forwarder.register_backfill_scan(scope, store.clone());
         if store.is_cached() {
             let (forwarder, store) = (forwarder.clone(), store.clone());
             scope.on_cache_flush(store.index(), move |cx| forwarder.flush(cx, &*store));

@@ -3,7 +3,7 @@ use crate::topology::StoreBuilder;
 
 /// A store definition, and the plan from which its operator opens it.
 #[derive(Clone)]
-pub(crate) struct Planned<P> {
+pub(crate) struct PlannedStore<P> {
     pub(crate) plan: P,
     pub(crate) store: StoreBuilder,
 }

@@ -51,7 +51,7 @@ impl Scan for Rc<SessionStore> {
 }
 
 impl<K: 'static, V: 'static> Forwarder<K, V> {
-    pub(super) fn offer_rows(self: &Rc<Self>, scope: &mut NodeScope<'_>, store: impl Scan) {
+    pub(super) fn register_backfill_scan(self: &Rc<Self>, scope: &mut NodeScope<'_>, store: impl Scan) {
         let this = self.clone();
         scope.hooks.table.rows = Some(StoredRows {
             store: self.store.clone(),
@@ -67,7 +67,7 @@ impl<K: 'static, V: 'static> Forwarder<K, V> {
                     } else {
                         row.timestamp
                     };
-                    let context = cx.deferred(&row.key, || {
+                    let context = cx.in_deferred_result(&row.key, || {
                         cx.update_context(timestamp, &row.headers).to_record_context()
                     });
                     let insertion = CachedUpdate {

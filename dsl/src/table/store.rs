@@ -6,7 +6,7 @@ use millstream_state::{CachedUpdate, KeyValueStore, Refresh, Result, StoreIndex,
 
 /// The outcome of writing an update to a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Placed {
+pub(crate) enum PutOutcome {
     /// The update is now the newest row of its key.
     Newest,
     /// The update was stored as an older version, because the key has a row with a later timestamp.
@@ -98,13 +98,13 @@ impl TableStore {
         value: Option<&[u8]>,
         timestamp: i64,
         context: &dyn UpdateContext,
-    ) -> Result<Placed> {
+    ) -> Result<PutOutcome> {
         match self {
-            Self::Plain(store) => store.put(key, value, timestamp, context).map(|()| Placed::Newest),
+            Self::Plain(store) => store.put(key, value, timestamp, context).map(|()| PutOutcome::Newest),
             Self::Versioned(store) => Ok(match store.put(key, value, timestamp, context)? {
-                IS_NEWEST => Placed::Newest,
-                NOT_PUT => Placed::Rejected,
-                _ => Placed::Older,
+                IS_NEWEST => PutOutcome::Newest,
+                NOT_PUT => PutOutcome::Rejected,
+                _ => PutOutcome::Older,
             }),
         }
     }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 use super::{
-    KTable, Planned,
+    KTable, PlannedStore,
     getter::{View, session_view, window_view},
     output::RowsPlan,
 };
@@ -125,7 +125,7 @@ pub(crate) struct DerivedView<K, V, V2> {
 impl<K, V, V2> DerivedView<K, V, V2> {
     pub(crate) fn new(
         parent: &KTable<K, V>,
-        planned: Option<&Planned<RowsPlan<K, V2>>>,
+        planned: Option<&PlannedStore<RowsPlan<K, V2>>>,
         derive: Derive<K, V, V2>,
     ) -> Self {
         Self {

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::engine::{
     ProcessError, ProcessErrorKind, TaskGraph,
-    backfill::{DONE, Job, Position, Route, TablePart, TableRole},
+    backfill::{BackfillJob, DONE, Route, SwitchPosition, TablePart, TableRole},
     marks::Mark,
 };
 
@@ -34,7 +34,7 @@ struct Planner<'a> {
     /// In a [dry run](super::dry_run), the stores that have rows. The graph's own stores are empty in a dry run.
     filled: Option<&'a BTreeSet<Arc<str>>>,
     is_exactly_once: bool,
-    known: BTreeMap<String, i64>,
+    committed_progress: BTreeMap<String, i64>,
     /// The names of the marks of each node that can be back-filled.
     targets: BTreeMap<usize, Vec<String>>,
     /// The planned targets, and whether they forward their results.
@@ -82,11 +82,11 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
 impl Planner<'_> {
     /// Returns the committed back-fill progress of an operator, or `None` if the operator is new.
     fn mark(&self, id: &str, is_new: bool) -> Option<i64> {
-        let known = self.known.get(&Mark::Filled.name(id)).copied();
-        known.or((self.known.is_empty() && !is_new).then_some(DONE))
+        let progress = self.committed_progress.get(&Mark::BackfillProgress.name(id)).copied();
+        progress.or((self.committed_progress.is_empty() && !is_new).then_some(DONE))
     }
 
-    fn is_filled(&self, store: &str) -> bool {
+    fn has_rows_in(&self, store: &str) -> bool {
         self.filled.is_some_and(|filled| filled.contains(store))
     }
 
@@ -131,7 +131,7 @@ impl Planner<'_> {
     fn check_source(&mut self, index: usize) {
         let nodes = &self.data.nodes;
         let is_kept = self.parts[index].rows.as_ref().is_some_and(|rows| {
-            self.graph.context.marks.set(Mark::Filled, &rows.store, DONE);
+            self.graph.context.marks.set(Mark::BackfillProgress, &rows.store, DONE);
             let mut stores = self.data.stores.iter().filter(|store| store.spec.name == rows.store);
             self.mark(&rows.store, false).is_some()
                 || self.replayed.contains(&rows.store)
@@ -173,18 +173,18 @@ impl Planner<'_> {
         let nodes = &self.data.nodes;
         let branching = path.iter().take(path.len() - usize::from(forwards));
         let others = branching.flat_map(|n| &nodes[*n].children).chain(self.targets.keys());
-        let mut positions: BTreeMap<_, _> = others.map(|n| (*n, Position::Closed)).collect();
-        positions.extend(path.iter().map(|n| (*n, Position::OnPath)));
-        let switch = |(n, position): (usize, Position)| (self.graph.context.shared(&nodes[n].name), position);
+        let mut positions: BTreeMap<_, _> = others.map(|n| (*n, SwitchPosition::Closed)).collect();
+        positions.extend(path.iter().map(|n| (*n, SwitchPosition::OnPath)));
+        let switch = |(n, position): (usize, SwitchPosition)| (self.graph.context.shared(&nodes[n].name), position);
         Route {
             table: path[0],
             switches: positions.into_iter().map(switch).collect(),
         }
     }
 
-    fn job(&mut self, index: usize, ids: &[String]) -> Result<Option<Job>, Failure> {
+    fn job(&mut self, index: usize, ids: &[String]) -> Result<Option<BackfillJob>, Failure> {
         let role = &self.parts[index].role;
-        let is_new = matches!(role, TableRole::Consumer { id, is_new: true } if !self.is_filled(id));
+        let is_new = matches!(role, TableRole::Consumer { id, is_new: true } if !self.has_rows_in(id));
         let marks = BTreeSet::from_iter(ids.iter().map(|id| self.mark(id, is_new)));
         let Some(mark) = marks.first().copied().filter(|mark| *mark != Some(DONE)) else {
             return Ok(None);
@@ -215,11 +215,11 @@ impl Planner<'_> {
         let follows_new = paths.iter().flatten().any(|n| self.planned.get(n) == Some(&true));
         let mark = mark.unwrap_or(i64::from(*role != TableRole::Derived || follows_new));
         self.planned.insert(index, mark % 2 == 1);
-        Ok(Some(Job {
+        Ok(Some(BackfillJob {
             ids: ids.to_vec(),
-            mark,
+            progress: mark,
             routes: paths.iter().map(|path| self.route(path, mark % 2 == 1)).collect(),
-            passed: 0,
+            scanned_rows: 0,
             cursor: None,
         }))
     }
@@ -253,7 +253,7 @@ impl Topology {
             replayed,
             filled,
             is_exactly_once,
-            known: marks.take(Mark::Filled),
+            committed_progress: marks.take(Mark::BackfillProgress),
             targets: targets(&self.inner, parts),
             planned: BTreeMap::new(),
             missing_rows: BTreeMap::new(),
@@ -262,7 +262,7 @@ impl Topology {
         for (index, part) in parts.iter().enumerate() {
             match &part.role {
                 TableRole::Source => planner.check_source(index),
-                TableRole::Holding { buffer, is_empty } if !is_empty || planner.is_filled(buffer) => {
+                TableRole::Holding { buffer, is_empty } if !is_empty || planner.has_rows_in(buffer) => {
                     planner.record_missing_rows(index, index)
                 }
                 _ => {}
@@ -271,8 +271,8 @@ impl Topology {
                 continue;
             };
             let job = planner.job(index, &ids)?;
-            let mark = job.as_ref().map_or(DONE, |job| job.mark);
-            ids.iter().for_each(|id| marks.set(Mark::Filled, id, mark));
+            let mark = job.as_ref().map_or(DONE, |job| job.progress);
+            ids.iter().for_each(|id| marks.set(Mark::BackfillProgress, id, mark));
             graph.backfill.jobs.borrow_mut().extend(job);
         }
         // Final results are never back-filled, and their emit position leaves no room for a mark.
@@ -281,8 +281,8 @@ impl Topology {
             TableRole::Final => false,
             _ => part.rows.is_some(),
         };
-        if !marks.has(Mark::Filled) && parts.iter().any(is_table) {
-            marks.set(Mark::Filled, "", DONE);
+        if !marks.has(Mark::BackfillProgress) && parts.iter().any(is_table) {
+            marks.set(Mark::BackfillProgress, "", DONE);
         }
         Ok(planner.obstacles)
     }

@@ -43,7 +43,7 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
     let deadline_stores = deadline_stores(nodes, &writer.stores);
     let by_event_time = deadline_stores
         .iter()
-        .filter(|timed_store| timed_store.store.ttl.is_none_or(|ttl| !ttl.by_clock));
+        .filter(|timed_store| timed_store.store.ttl.is_none_or(|ttl| !ttl.by_wall_clock));
     found.extend(by_event_time.map(|timed_store| timed_store.owner));
     found
 }
@@ -55,7 +55,7 @@ fn lanes(nodes: &[Node], flows: &[Flow], order: &OrderPlan, index: usize) -> BTr
 }
 
 /// Returns the nodes whose records can be arbitrarily far behind the clock, and warns about those with due work.
-fn detached(
+fn detached_from_clock(
     writer: &mut TopologyWriter,
     subtopologies: &[Subtopology],
     due: &BTreeSet<usize>,
@@ -79,7 +79,7 @@ fn detached(
             .next()
             .filter(|_| node.role == Role::Processor(None))
         {
-            let [processor, target] = [index, *target].map(|n| writer.located(n));
+            let [processor, target] = [index, *target].map(|n| writer.name_with_location(n));
             writer.warnings.push(format!(
                 "{processor} may forward records with earlier timestamps, so {target} follows only the records of its own partition and its \
                  results can differ on a backlog; declare how old they can be with Processing::hold, which is \
@@ -99,7 +99,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
     let lanes: Vec<_> = (0..flows.len())
         .map(|n| lanes(&writer.nodes, &flows, order, n))
         .collect();
-    let detached = detached(writer, subtopologies, &due, |n| lanes[n].len() == 1);
+    let detached_from_clock = detached_from_clock(writer, subtopologies, &due, |n| lanes[n].len() == 1);
     let nodes = &writer.nodes;
     let clock = |index: usize| {
         let lag_ms = parts(nodes, index).map(|part| flows[part].lag_ms).max()?;
@@ -111,7 +111,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
             lane: lanes[index].first().copied().filter(|_| has_due_work),
         };
         parts(nodes, index)
-            .all(|part| !detached.contains(&part))
+            .all(|part| !detached_from_clock.contains(&part))
             .then_some((index, clock))
     };
     (0..nodes.len()).filter_map(clock).collect()

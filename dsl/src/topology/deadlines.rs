@@ -23,20 +23,20 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ttl {
     pub(crate) ms: i64,
-    pub(crate) by_clock: bool,
+    pub(crate) by_wall_clock: bool,
 }
 
 impl Ttl {
     pub(crate) fn of(ttl: Duration) -> Self {
         Self {
             ms: whole_millis(ttl),
-            by_clock: false,
+            by_wall_clock: false,
         }
     }
 
-    pub(crate) fn by_clock(ttl: Duration) -> Self {
+    pub(crate) fn by_wall_clock(ttl: Duration) -> Self {
         Self {
-            by_clock: true,
+            by_wall_clock: true,
             ..Self::of(ttl)
         }
     }
@@ -71,7 +71,7 @@ impl TopologyWriter {
             .stores
             .iter()
             .filter(|store| node.stores.contains(&store.spec.name));
-        own.any(|store| store.has_deadlines() && store.ttl.is_none_or(|ttl| !ttl.by_clock))
+        own.any(|store| store.has_deadlines() && store.ttl.is_none_or(|ttl| !ttl.by_wall_clock))
     }
 
     /// Checks the stores with a TTL, and gives them and the timer stores an index.
@@ -83,7 +83,7 @@ impl TopologyWriter {
             .filter(|store| store.has_deadlines());
         for store in stores.cloned().collect::<Vec<_>>() {
             if let Some(problem) = store.ttl_problem() {
-                self.argument(&store.spec.name, problem);
+                self.invalid_argument(&store.spec.name, problem);
             } else if let Some(owner) = self.nodes.iter().find(|node| node.stores.contains(&store.spec.name)) {
                 let owner = owner.name.clone();
                 self.add_store(
@@ -165,7 +165,7 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
             .clocks
             .get(&timed_store.owner)
             .is_some_and(|clock| clock.lane.is_some());
-        let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_clock);
+        let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_wall_clock);
         let mut upstream = timed_store
             .ancestors
             .iter()
@@ -174,15 +174,15 @@ pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>)
         let waits_only_for_calls = has_gates && is_delayed && upstream.all(|node| holding(node).is_some());
         let names =
             |of: &[usize], is_used: bool| of.iter().filter(|_| is_used).map(|n| nodes[*n].name.clone()).collect();
-        for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_clock]) {
+        for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_wall_clock]) {
             cx.deadlines.add(Expiry {
                 rows: rows.clone(),
                 node: nodes[timed_store.owner].name.clone(),
                 timer_keys: timed_store.store.timer_keys.clone(),
-                after_ms: ttl.map_or(0, |ttl| ttl.ms),
+                due_after_ms: ttl.map_or(0, |ttl| ttl.ms),
                 by_wall_clock,
                 clock: clock.clone(),
-                driven_by: names(&drivers, has_gates),
+                clock_drivers: names(&drivers, has_gates),
                 fallback_sources: names(&timed_store.sources, waits_only_for_calls),
                 is_delayed,
                 released_by: last_holder

@@ -9,7 +9,7 @@ use super::{
 };
 
 pub(super) fn describe(nodes: &[Node], groups: &[Vec<usize>]) -> String {
-    let mut order = Order {
+    let mut order = JavaNodeOrder {
         nodes,
         sizes: vec![1; nodes.len()],
         links: vec![Links::default(); nodes.len()],
@@ -42,14 +42,14 @@ struct Links {
     children: JavaTree,
 }
 
-struct Order<'a> {
+struct JavaNodeOrder<'a> {
     nodes: &'a [Node],
     /// Java's node size: one plus the number of descendants, each counted once per path.
     sizes: Vec<u64>,
     links: Vec<Links>,
 }
 
-impl Order<'_> {
+impl JavaNodeOrder<'_> {
     /// Links the nodes of a group as Java does: in `HashMap` order, into sets sorted by sizes that are still growing.
     /// Neighbours therefore keep the position they had when they were linked, which affects the output.
     fn link(&mut self, members: &[usize]) {

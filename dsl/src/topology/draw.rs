@@ -104,13 +104,13 @@ impl Drawing {
             let _ = writeln!(self.edges, "  n{index} --> n{child}");
         }
         for store in &node.stores {
-            let place = place_of(&mut self.stores, store);
+            let place = index_or_insert(&mut self.stores, store);
             let _ = writeln!(self.edges, "  n{index} -.- d{place}");
         }
         match &node.kind {
             NodeKind::Source { topics, .. } => {
                 for topic in topics.refs() {
-                    let place = place_of(&mut self.topics, topic.name());
+                    let place = index_or_insert(&mut self.topics, topic.name());
                     let _ = writeln!(self.edges, "  t{place} --> n{index}");
                 }
             }
@@ -120,7 +120,7 @@ impl Drawing {
                     SinkTarget::Topic(name) | SinkTarget::Dynamic(name) => name,
                     SinkTarget::Internal(topic) => &topic.name,
                 };
-                let place = place_of(&mut self.topics, topic);
+                let place = index_or_insert(&mut self.topics, topic);
                 let _ = writeln!(self.edges, "  n{index} --> t{place}");
             }
         }
@@ -137,7 +137,7 @@ impl Drawing {
     }
 }
 
-fn place_of(all: &mut Vec<Arc<str>>, name: &Arc<str>) -> usize {
+fn index_or_insert(all: &mut Vec<Arc<str>>, name: &Arc<str>) -> usize {
     all.iter().position(|known| known == name).unwrap_or_else(|| {
         all.push(name.clone());
         all.len() - 1

@@ -34,7 +34,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     }
     Topology {
         merges: Arc::default(),
-        by_input: Vec::new(),
+        by_input_key: Vec::new(),
         input_key_holders: Vec::new(),
         inner: Arc::new(TopologyData {
             global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
@@ -46,7 +46,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
             keyed_inputs: super::keyed_inputs::find(&writer),
             nodes: writer.nodes,
             hashed_sources: writer.hashed_sources,
-            passing_sinks: writer.passing_sinks,
+            key_preserving_sinks: writer.key_preserving_sinks,
             source_serdes: writer.source_serdes,
             stores: writer.stores,
             warnings: writer.warnings,
@@ -62,7 +62,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
 }
 
 fn components(nodes: &[Node]) -> Vec<Vec<usize>> {
-    let mut union = Union((0..nodes.len()).collect());
+    let mut union = UnionFind((0..nodes.len()).collect());
     let mut first_user: HashMap<&Arc<str>, usize> = HashMap::new();
     for (index, node) in nodes.iter().enumerate() {
         for parent in &node.parents {
@@ -87,8 +87,8 @@ fn components(nodes: &[Node]) -> Vec<Vec<usize>> {
     groups
 }
 
-struct Union(Vec<usize>);
-impl Union {
+struct UnionFind(Vec<usize>);
+impl UnionFind {
     fn root(&self, mut index: usize) -> usize {
         while let Some(parent) = self.0.get(index).copied().filter(|p| *p != index) {
             index = parent;
@@ -160,7 +160,7 @@ fn copartition_groups(
 fn java_copartitions(writer: &TopologyWriter) -> Vec<Vec<TopicRef>> {
     let rules = writer.copartitioned.iter();
     let topics_of = |rule: &Copartition| {
-        let sources: Vec<Arc<str>> = java_set_order(&rule.asked).into_iter().map(Arc::from).collect();
+        let sources: Vec<Arc<str>> = java_set_order(&rule.java_sources).into_iter().map(Arc::from).collect();
         topics(&sources, writer, |_| true).filter(|t| !t.is_pattern()).collect()
     };
     rules.map(topics_of).collect()

@@ -305,7 +305,7 @@ impl Topology {
                 add(&own.store, earlier_parts.to_string(), tolerance_ms);
             }
             for timed_store in deadline_stores.iter().filter(|timed_store| timed_store.owner == n) {
-                if timed_store.store.timer_keys.is_some() || timed_store.store.retracts {
+                if timed_store.store.timer_keys.is_some() || timed_store.store.forwards_expiry {
                     add(&timed_store.store.spec.name, "deadlines".to_owned(), None);
                 }
             }

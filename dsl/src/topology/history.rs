@@ -23,7 +23,7 @@ pub struct HistoryPlan {
     /// The sinks and async operators that have opted in to receiving history.
     opted_in: BTreeSet<Arc<str>>,
     /// The processors that exist for their side effect.
-    pub(crate) terminals: BTreeSet<Arc<str>>,
+    pub(crate) side_effect_processors: BTreeSet<Arc<str>>,
     /// The inner joins with a versioned global table.
     pub(crate) versioned_joins: BTreeSet<Arc<str>>,
     /// The operators that skip history.
@@ -94,7 +94,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
     let sources: Vec<usize> = (0..nodes.len()).filter(has_history).collect();
     let has_effect = |node: &Node| match &node.kind {
         NodeKind::Sink { target, .. } => !matches!(target, SinkTarget::Internal(_)),
-        _ => holding(node).is_some() || history.terminals.contains(&node.name),
+        _ => holding(node).is_some() || history.side_effect_processors.contains(&node.name),
     };
     let mut skipping: BTreeSet<usize> = sources
         .iter()
@@ -104,7 +104,7 @@ pub(super) fn plan(writer: &mut TopologyWriter) {
         .iter()
         .filter(|n| history.versioned_joins.contains(&nodes[**n].name));
     let mut warnings: Vec<String> = joins
-        .map(|n| format!("{} {BEFORE_VERSIONS}", writer.located(*n)))
+        .map(|n| format!("{} {BEFORE_VERSIONS}", writer.name_with_location(*n)))
         .collect();
     skipping.retain(|n| has_effect(&nodes[*n]) && !history.opted_in.contains(&nodes[*n].name));
     warnings.extend(skipping.iter().filter_map(|n| warning(writer, *n)));
@@ -143,11 +143,11 @@ fn warning(writer: &TopologyWriter, index: usize) -> Option<String> {
             "opt in with Async::with_history(), or make the call after the store",
         ),
     };
-    let starved = reachable_from(nodes, first).into_iter().chain([first]);
-    let starved = starved.filter(|n| has_state(&nodes[*n])).min()?;
+    let downstream = reachable_from(nodes, first).into_iter().chain([first]);
+    let node_without_history = downstream.filter(|n| has_state(&nodes[*n])).min()?;
     Some(format!(
         "{} skips history, so {} starts without it; {remedy}",
-        writer.located(index),
-        writer.located(starved)
+        writer.name_with_location(index),
+        writer.name_with_location(node_without_history)
     ))
 }

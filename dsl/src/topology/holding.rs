@@ -6,7 +6,7 @@ use super::{
     node::{Node, NodeKind, descendants, internal_sink, owner, reachable, users},
     time_flow::timing,
 };
-use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::HolderNode, time::TimedNode};
+use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
 
 pub(super) fn holding(node: &Node) -> Option<Holding> {
     match &node.kind {
@@ -56,9 +56,14 @@ pub(super) fn delayed_nodes(nodes: &[Node]) -> BTreeSet<Arc<str>> {
 }
 
 /// Returns the async operators of a task in topology order. `hooks` has an entry for each node of the topology.
-pub(super) fn holder_nodes(nodes: &[Node], cx: &TaskContext, hooks: &[Hooks], timed: &[TimedNode]) -> Vec<HolderNode> {
+pub(super) fn async_operator_nodes(
+    nodes: &[Node],
+    cx: &TaskContext,
+    hooks: &[Hooks],
+    timed: &[TimedNode],
+) -> Vec<AsyncOperatorNode> {
     let node = |index: usize| {
-        Some(HolderNode {
+        Some(AsyncOperatorNode {
             operator: hooks[index].holder.clone()?,
             timed_before: timed.partition_point(|timed| timed.node < index),
             gate: Gate::after(cx, &nodes[index].name),
@@ -68,7 +73,7 @@ pub(super) fn holder_nodes(nodes: &[Node], cx: &TaskContext, hooks: &[Hooks], ti
 }
 
 impl TopologyWriter {
-    pub(super) fn check_holders(&mut self) {
+    pub(super) fn check_async_operators(&mut self) {
         let checked: Vec<_> = holders(&self.nodes)
             .filter(|(_, holding)| !holding.allows_reordering)
             .collect();

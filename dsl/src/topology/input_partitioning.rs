@@ -10,8 +10,8 @@ use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};
 
 impl TopologyWriter {
     /// Records that the sink of a repartition topic writes keys with the serde that has read them.
-    pub(crate) fn passes_keys(&mut self, sink: &Arc<str>, topic: &Arc<str>) {
-        self.passing_sinks.push((sink.clone(), topic.clone()));
+    pub(crate) fn record_key_preserving_sink(&mut self, sink: &Arc<str>, topic: &Arc<str>) {
+        self.key_preserving_sinks.push((sink.clone(), topic.clone()));
     }
 }
 
@@ -20,14 +20,20 @@ impl Topology {
     #[doc(hidden)]
     pub fn inputs_with_source_keys<'a>(&self, part: &'a Subtopology) -> Vec<&'a TopicRef> {
         let inputs = part.sources.iter();
-        inputs.filter(|input| self.passing_sink(input).is_some()).collect()
+        inputs
+            .filter(|input| self.key_preserving_sink(input).is_some())
+            .collect()
     }
 
-    fn passing_sink(&self, topic: &TopicRef) -> Option<usize> {
+    fn key_preserving_sink(&self, topic: &TopicRef) -> Option<usize> {
         let TopicRef::Internal(topic) = topic else {
             return None;
         };
-        let mut sinks = self.inner.passing_sinks.iter().filter(|(_, name)| *name == topic.name);
+        let mut sinks = self
+            .inner
+            .key_preserving_sinks
+            .iter()
+            .filter(|(_, name)| *name == topic.name);
         sinks.find_map(|(sink, _)| self.inner.nodes.iter().position(|node| node.name == *sink))
     }
 
@@ -44,7 +50,10 @@ impl Topology {
     /// Returns the sub-topologies whose stores and topics must keep the input bytes, so that these reach the inputs of `part`.
     #[doc(hidden)]
     pub fn input_key_holders(&self, part: &Subtopology) -> Vec<&Subtopology> {
-        let is_indirect = |input: &&TopicRef| self.passing_sink(input).is_some_and(|sink| !self.is_direct(sink));
+        let is_indirect = |input: &&TopicRef| {
+            self.key_preserving_sink(input)
+                .is_some_and(|sink| !self.is_direct(sink))
+        };
         let mut topics: Vec<&TopicRef> = part.sources.iter().filter(is_indirect).collect();
         let mut holders: Vec<&Subtopology> = Vec::new();
         while let Some(topic) = topics.pop() {
@@ -66,7 +75,7 @@ impl Topology {
         let upstream = holders.iter().flat_map(|holder| &holder.sources);
         for input in topology.inputs_with_source_keys(part).into_iter().chain(upstream) {
             if let TopicRef::Internal(topic) = input {
-                self.by_input.push(topic.name.clone());
+                self.by_input_key.push(topic.name.clone());
             }
         }
         self.input_key_holders.extend(holders.iter().map(|holder| holder.id));
@@ -81,6 +90,6 @@ impl Topology {
     /// Returns whether a repartition topic is partitioned by input bytes.
     #[doc(hidden)]
     pub fn is_partitioned_by_input(&self, topic: &TopicRef) -> bool {
-        matches!(topic, TopicRef::Internal(topic) if self.by_input.contains(&topic.name))
+        matches!(topic, TopicRef::Internal(topic) if self.by_input_key.contains(&topic.name))
     }
 }

@@ -111,7 +111,7 @@ pub(super) fn assemble(
             is_backfilling,
             sink: sink_index(&node.kind, &sink_topics),
             sink_topic: sink_topic(&node.kind, &application_id),
-            by_input: &topology.by_input,
+            by_input_key: &topology.by_input_key,
             hooks: node_hooks,
             reachable: &reachable_stores(data, &node.stores),
         };
@@ -135,7 +135,7 @@ pub(super) fn assemble(
     }
 
     let timed = super::time_flow::timed_nodes(data, &context, &hooks, &source_topics, &sink_topics);
-    let holders = super::holding::holder_nodes(&data.nodes, &context, &hooks, &timed);
+    let holders = super::holding::async_operator_nodes(&data.nodes, &context, &hooks, &timed);
     let parts = hooks.iter_mut().map(|hooks| std::mem::take(&mut hooks.table)).collect();
     let entries = source_topics.iter().filter_map(|t| entry(t, &entries, &application_id));
     let entries = entries.collect();
@@ -176,7 +176,7 @@ fn operator(
         port = port.wrapped(&node.name, Rc::new(SkipHistory));
     }
     if data.request_exits.contains(&node.name) {
-        port = port.wrapped(&node.name, Rc::new(super::requests::Exit));
+        port = port.wrapped(&node.name, Rc::new(super::requests::RequestExit));
     }
     if let Some(switch) = scope.switch() {
         port = port.wrapped(&node.name, switch);
@@ -190,8 +190,14 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     let mut context = TaskContext::new(environment, source_errors);
     context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
     let context = Rc::new(context);
-    context.time.exact.set(data.event_time != super::EventTime::default());
-    context.time.prompt.set(context.time.exact.get());
+    context
+        .time
+        .has_event_time_settings
+        .set(data.event_time != super::EventTime::default());
+    context
+        .time
+        .emits_promptly
+        .set(context.time.has_event_time_settings.get());
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
     context

@@ -158,7 +158,7 @@ impl Builder {
     }
     /// Records an invalid option value for `build` to report.
     #[track_caller]
-    pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
+    pub(crate) fn invalid_argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.record_violation(ViolationKind::Argument, name, message.into());
     }
     /// Records an option that does not apply to its target, for `build` to report.
@@ -195,8 +195,8 @@ impl Builder {
         self.serdes.choose(serde);
     }
     /// Registers the type's `DefaultSerde`, for use where no serde is given or inherited.
-    pub(crate) fn learn<T: DefaultSerde>(&mut self) {
-        self.serdes.learn::<T>();
+    pub(crate) fn register_default_serde<T: DefaultSerde>(&mut self) {
+        self.serdes.register_default_serde::<T>();
     }
     /// Returns the serde to use where none is given or inherited.
     pub(crate) fn default_serde<T: 'static>(&self) -> Option<SharedSerde<T>> {
@@ -213,7 +213,7 @@ impl Builder {
     ) -> SharedSerde<T> {
         match given.or(inherited) {
             Some(known) => known.clone(),
-            None => self.serdes.get_or_late(name),
+            None => self.serdes.get_or_defer(name),
         }
     }
     /// Writes the logical graph and checks every rule.

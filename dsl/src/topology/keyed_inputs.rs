@@ -42,7 +42,7 @@ pub(super) fn find(writer: &TopologyWriter) -> Vec<KeyedInputs> {
         let is_known = |known: &KeyedInputs| known.topics == topics && (known.is_required || !is_required);
         if topics.len() > 1 && !found.iter().any(is_known) {
             found.push(KeyedInputs {
-                operator: writer.located(index),
+                operator: writer.name_with_location(index),
                 topics,
                 changelog: store.define().changelog,
                 is_required,

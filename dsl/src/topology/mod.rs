@@ -133,7 +133,7 @@ pub(crate) struct TopologyData {
     pub(crate) clocks: clocks::ClockPlan,
     pub(crate) hashed_sources: HashMap<Arc<str>, keys::AnySerde>,
     /// The sinks that pass on keys unchanged, each with its repartition topic.
-    pub(crate) passing_sinks: Vec<(Arc<str>, Arc<str>)>,
+    pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,
 }
@@ -145,7 +145,7 @@ pub struct Topology {
     /// The functions given to `merge_equal_keys`, by store.
     merges: Arc<HashMap<Arc<str>, keys::Merge>>,
     /// The repartition topics that are partitioned by the key bytes of the input records.
-    by_input: Vec<Arc<str>>,
+    by_input_key: Vec<Arc<str>>,
     /// The sub-topologies whose stores hold keys in the encoding of the input.
     input_key_holders: Vec<u32>,
 }

@@ -82,7 +82,7 @@ impl Topology {
 pub(super) fn prepare(writer: &mut TopologyWriter) {
     if !writer.event_time.ordered {
         if !writer.event_time.slack.is_zero() || writer.event_time.max_delay.is_some() {
-            writer.argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
+            writer.invalid_argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
         }
         return;
     }
@@ -125,7 +125,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
         store.spec.caching &= below.iter().map(|n| &nodes[*n]).all(|node| {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
-        let emits_updates = store.retracts && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
+        let emits_updates = store.forwards_expiry && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
         let only_writes = |node: &Node| match &node.kind {
             NodeKind::Sink { .. } => !node.is_dynamic_sink(),
             _ => node.role == Role::ToStream,
@@ -152,7 +152,7 @@ struct Source {
     topics: Vec<TopicRef>,
     acts_on_time: bool,
     /// Whether one record can reach a node more than once.
-    multiplies: bool,
+    duplicates_records: bool,
     nodes: BTreeSet<usize>,
     stores: BTreeSet<Arc<str>>,
     sinks: Vec<TopicRef>,
@@ -187,7 +187,7 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology]) -
         let mut others = sources.iter().zip(&labels).filter(|(_, other)| *other != label);
         plan.lanes[lane].is_separate &= others.all(|(other, _)| other.nodes.is_disjoint(&source.nodes));
         let subscribes = |sink: &TopicRef| sink.name().to_lowercase().contains("-subscription-registration-");
-        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.multiplies;
+        plan.lanes[lane].is_separate &= source.sinks.iter().all(subscribes) && !source.duplicates_records;
         plan.sources.extend_from_slice(&source.topics);
     }
     for topic in &plan.sources {
@@ -243,12 +243,12 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
             .iter()
             .filter(takes_part)
             .find(|s| s.nodes.contains(&index))?;
-        let multiplies = |node: &Node| {
+        let duplicates_records = |node: &Node| {
             let paths = node.parents.iter().filter(|n| **n == index || below.contains(n));
             node.role == Role::FlatMapValues || paths.count() > 1
         };
         Some(Source {
-            multiplies: below.iter().any(|n| multiplies(&nodes[*n])),
+            duplicates_records: below.iter().any(|n| duplicates_records(&nodes[*n])),
             subtopology: part.id,
             acts_on_time: part.nodes.iter().any(acts_on_time),
             topics: topics.refs(),

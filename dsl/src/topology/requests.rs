@@ -24,9 +24,9 @@ pub(crate) struct RequestSource {
 }
 
 /// Wraps a node from which a request can continue later, or in another task.
-pub(super) struct Exit;
+pub(super) struct RequestExit;
 
-impl Around for Exit {
+impl Around for RequestExit {
     fn around(
         &self,
         cx: &TaskContext,

@@ -17,13 +17,16 @@ pub struct OutdatedEntries {
 impl OutdatedEntries {
     /// Removes the marks from the named entries of an offset.
     pub fn remove_marks(&self, entries: &mut Vec<(String, i64)>) {
-        let tracks_backfills =
-            |entries: &[(String, i64)]| entries.iter().any(|(name, _)| name.starts_with(Mark::Filled.prefix()));
+        let tracks_backfills = |entries: &[(String, i64)]| {
+            entries
+                .iter()
+                .any(|(name, _)| name.starts_with(Mark::BackfillProgress.prefix()))
+        };
         let tracked = tracks_backfills(entries);
         entries.retain(|(name, _)| !self.marks.contains(name));
         // Without any mark, every operator would count as filled.
         if tracked && !tracks_backfills(entries) {
-            entries.push((Mark::Filled.name(""), DONE));
+            entries.push((Mark::BackfillProgress.name(""), DONE));
         }
     }
 }
@@ -40,7 +43,11 @@ impl Topology {
         });
         let added = rolling.clone().map(|node| Mark::AddedAt.name(&node.name));
         OutdatedEntries {
-            marks: filled.iter().map(|id| Mark::Filled.name(id)).chain(added).collect(),
+            marks: filled
+                .iter()
+                .map(|id| Mark::BackfillProgress.name(id))
+                .chain(added)
+                .collect(),
             clocks: rolling
                 .flat_map(|node| &node.stores)
                 .map(|store| format!("{store}/0"))

@@ -34,10 +34,11 @@ pub struct KeyRoute {
 }
 
 impl KeyRoute {
-    /// Resolves a route. A topic in `by_input` has none, because a key does not show which bytes its producer wrote.
-    pub(crate) fn of(route: &AnySerde, application_id: &str, by_input: &[Arc<str>]) -> Option<Self> {
+    /// Resolves a route. A topic in `by_input_key` has none, because a key does not show which bytes its producer
+    /// wrote.
+    pub(crate) fn of(route: &AnySerde, application_id: &str, by_input_key: &[Arc<str>]) -> Option<Self> {
         let known = route.downcast_ref::<Route>();
-        let known = known.filter(|route| !by_input.contains(&route.topic.name))?;
+        let known = known.filter(|route| !by_input_key.contains(&route.topic.name))?;
         Some(Self {
             topic: known.topic.full_name(application_id),
             codec: known.codec.clone(),
@@ -118,7 +119,7 @@ impl Topology {
         let name = topics.refs().first().map(|topic| topic.full_name(application_id));
         Some((
             name.unwrap_or_default(),
-            route.and_then(|route| KeyRoute::of(route, application_id, &self.by_input)),
+            route.and_then(|route| KeyRoute::of(route, application_id, &self.by_input_key)),
         ))
     }
 

@@ -16,14 +16,14 @@ pub(super) struct Serdes {
     /// The serdes that the user has chosen for this topology.
     chosen: HashMap<TypeId, Box<dyn Any>>,
     /// The `DefaultSerde` of each type that was seen with that bound. A function without the bound cannot test for it.
-    own: HashMap<TypeId, Box<dyn Any>>,
+    type_defaults: HashMap<TypeId, Box<dyn Any>>,
     /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, Box<dyn Any>>,
-    late: Vec<Missing>,
+    late: Vec<MissingSerde>,
 }
 
 /// A serde that was not known where it was needed.
-struct Missing {
+struct MissingSerde {
     /// The operator that needs it.
     name: Arc<str>,
     type_name: &'static str,
@@ -39,15 +39,15 @@ impl Serdes {
         self.chosen.insert(TypeId::of::<T>(), Box::new(serde));
     }
 
-    pub(super) fn learn<T: DefaultSerde>(&mut self) {
+    pub(super) fn register_default_serde<T: DefaultSerde>(&mut self) {
         T::tell(&mut |of, serde| {
-            self.own.entry(of).or_insert(serde);
+            self.type_defaults.entry(of).or_insert(serde);
         });
     }
 
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {
         find(&self.chosen)
-            .or_else(|| find(&self.own))
+            .or_else(|| find(&self.type_defaults))
             .or_else(default_serde_of::<T>)
     }
 
@@ -62,13 +62,13 @@ impl Serdes {
     /// Returns the serde, or a placeholder that is resolved at build time, because a later call may still register the
     /// type.
     #[track_caller]
-    pub(super) fn get_or_late<T: 'static>(&mut self, name: &Arc<str>) -> SharedSerde<T> {
+    pub(super) fn get_or_defer<T: 'static>(&mut self, name: &Arc<str>) -> SharedSerde<T> {
         if let Some(known) = self.get::<T>() {
             return known;
         }
-        let late = Arc::new(Late(OnceLock::new()));
+        let late = Arc::new(DeferredSerde(OnceLock::new()));
         let found = late.clone();
-        self.late.push(Missing {
+        self.late.push(MissingSerde {
             name: name.clone(),
             type_name: type_name::<T>(),
             site: CallSite::caller(),
@@ -132,14 +132,14 @@ fn without_modules(type_name: &str) -> String {
 }
 
 /// A placeholder for a serde that is resolved when the topology is built.
-struct Late<T>(OnceLock<SharedSerde<T>>);
-impl<T: 'static> Late<T> {
+struct DeferredSerde<T>(OnceLock<SharedSerde<T>>);
+impl<T: 'static> DeferredSerde<T> {
     fn found(&self) -> Result<&SharedSerde<T>, SerdeError> {
         let none = || SerdeError::new(format!("no serde for `{}`", type_name::<T>()));
         self.0.get().ok_or_else(none)
     }
 }
-impl<T: 'static> Serde<T> for Late<T> {
+impl<T: 'static> Serde<T> for DeferredSerde<T> {
     fn has_unique_encoding(&self) -> bool {
         self.found().is_ok_and(|serde| serde.has_unique_encoding())
     }

@@ -58,7 +58,7 @@ impl TopologyWriter {
                 "both sides of {} change with the store {store}, so, as in Kafka Streams, the join can miss a deletion or \
                  retract a wrong value; compute the result with map_values instead, or derive both sides from that table \
                  with a Materialized::named(..).caching(false) of their own",
-                self.located(index)
+                self.name_with_location(index)
             ));
         }
     }
@@ -66,7 +66,7 @@ impl TopologyWriter {
     fn warn_about_foreign_key_join(&mut self, responses: usize, operators: &BTreeSet<usize>) {
         let child = |n: usize| self.nodes[n].children.first().copied().unwrap_or(n);
         // The source of the responses feeds the resolver, which feeds the node of the join result.
-        let join = self.located(child(child(responses)));
+        let join = self.name_with_location(child(child(responses)));
         self.warnings.push(format!(
             "the results of {} can depend on processing speed, because only the final table is defined after the \
              foreign-key join {join}, not its updates or their times; to enrich a stream, use \
@@ -120,14 +120,14 @@ impl TopologyWriter {
             StoreKind::Suppress => false,
             _ if owner(&self.nodes, &store.spec.name) != Some(index) => has_clock || observes_order,
             StoreKind::Window { .. } | StoreKind::Session { .. } => has_clock || observes_order,
-            _ => has_clock || store.timer_keys.is_some() || store.ttl.is_some_and(|ttl| !ttl.by_clock),
+            _ => has_clock || store.timer_keys.is_some() || store.ttl.is_some_and(|ttl| !ttl.by_wall_clock),
         })
     }
 
     fn list(&self, operators: &BTreeSet<usize>) -> String {
         operators
             .iter()
-            .map(|n| self.located(*n))
+            .map(|n| self.name_with_location(*n))
             .collect::<Vec<_>>()
             .join(", ")
     }

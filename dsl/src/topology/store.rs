@@ -50,7 +50,7 @@ pub(crate) struct StoreBuilder {
     /// The lead time of a versioned global table.
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
-    pub(crate) retracts: bool,
+    pub(crate) forwards_expiry: bool,
     /// Whether the operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
     pub(crate) repeats_output: bool,
     /// The serde of the record keys, if the rows are timers.
@@ -75,7 +75,7 @@ impl StoreBuilder {
             mover: None,
             ttl: None,
             lead_ms: None,
-            retracts: false,
+            forwards_expiry: false,
             repeats_output: false,
             timer_keys: None,
         }

@@ -23,7 +23,7 @@ pub(super) struct Flow {
     /// Nodes of this sub-topology that hold records back.
     holders: BTreeSet<usize>,
     /// Source nodes, of any sub-topology, whose topics the application writes itself.
-    hops: BTreeSet<usize>,
+    self_written_sources: BTreeSet<usize>,
 }
 
 pub(super) struct Flows<'a> {
@@ -74,10 +74,10 @@ impl<'a> Flows<'a> {
             nodes,
             known: vec![None; nodes.len()],
         };
-        (0..nodes.len()).map(|index| flows.entering(index)).collect()
+        (0..nodes.len()).map(|index| flows.flow_into(index)).collect()
     }
 
-    fn entering(&mut self, index: usize) -> Flow {
+    fn flow_into(&mut self, index: usize) -> Flow {
         if let Some(known) = &self.known[index] {
             return known.clone();
         }
@@ -88,7 +88,7 @@ impl<'a> Flows<'a> {
             // Ends the recursion in a cycle through this topic.
             self.known[index] = Some(Flow {
                 sources: [index].into(),
-                hops: [index].into(),
+                self_written_sources: [index].into(),
                 ..Flow::default()
             });
             let read = topics(node);
@@ -104,15 +104,15 @@ impl<'a> Flows<'a> {
             node.parents.clone()
         };
         for from in upstream {
-            let from = self.leaving(from);
+            let from = self.flow_out_of(from);
             flow.lag_ms = flow.lag_ms.max(from.lag_ms);
             flow.span_ms = flow.span_ms.max(from.span_ms);
             flow.stage = flow.stage.max(from.stage + u32::from(is_source));
-            flow.hops.extend(from.hops);
+            flow.self_written_sources.extend(from.self_written_sources);
             flow.windows.extend(from.windows);
             flow.has_inclusive_end |= from.has_inclusive_end;
             if is_source {
-                flow.hops.insert(index);
+                flow.self_written_sources.insert(index);
             } else {
                 flow.sources.extend(from.sources);
                 flow.holders.extend(from.holders);
@@ -123,8 +123,8 @@ impl<'a> Flows<'a> {
         flow
     }
 
-    fn leaving(&mut self, index: usize) -> Flow {
-        let mut flow = self.entering(index);
+    fn flow_out_of(&mut self, index: usize) -> Flow {
+        let mut flow = self.flow_into(index);
         if let Role::Processor(Some(hold_ms)) = self.nodes[index].role {
             flow.lag_ms = flow.lag_ms.saturating_add(hold_ms);
         }
@@ -171,8 +171,8 @@ pub(super) fn timed_nodes(
         let mut fed = (0..nodes.len()).filter(|n| is_sink(&nodes[*n]) && flows[*n].holders.contains(&index));
         operator
             .clock()
-            .feeds_time
-            .set(own.holds && feeds_time(nodes, &deadline_stores, index));
+            .feeds_timed_operator
+            .set(own.holds && feeds_timed_operator(nodes, &deadline_stores, index));
         Some(TimedNode {
             scheduled: schedule(data, cx, hooks, (index, 0)),
             follows_idle_time: data.event_time.idle_delay().is_none()
@@ -189,7 +189,7 @@ pub(super) fn timed_nodes(
         })
     };
     let with_deadlines = |timed_store: &DeadlineStore<'_>| {
-        let by_event_time = timed_store.store.ttl.is_none_or(|ttl| !ttl.by_clock);
+        let by_event_time = timed_store.store.ttl.is_none_or(|ttl| !ttl.by_wall_clock);
         let part = usize::from(timed_store.store.ttl.is_some());
         Some(TimedNode {
             operator: timed_store.connect(cx, hooks)?,
@@ -227,7 +227,7 @@ fn apply_clock_plan(data: &TopologyData, node: &mut TimedNode) {
 }
 
 /// Whether another clock or a repartition topic is downstream in the same task.
-fn feeds_time(nodes: &[Node], deadline_stores: &[DeadlineStore<'_>], index: usize) -> bool {
+fn feeds_timed_operator(nodes: &[Node], deadline_stores: &[DeadlineStore<'_>], index: usize) -> bool {
     let downstream = descendants(nodes, index);
     let is_timed = |n: &usize| timing(&nodes[*n]).is_some() || internal_sink(&nodes[*n]).is_some();
     downstream.iter().any(is_timed)
@@ -273,7 +273,7 @@ impl TopologyWriter {
             .filter(|(node, _)| timing(node).is_some() || self.has_deadlines(node));
         let rejected: Vec<_> = timed
             .filter_map(|(node, flow)| {
-                let mut passed = flow.hops.iter().flat_map(|n| topics(&self.nodes[*n]));
+                let mut passed = flow.self_written_sources.iter().flat_map(|n| topics(&self.nodes[*n]));
                 Some((node.name.clone(), passed.find(|topic| !is_ordered(topic))?))
             })
             .collect();

@@ -19,7 +19,7 @@ use super::{
 #[derive(Clone)]
 pub(crate) struct Copartition {
     pub(crate) sources: Vec<Arc<str>>,
-    pub(crate) asked: Vec<Arc<str>>,
+    pub(crate) java_sources: Vec<Arc<str>>,
 }
 
 /// Collects nodes, stores and topics.
@@ -52,7 +52,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) added_sources: Vec<Arc<str>>,
     /// Sources of internal topics that are partitioned by keys with several encodings, and their key serdes.
     pub(crate) hashed_sources: HashMap<Arc<str>, super::keys::AnySerde>,
-    pub(crate) passing_sinks: Vec<(Arc<str>, Arc<str>)>,
+    pub(crate) key_preserving_sinks: Vec<(Arc<str>, Arc<str>)>,
     pub(crate) source_serdes: HashMap<Arc<str>, crate::serde::TopicSerdes>,
     /// The generated names of topics and stores, including stores that were not created.
     pub(crate) generated_names: Vec<Arc<str>>,
@@ -70,7 +70,7 @@ impl TopologyWriter {
     }
     /// Records an invalid option value.
     #[track_caller]
-    pub(crate) fn argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
+    pub(crate) fn invalid_argument(&mut self, name: &Arc<str>, message: impl Into<String>) {
         self.record_violation(ViolationKind::Argument, name, message.into());
     }
     #[track_caller]
@@ -83,7 +83,7 @@ impl TopologyWriter {
         self.sites.insert(name.clone(), CallSite::caller().or(self.site));
     }
     /// Returns the name by which the user knows a node, with its source line if that is known.
-    pub(super) fn located(&self, index: usize) -> String {
+    pub(super) fn name_with_location(&self, index: usize) -> String {
         let node = &self.nodes[index];
         let is_own = |store: &&Arc<str>| !self.nodes[..index].iter().any(|other| other.stores.contains(store));
         let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
@@ -284,9 +284,9 @@ impl TopologyWriter {
     pub(crate) fn copartition(&mut self, sources: &[Arc<str>]) {
         self.copartition_as(sources, sources);
     }
-    /// Like [`copartition`](Self::copartition), for cases where Kafka Streams requires it of the sources in `asked`
-    /// instead. Those appear in `Topology::asked_copartition_groups`.
-    pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], asked: &[Arc<str>]) {
+    /// Like [`copartition`](Self::copartition), for cases where Kafka Streams requires it of the sources in
+    /// `java_sources` instead. Those appear in `Topology::asked_copartition_groups`.
+    pub(crate) fn copartition_as(&mut self, sources: &[Arc<str>], java_sources: &[Arc<str>]) {
         let replaced = |sources: &[Arc<str>]| {
             let replaced = |source| self.replaced_sources.get(source).unwrap_or(source).clone();
             let mut sources: Vec<_> = sources.iter().map(replaced).collect();
@@ -300,7 +300,7 @@ impl TopologyWriter {
             .for_each(|source| self.add_actual_sources(source, &mut actual));
         let rule = Copartition {
             sources: replaced(&actual),
-            asked: replaced(asked),
+            java_sources: replaced(java_sources),
         };
         self.copartitioned.push(rule);
     }
@@ -394,7 +394,7 @@ impl TopologyWriter {
     pub(crate) fn finish(mut self) -> Result<Topology, BuildError> {
         self.add_time_indexes();
         self.check_copartitions();
-        self.check_holders();
+        self.check_async_operators();
         self.check_requests();
         self.check_idle_time();
         self.warn_about_speed();

@@ -10,7 +10,7 @@ use crate::engine::{
 };
 
 /// The maximum number of rows handled inline for one record. The time hook handles the rest between commits.
-const INLINE_STEPS: u32 = 256;
+const MAX_INLINE_ROWS: u32 = 256;
 
 impl ProcessError {
     /// Whether the record was not processed because timers must fire first. Retry it after the time hook has finished.
@@ -26,7 +26,7 @@ pub(crate) struct Gate(Vec<usize>);
 
 impl Gate {
     fn of(cx: &TaskContext, node: &Arc<str>) -> Option<Self> {
-        Self::select(cx, |expiry| expiry.driven_by.contains(node))
+        Self::select(cx, |expiry| expiry.clock_drivers.contains(node))
     }
 
     /// Returns the gate that the results of an async operator pass.
@@ -99,7 +99,7 @@ impl Gate {
         let (may_defer, mut has_time, mut steps) = (cx.deadlines.may_defer.get(), cx.inline_budget(), 0);
         cx.fire(Scope::EventTime, &mut || {
             steps += u32::from(may_defer);
-            !may_defer || (steps < INLINE_STEPS && has_time())
+            !may_defer || (steps < MAX_INLINE_ROWS && has_time())
         })?;
         Ok(!may_defer || !cx.time.interrupted.get())
     }

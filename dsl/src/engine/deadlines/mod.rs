@@ -15,7 +15,7 @@ pub(crate) use gate::Gate;
 
 use super::{
     ProcessError, ProcessResult, TableCache, TaskContext, TaskGraph,
-    poll::Holder,
+    poll::AsyncOperator,
     time::{Clock, HasTime, TimedOperator},
 };
 
@@ -29,11 +29,11 @@ pub(crate) struct Expiry {
     /// The `SharedSerde` of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<Arc<dyn Any + Send + Sync>>,
     /// The delay from a row's timestamp to its due time.
-    pub(crate) after_ms: i64,
+    pub(crate) due_after_ms: i64,
     pub(crate) by_wall_clock: bool,
     pub(crate) clock: Rc<Clock>,
     /// The nodes whose records advance the clock: the sources, or the store's own operators if it `is_delayed`.
-    pub(crate) driven_by: Vec<Arc<str>>,
+    pub(crate) clock_drivers: Vec<Arc<str>>,
     /// The sources whose time advances the clock while the async operators upstream hold no records.
     pub(crate) fallback_sources: Vec<Arc<str>>,
     /// Whether an upstream operator holds records back, so that the time of the sources would overtake them.
@@ -49,7 +49,7 @@ pub(crate) struct ExpiryState {
     /// The record caches upstream, and those that feed table joins.
     pub(crate) caches: RefCell<Vec<TableCache>>,
     /// The async operators that block firing while they are full.
-    pub(crate) holders: RefCell<Vec<Rc<dyn Holder>>>,
+    pub(crate) holders: RefCell<Vec<Rc<dyn AsyncOperator>>>,
     handler: RefCell<Option<Handler>>,
     /// Shared with [`Deadlines`].
     firing_at: Rc<Cell<Option<i64>>>,
@@ -69,7 +69,7 @@ impl Expiry {
     /// Whether event time has passed the TTL of a row with this timestamp.
     #[inline]
     pub(crate) fn is_expired(&self, timestamp: i64) -> bool {
-        let due = timestamp.saturating_add(self.after_ms);
+        let due = timestamp.saturating_add(self.due_after_ms);
         due <= self.clock.now() && !self.by_wall_clock && self.run.firing_at.get().is_none_or(|now| due <= now)
     }
 
@@ -96,7 +96,7 @@ impl Expiry {
     #[inline]
     fn next(&self) -> Option<i64> {
         let earliest = self.rows.earliest_time(self.is_wall_clock_timer());
-        Some(earliest.saturating_add(self.after_ms)).filter(|due| *due < i64::MAX)
+        Some(earliest.saturating_add(self.due_after_ms)).filter(|due| *due < i64::MAX)
     }
 
     fn is_blocked(&self) -> bool {
@@ -165,7 +165,7 @@ impl TimedOperator for Expiry {
         }
         // Another store that this operator writes may have been advanced further.
         let outer = self.run.firing_at.replace(Some(self.clock.now()));
-        let result = cx.effects.untracked(|| {
+        let result = cx.effects.without_tracking(|| {
             while let Some(due) = self.next().filter(|due| *due <= self.clock.now()) {
                 self.step(cx, due)?;
                 if !has_time() {
@@ -286,8 +286,12 @@ impl TaskContext {
         let all = self.deadlines.all.borrow();
         let is_due = self.first_due(&all, scope).is_some();
         let (outer, was_interrupted) = (self.deadlines.firing_at.get(), self.time.interrupted.replace(false));
-        let fire = || self.punctuating(|| self.fire_in_order(&all, scope, has_time));
-        let result = if is_due { self.effects.untracked(fire) } else { Ok(()) };
+        let fire = || self.in_punctuation(|| self.fire_in_order(&all, scope, has_time));
+        let result = if is_due {
+            self.effects.without_tracking(fire)
+        } else {
+            Ok(())
+        };
         self.deadlines.firing_at.set(outer);
         let is_unfinished = scope == Scope::EventTime
             && result.is_ok()
@@ -374,8 +378,8 @@ impl TaskGraph {
     #[doc(hidden)]
     pub fn has_wall_clock_timers(&self) -> bool {
         let all = self.context.deadlines.all.borrow();
-        let mut by_clock = all.iter().filter(|expiry| expiry.by_wall_clock);
-        by_clock.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
+        let mut wall_clock_expiries = all.iter().filter(|expiry| expiry.by_wall_clock);
+        wall_clock_expiries.any(|expiry| expiry.rows.has_times(expiry.is_wall_clock_timer()).unwrap_or(true))
     }
 
     /// Resumes wall-clock timers once the input so far has passed all async operators. Call it until they have resumed.

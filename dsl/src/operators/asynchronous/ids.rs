@@ -6,11 +6,11 @@ use millstream_state::{RecordContext, SourceRecord};
 
 use super::{
     CallId,
-    row::{Held, hash},
+    row::{HeldRecord, hash},
 };
-use crate::engine::{TaskContext, marks::Mark, poll::Cause};
+use crate::engine::{TaskContext, marks::Mark, poll::ForwardCause};
 
-pub(super) struct Ids {
+pub(super) struct CallIds {
     /// `application/operator`.
     operator: String,
     partition: i32,
@@ -23,7 +23,7 @@ pub(super) struct Ids {
     count: u64,
 }
 
-impl Ids {
+impl CallIds {
     pub(super) fn new(cx: &TaskContext, operator: &str) -> Self {
         let operator = format!("{}/{operator}", cx.application_id());
         Self {
@@ -48,9 +48,9 @@ impl Ids {
         sequence: u64,
     ) -> u64 {
         let upstream = match cx.poll.cause.get() {
-            Cause::Source if context.offset >= 0 => None,
-            Cause::Call => Some(cx.poll.call.get()),
-            Cause::Source | Cause::Deferred => {
+            ForwardCause::Source if context.offset >= 0 => None,
+            ForwardCause::Call => Some(cx.poll.call.get()),
+            ForwardCause::Source | ForwardCause::Deferred => {
                 let [key, value] = [&input.key, &input.value].map(|bytes| bytes.as_deref().unwrap_or_default());
                 return hash(&[&cx.wall_clock_ms().to_be_bytes(), &sequence.to_be_bytes(), key, value]);
             }
@@ -64,7 +64,7 @@ impl Ids {
         })
     }
 
-    pub(super) fn id(&mut self, held: &Held) -> CallId {
+    pub(super) fn id(&mut self, held: &HeldRecord) -> CallId {
         let topic = &held.context.topic;
         self.prefix.take_if(|(last, _)| *last != *topic);
         let create = || {

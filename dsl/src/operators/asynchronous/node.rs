@@ -66,7 +66,7 @@ impl<K: Send + 'static, V: Send + 'static> KStream<K, V> {
             .problem()
             .or(is_ignored.then_some("batch applies only to map_values_batched"))
         {
-            builder.argument(&name, problem);
+            builder.invalid_argument(&name, problem);
         }
         let (key, value) = serdes.unzip();
         let key = builder.resolve_serde(&name, key.as_ref(), self.key_serde.as_ref());

@@ -13,11 +13,11 @@ use millstream_state::{KeyValueStore, SourceRecord, UpdateContext};
 
 use super::{
     Call, CallError,
-    ids::Ids,
+    ids::CallIds,
     options::{Fallback, Settings},
-    pool::{Connection, Function, Pool, Tag},
+    pool::{AttemptId, Connection, Function, Pool},
     queue::{Outcome, Queue, StateBytes},
-    row::{Held, hash},
+    row::{HeldRecord, hash},
     storage::Storage,
 };
 use crate::{
@@ -26,9 +26,9 @@ use crate::{
         AnyPort, DropReason, NodeScope, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext,
         calls::{CallRuntime, Notify},
         deadlines::Gate,
-        poll::{Cause, Holder, Stamp},
+        poll::{AsyncOperator, ForwardCause, Stamp},
         port,
-        receiver::settle,
+        receiver::handle_downstream_error,
         warnings::Throttle,
     },
     serde::{SerdeError, SharedSerde, read, write, write_key},
@@ -37,12 +37,12 @@ use crate::{
 
 /// A record above this size is stored on arrival, so that the production handler can still skip it if the changelog
 /// rejects it.
-const LARGE_BYTES: usize = 64 << 10;
+const LARGE_RECORD_BYTES: usize = 64 << 10;
 
 type Fallible<T> = Result<T, Box<ProcessError>>;
 pub(super) type Input<K, V, S> = (Call<K, V>, Option<S>);
 pub(super) type Output<W, S> = (W, Option<S>);
-type Link<K, V, W, S> = Connection<Input<K, V, S>, Output<W, S>>;
+type PoolConnection<K, V, W, S> = Connection<Input<K, V, S>, Output<W, S>>;
 pub(super) type Emit<K, W> = Box<dyn Fn(&TaskContext, Record<'_, K, W>) -> ProcessResult>;
 
 /// The definition of an operator whose calls return `W` and keep per-key state `S`.
@@ -63,11 +63,11 @@ pub(super) struct Operator<K, V, W, S> {
     storage: Storage,
     states: Option<Rc<KeyValueStore>>,
     queue: RefCell<Queue<W>>,
-    ids: RefCell<Ids>,
-    connection: OnceCell<Link<K, V, W, S>>,
+    ids: RefCell<CallIds>,
+    connection: OnceCell<PoolConnection<K, V, W, S>>,
     is_bounded: Cell<bool>,
     /// The arrival time has been set for all records below this sequence number.
-    arrival_set_below: Cell<u64>,
+    arrival_set_below_sequence: Cell<u64>,
     released_time: Cell<i64>,
     fallbacks: RefCell<Throttle>,
     gate: Option<Gate>,
@@ -85,10 +85,10 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 .as_ref()
                 .map(|_| getter::key_value(scope, &name))
                 .transpose()?,
-            ids: RefCell::new(Ids::new(scope.context(), &name)),
+            ids: RefCell::new(CallIds::new(scope.context(), &name)),
             connection: OnceCell::new(),
             is_bounded: Cell::new(false),
-            arrival_set_below: Cell::new(0),
+            arrival_set_below_sequence: Cell::new(0),
             released_time: Cell::new(-1),
             fallbacks: RefCell::default(),
             gate: Gate::after(scope.context(), &name),
@@ -105,7 +105,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         });
         scope.on_acknowledged(move |cx| acknowledged.storage.delete_acknowledged(cx));
         scope.hooks.holder = Some(operator.clone());
-        Ok(port::<K, V>(Inlet(operator)))
+        Ok(port::<K, V>(InputPort(operator)))
     }
 
     fn restore(plan: &Plan<K, V, W, S>, storage: &Storage) -> Fallible<Queue<W>> {
@@ -128,7 +128,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Ok(queue)
     }
 
-    fn connection(&self) -> Fallible<&Link<K, V, W, S>> {
+    fn connection(&self) -> Fallible<&PoolConnection<K, V, W, S>> {
         let message =
             "the task has no executor for async calls; run it with KafkaStreams, the test driver or the simulator";
         self.connection
@@ -161,16 +161,16 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         }
         let mut queue = self.queue.borrow_mut();
         let context = cx.update_context(record.timestamp, record.headers).to_record_context();
-        let held = Held {
+        let held = HeldRecord {
             number: self.ids.borrow_mut().number(cx, &context, &input, queue.next),
             stream_time: cx.stream_time(),
             stamp: cx
                 .collector()
-                .stamp(cx.poll.cause.get() == Cause::Deferred && !cx.poll.is_polling.get()),
+                .stamp(cx.poll.cause.get() == ForwardCause::Deferred && !cx.poll.is_polling.get()),
             input,
             context,
         };
-        let row = (held.size() > LARGE_BYTES)
+        let row = (held.size() > LARGE_RECORD_BYTES)
             .then(|| self.storage.store(cx, queue.next, &held))
             .transpose()?;
         queue.push(held, row);
@@ -178,7 +178,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     /// Returns a copy of the state of a record's key, and its serialized size.
-    fn state(&self, queue: &Queue<W>, held: &Held) -> Fallible<(Option<S>, usize)> {
+    fn state(&self, queue: &Queue<W>, held: &HeldRecord) -> Fallible<(Option<S>, usize)> {
         let (Some(store), Some(serde), Some(key)) = (&self.states, &self.plan.state, &held.input.key) else {
             return Ok((None, 0));
         };
@@ -197,7 +197,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         ))
     }
 
-    fn input(&self, queue: &Queue<W>, held: &Held, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {
+    fn input(&self, queue: &Queue<W>, held: &HeldRecord, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {
         let call = Call {
             key: self.deserialize(&self.plan.key, &held.input.key)?,
             value: self.deserialize(&self.plan.value, &held.input.value)?,
@@ -209,13 +209,13 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     /// Prepares the next attempt for a record. On failure, makes the error the record's outcome and returns `None`.
-    fn attempt(&self, queue: &mut Queue<W>, mailbox: u64, sequence: u64) -> Option<(Tag, Input<K, V, S>)> {
+    fn attempt(&self, queue: &mut Queue<W>, mailbox: u64, sequence: u64) -> Option<(AttemptId, Input<K, V, S>)> {
         let entry = queue.entries.get(&sequence)?;
         match self.input(queue, &entry.held, entry.attempt.saturating_add(1)) {
             Ok((input, state_bytes)) => {
                 let entry = queue.call(sequence, state_bytes)?;
                 Some((
-                    Tag {
+                    AttemptId {
                         arrived: entry.arrived,
                         mailbox,
                         sequence,
@@ -242,7 +242,12 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             .map_or_else(Outcome::Error, |bytes| Outcome::Done(result, bytes))
     }
 
-    fn receive_responses(&self, queue: &mut Queue<W>, connection: &Link<K, V, W, S>, now: Duration) -> ProcessResult {
+    fn receive_responses(
+        &self,
+        queue: &mut Queue<W>,
+        connection: &PoolConnection<K, V, W, S>,
+        now: Duration,
+    ) -> ProcessResult {
         let message =
             "the tokio runtime that started the application has shut down; keep it running until close() returns";
         let responses = connection.receive(queue.entries.len());
@@ -260,7 +265,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             match result {
                 Ok(output) => queue.finish(tag.sequence, self.succeeded(output)),
                 Err(error) if tag.attempt > settings.retries || error.is_permanent() => {
-                    queue.finish(tag.sequence, Outcome::Failed(error.unmarked()));
+                    queue.finish(tag.sequence, Outcome::Failed(error.without_permanent_mark()));
                 }
                 Err(_) => {
                     let own = hash(&[self.ids.borrow_mut().id(held).to_string().as_bytes()]);
@@ -299,7 +304,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         gate.open(cx, timestamp)
     }
 
-    fn store_state(&self, held: &Held, state: Option<StateBytes>) -> ProcessResult {
+    fn store_state(&self, held: &HeldRecord, state: Option<StateBytes>) -> ProcessResult {
         let (Some(store), Some(key), Some(state)) = (&self.states, &held.input.key, state) else {
             return Ok(());
         };
@@ -311,7 +316,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             })
     }
 
-    fn fall_back(&self, cx: &TaskContext, key: &K, held: &Held, error: CallError) -> Fallible<W> {
+    fn fall_back(&self, cx: &TaskContext, key: &K, held: &HeldRecord, error: CallError) -> Fallible<W> {
         if let Some(fallback) = &self.plan.fallback {
             if let Some(count) = self.fallbacks.borrow_mut().add(cx.wall_clock_ms()) {
                 // The service's error message may contain record data.
@@ -339,14 +344,14 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
         Err(error)
     }
 
-    fn forward(&self, cx: &TaskContext, held: &Held, outcome: Outcome<W>) -> ProcessResult {
+    fn forward(&self, cx: &TaskContext, held: &HeldRecord, outcome: Outcome<W>) -> ProcessResult {
         let key = self.deserialize(&self.plan.key, &held.input.key)?;
         let result = match outcome {
             Outcome::Done(result, state) => self.store_state(held, state).map(|()| result)?,
             Outcome::Failed(error) => self.fall_back(cx, &key, held, error)?,
             Outcome::Error(error) => return Err(error),
         };
-        cx.poll.cause.set(Cause::Call);
+        cx.poll.cause.set(ForwardCause::Call);
         cx.poll
             .call
             .set(hash(&[self.name.as_bytes(), &held.number.to_be_bytes()]));
@@ -357,9 +362,11 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 }
 
-struct Inlet<K, V, W, S>(Rc<Operator<K, V, W, S>>);
+struct InputPort<K, V, W, S>(Rc<Operator<K, V, W, S>>);
 
-impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static> Receiver<K, V> for Inlet<K, V, W, S> {
+impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static> Receiver<K, V>
+    for InputPort<K, V, W, S>
+{
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         self.0
             .hold(cx, record)
@@ -367,7 +374,9 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 }
 
-impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static> Holder for Operator<K, V, W, S> {
+impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static> AsyncOperator
+    for Operator<K, V, W, S>
+{
     fn connect(&self, cx: &TaskContext, runtime: &CallRuntime, notify: Notify, is_bounded: bool) {
         let create = |executor| Pool::new(self.plan.settings.clone(), self.plan.function.clone(), executor);
         if let Some(pool) = runtime.shared(&self.name, create) {
@@ -380,7 +389,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     fn exchange(&self) -> ProcessResult {
         let (connection, queue) = (self.connection()?, &mut *self.queue.borrow_mut());
         let now = connection.pool.executor.now();
-        for sequence in self.arrival_set_below.replace(queue.next).max(queue.first)..queue.next {
+        for sequence in self.arrival_set_below_sequence.replace(queue.next).max(queue.first)..queue.next {
             queue.entries.entry(sequence).and_modify(|entry| entry.arrived = now);
         }
         self.receive_responses(queue, connection, now)?;
@@ -418,7 +427,7 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
             let result = self
                 .forward(cx, &held, outcome)
                 .or_else(|error| cx.operator_failed(error, timestamp, headers));
-            result.or_else(|error| settle(cx, error, timestamp, headers))
+            result.or_else(|error| handle_downstream_error(cx, error, timestamp, headers))
         };
         cx.at_stream_time(time, || cx.with_context(&held.context, forward))?;
         row.map_or(Ok(()), |row| self.storage.delete(cx, row))

@@ -24,11 +24,11 @@ const CALLS_PER_TURN: usize = 32;
 
 type Results<O> = Vec<Result<O, BoxError>>;
 pub(super) type Function<I, O> = Arc<dyn Fn(Vec<I>) -> BoxFuture<Result<Results<O>, BoxError>> + Send + Sync>;
-pub(super) type Response<O> = (Tag, Result<O, CallError>);
+pub(super) type Response<O> = (AttemptId, Result<O, CallError>);
 
 /// Identifies an attempt.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Tag {
+pub(super) struct AttemptId {
     /// When the task first saw the record.
     pub(super) arrived: Duration,
     /// The ID of the task's mailbox. A task gets a new one each time it is opened.
@@ -44,11 +44,11 @@ struct Mailbox<O> {
 }
 
 struct State<I, O> {
-    queue: BTreeMap<Tag, I>,
+    queue: BTreeMap<AttemptId, I>,
     mailboxes: BTreeMap<u64, Mailbox<O>>,
     last_mailbox: u64,
     /// The wakers of the calls in flight, by the first record of each call.
-    wakers: BTreeMap<Tag, Waker>,
+    wakers: BTreeMap<AttemptId, Waker>,
     /// Whether a timer is waiting for a partial batch to become due.
     is_lingering: bool,
     /// Whether the executor has dropped a future before it completed.
@@ -168,7 +168,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
     }
 
     /// Queues calls of one task.
-    pub(super) fn submit(self: &Arc<Self>, calls: Vec<(Tag, I)>) {
+    pub(super) fn submit(self: &Arc<Self>, calls: Vec<(AttemptId, I)>) {
         let Some((first, _)) = calls.first() else { return };
         let mut state = lock(&self.state);
         if state.mailboxes.contains_key(&first.mailbox) {
@@ -178,7 +178,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         self.start_workers();
     }
 
-    pub(super) fn submit_at(self: &Arc<Self>, at: Duration, calls: Vec<(Tag, I)>) {
+    pub(super) fn submit_at(self: &Arc<Self>, at: Duration, calls: Vec<(AttemptId, I)>) {
         let pool = self.clone();
         self.spawn(async move {
             pool.executor.sleep_until(at).await;
@@ -196,7 +196,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
 
     /// Takes a batch and a concurrency slot. If only a partial batch is waiting, the error is the time at which it is
     /// due.
-    fn take_batch(&self, state: &mut State<I, O>, now: Duration) -> Result<(Vec<Tag>, Vec<I>), Option<Duration>> {
+    fn take_batch(&self, state: &mut State<I, O>, now: Duration) -> Result<(Vec<AttemptId>, Vec<I>), Option<Duration>> {
         let (size, linger) = self.settings.batch.unwrap_or((1, Duration::ZERO));
         let has_slot = state.metrics.in_flight < self.settings.concurrency as u64;
         let Some((oldest, _)) = state.queue.first_key_value().filter(|_| has_slot) else {
@@ -233,7 +233,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }
     }
 
-    async fn work(self: Arc<Self>, mut batch: (Vec<Tag>, Vec<I>)) {
+    async fn work(self: Arc<Self>, mut batch: (Vec<AttemptId>, Vec<I>)) {
         for count in 1usize.. {
             let ((tags, inputs), start) = (batch, self.executor.now());
             let outcome = self.attempt(&tags, inputs, start).await;
@@ -260,7 +260,12 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
     }
 
     /// Runs one call with its timeout. Returns `None` if the tasks of all its records have closed.
-    async fn attempt(&self, tags: &[Tag], inputs: Vec<I>, start: Duration) -> Option<Result<Results<O>, CallError>> {
+    async fn attempt(
+        &self,
+        tags: &[AttemptId],
+        inputs: Vec<I>,
+        start: Duration,
+    ) -> Option<Result<Results<O>, CallError>> {
         let timeout = self.settings.timeout;
         let (mut call, mut deadline) = (pin!(self.call(tags, inputs, start)), None);
         poll_fn(|cx| {
@@ -286,7 +291,7 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         .await
     }
 
-    async fn call(&self, tags: &[Tag], inputs: Vec<I>, start: Duration) -> Result<Results<O>, CallError> {
+    async fn call(&self, tags: &[AttemptId], inputs: Vec<I>, start: Duration) -> Result<Results<O>, CallError> {
         let mut results = (self.function)(inputs).await;
         // A simulation never fails the last attempt, so that the results do not depend on the seed.
         if let Some((latency, is_lost)) = self.executor.interference() {
@@ -307,10 +312,10 @@ impl<I: Send + 'static, O: Send + 'static> Pool<I, O> {
         }
     }
 
-    fn respond(&self, state: &mut State<I, O>, tags: Vec<Tag>, outcome: Result<Results<O>, CallError>) {
+    fn respond(&self, state: &mut State<I, O>, tags: Vec<AttemptId>, outcome: Result<Results<O>, CallError>) {
         state.metrics.calls += 1;
         state.metrics.timeouts += u64::from(matches!(outcome, Err(CallError::Timeout(_))));
-        let mut deliver = |tag: Tag, result: Result<O, CallError>| {
+        let mut deliver = |tag: AttemptId, result: Result<O, CallError>| {
             let Some(mailbox) = state.mailboxes.get_mut(&tag.mailbox) else {
                 return;
             };

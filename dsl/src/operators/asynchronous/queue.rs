@@ -6,7 +6,7 @@ use std::{
 
 use rustc_hash::FxHashMap;
 
-use super::{CallError, CallOrder, row::Held};
+use super::{CallError, CallOrder, row::HeldRecord};
 use crate::engine::{ProcessError, poll::Stamp};
 
 /// The serialized state of a key, or `None` if it has no state.
@@ -21,7 +21,7 @@ pub(super) enum Outcome<W> {
 }
 
 pub(super) struct Entry<W> {
-    pub(super) held: Held,
+    pub(super) held: HeldRecord,
     /// The record's key in the store, once it is stored.
     pub(super) row: Option<[u8; 16]>,
     pub(super) arrived: Duration,
@@ -97,7 +97,7 @@ impl<W> Queue<W> {
         }
     }
 
-    pub(super) fn push(&mut self, held: Held, row: Option<[u8; 16]>) {
+    pub(super) fn push(&mut self, held: HeldRecord, row: Option<[u8; 16]>) {
         let sequence = self.next;
         self.next += 1;
         self.bytes += held.size();

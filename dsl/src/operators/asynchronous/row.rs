@@ -19,7 +19,7 @@ const NO_SOURCE: u8 = 0;
 const SAME_SOURCE: u8 = 1;
 const OTHER_SOURCE: u8 = 2;
 
-pub(super) struct Held {
+pub(super) struct HeldRecord {
     pub(super) input: SourceRecord,
     pub(super) context: RecordContext,
     pub(super) stream_time: i64,
@@ -40,7 +40,7 @@ pub(super) fn row_key(sequence: u64, row: &[u8]) -> [u8; 16] {
     ((u128::from(sequence) << 64) | u128::from(hash(&[row]))).to_be_bytes()
 }
 
-impl Held {
+impl HeldRecord {
     /// Returns the size in bytes that counts towards the limit on held records.
     pub(super) fn size(&self) -> usize {
         let size = |record: &SourceRecord| record.key.iter().chain(&record.value).map(Vec::len).sum::<usize>();
@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
 mod tests {
     use super::*;
 
-    fn encoded(held: &Held) -> Vec<u8> {
+    fn encoded(held: &HeldRecord) -> Vec<u8> {
         let mut row = Vec::new();
         held.encode(&mut row);
         row
@@ -187,7 +187,7 @@ mod tests {
                 headers,
                 source,
             };
-            let held = Held {
+            let held = HeldRecord {
                 input: input.clone(),
                 context,
                 stream_time: 4,
@@ -195,12 +195,15 @@ mod tests {
                 number: 7,
             };
             let row = encoded(&held);
-            assert_eq!(encoded(&Held::decode(&row).unwrap()), row);
+            assert_eq!(encoded(&HeldRecord::decode(&row).unwrap()), row);
             for (at, byte) in (0..row.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
                 let mut corrupt = row.clone();
                 corrupt[at] = byte;
-                for read in [&corrupt[..], &corrupt[..=at]].into_iter().filter_map(Held::decode) {
-                    assert_eq!(Held::decode(&encoded(&read)).unwrap().input, read.input);
+                for read in [&corrupt[..], &corrupt[..=at]]
+                    .into_iter()
+                    .filter_map(HeldRecord::decode)
+                {
+                    assert_eq!(HeldRecord::decode(&encoded(&read)).unwrap().input, read.input);
                 }
             }
         }

@@ -9,7 +9,7 @@ use millstream_state::KeyValueStore;
 
 use super::{
     queue::Queue,
-    row::{Held, row_key},
+    row::{HeldRecord, row_key},
 };
 use crate::{
     engine::{ProcessError, ProcessResult, TaskContext, mutants::is_injected},
@@ -45,12 +45,12 @@ impl Storage {
     }
 
     /// Returns all rows in input order, even if they exceed the current limits.
-    pub(super) fn load(&self) -> Result<Vec<(RowKey, Held)>, Box<ProcessError>> {
+    pub(super) fn load(&self) -> Result<Vec<(RowKey, HeldRecord)>, Box<ProcessError>> {
         let rows = self.store.range(None, None, false).map(|row| {
             let row = row.map_err(|e| faults::store(&self.node, e))?;
             let key = RowKey::try_from(&*row.key).ok().filter(|key| key[0] == 0);
-            key.zip(Held::decode(&row.value))
-                .ok_or_else(|| self.unreadable::<Held>(SerdeError::new("unknown row format")))
+            key.zip(HeldRecord::decode(&row.value))
+                .ok_or_else(|| self.unreadable::<HeldRecord>(SerdeError::new("unknown row format")))
         });
         rows.collect()
     }
@@ -62,7 +62,12 @@ impl Storage {
             .map_err(|e| faults::store(&self.node, e))
     }
 
-    pub(super) fn store(&self, cx: &TaskContext, sequence: u64, held: &Held) -> Result<RowKey, Box<ProcessError>> {
+    pub(super) fn store(
+        &self,
+        cx: &TaskContext,
+        sequence: u64,
+        held: &HeldRecord,
+    ) -> Result<RowKey, Box<ProcessError>> {
         let mut row = self.buffer.borrow_mut();
         held.encode(&mut row);
         let key = row_key(sequence, &row);

@@ -24,7 +24,7 @@ use super::{
     keys::{Router, SubscriptionKeys},
     recheck::SubscriptionSink,
     resolve::{Joiner, Resolve},
-    respond::{Keep, RespondAll, RespondNow},
+    respond::{RespondToForeignUpdate, RespondToSubscription, StoreSubscription},
     subscribe::{Extractor, Subscribe},
     wire::{PrimaryKeySerde, Subscription, SubscriptionResponse, SubscriptionResponseSerde, SubscriptionSerde, shared},
 };
@@ -36,7 +36,7 @@ struct Names {
     registration_sink: Arc<str>,
     registration_source: Arc<str>,
     store: Arc<str>,
-    keep: Arc<str>,
+    receive: Arc<str>,
     respond_now: Arc<str>,
     respond_all: Arc<str>,
     response_topic: Arc<str>,
@@ -58,7 +58,7 @@ impl Names {
             registration_sink: name("-subscription-registration-sink", "SINK"),
             registration_source: name("-subscription-registration-source", "SOURCE"),
             store: name("-subscription-store", "FK-JOIN-SUBSCRIPTION-STATE-STORE"),
-            keep: name("-subscription-receive", PROCESSOR),
+            receive: name("-subscription-receive", PROCESSOR),
             respond_now: name("-subscription-join-foreign", PROCESSOR),
             respond_all: name("-foreign-join-subscription", PROCESSOR),
             response_topic: topic(name("-subscription-response", "FK-JOIN-SUBSCRIPTION-RESPONSE")),
@@ -144,7 +144,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 children: scope.children()?,
                 scratch: RefCell::default(),
             })
-            .joining())
+            .into_table_join_side())
         });
         writer.add_processor(&names.subscribe, std::slice::from_ref(&self.primary_name), subscribe);
         let nullable: SharedSerde<Option<KO>> = Arc::new(OptionSerde::new(self.foreign_key.clone()));
@@ -182,8 +182,8 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         let (store, foreign_key) = (names.store.clone(), self.foreign_key.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
         let primary_key = (!self.key.has_unique_encoding()).then(|| primary.clone());
-        let keep = factory(move |scope| {
-            Ok(port(Keep {
+        let receive = factory(move |scope| {
+            Ok(port(StoreSubscription {
                 node: scope.name().clone(),
                 store: key_value(scope, &store)?,
                 primary_key: primary_key.clone().filter(|_| !scope.context().keeps_input_keys),
@@ -192,14 +192,18 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 scratch: RefCell::default(),
             }))
         });
-        writer.add_processor(&names.keep, std::slice::from_ref(&names.registration_source), keep);
+        writer.add_processor(
+            &names.receive,
+            std::slice::from_ref(&names.registration_source),
+            receive,
+        );
         let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
         let includes_foreign_key = !self.value.has_unique_encoding();
         let foreign_key_serde = includes_foreign_key.then(|| self.foreign_key.clone());
         let route = route.map(|route| (route, primary.clone()));
         let first_route = route.clone();
         let respond_now = factory(move |scope| {
-            Ok(port(RespondNow {
+            Ok(port(RespondToSubscription {
                 node: scope.name().clone(),
                 foreign: getter(scope)?,
                 value: value.clone(),
@@ -209,7 +213,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 response: RefCell::default(),
             }))
         });
-        writer.add_processor(&names.respond_now, std::slice::from_ref(&names.keep), respond_now);
+        writer.add_processor(&names.respond_now, std::slice::from_ref(&names.receive), respond_now);
         let (store, key, value) = (
             names.store.clone(),
             self.foreign_key.clone(),
@@ -222,7 +226,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 id: format!("{store}/foreign").into(),
                 is_new: false,
             });
-            Ok(table_port(RespondAll {
+            Ok(table_port(RespondToForeignUpdate {
                 node: scope.name().clone(),
                 versioned,
                 includes_foreign_key,
@@ -233,14 +237,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 children: scope.children()?,
                 scratch: RefCell::default(),
             })
-            .joining())
+            .into_table_join_side())
         });
         writer.add_processor(
             &names.respond_all,
             std::slice::from_ref(&self.foreign_name),
             respond_all,
         );
-        writer.add_store(self.store(primary), &[names.keep.clone(), names.respond_all.clone()]);
+        writer.add_store(self.store(primary), &[names.receive.clone(), names.respond_all.clone()]);
         for store in &self.foreign.stores {
             writer.connect(&names.respond_now, store);
         }

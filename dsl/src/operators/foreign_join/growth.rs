@@ -8,7 +8,7 @@ use crate::{
     topology::growth::{Destination, Obstacle, OpenMover, Router, RowMover},
 };
 
-struct Mover {
+struct SubscriptionMover {
     keys: Arc<SubscriptionKeys>,
     foreign: Router,
     primary: Router,
@@ -21,11 +21,11 @@ pub(super) fn mover(keys: Arc<SubscriptionKeys>, subscriber: Arc<str>, has_parti
         if has_partitioner && (foreign.growth.rehashes || primary.growth.rehashes) {
             return Err(Obstacle::CUSTOM_PARTITIONER);
         }
-        Ok(Box::new(Mover { keys, foreign, primary }))
+        Ok(Box::new(SubscriptionMover { keys, foreign, primary }))
     })
 }
 
-impl RowMover for Mover {
+impl RowMover for SubscriptionMover {
     fn route(&self, from: i32, key: &[u8], value: Option<&[u8]>) -> Result<Destination, SerdeError> {
         match (self.foreign.route(&*self.keys, from, key)?, value) {
             (Destination::Partition(to), Some(value)) if self.primary.growth.rehashes => {

@@ -18,7 +18,7 @@ pub(super) struct Router(Option<(KeyRoute, Arc<dyn KeyCodec>)>);
 impl Router {
     pub(super) fn open(scope: &NodeScope<'_>, route: Option<&(AnySerde, Arc<dyn KeyCodec>)>) -> Self {
         let application_id = scope.context().application_id();
-        let open = |route| KeyRoute::of(route, application_id, scope.by_input);
+        let open = |route| KeyRoute::of(route, application_id, scope.by_input_key);
         Self(route.and_then(|(route, primary)| Some((open(route)?, primary.clone()))))
     }
 

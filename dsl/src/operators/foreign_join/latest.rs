@@ -14,9 +14,9 @@ const MAX_ROWS: usize = 4_096;
 
 /// The hash of each row's latest subscription, by the hash of its primary key.
 #[derive(Default)]
-pub(super) struct Latest(RefCell<FxHashMap<Hash, Option<Hash>>>);
+pub(super) struct LatestSubscriptions(RefCell<FxHashMap<Hash, Option<Hash>>>);
 
-impl Latest {
+impl LatestSubscriptions {
     pub(super) fn record(&self, subscription: &Subscription) {
         let mut rows = self.0.borrow_mut();
         if rows.len() >= MAX_ROWS {

@@ -34,7 +34,7 @@ pub(super) fn is_recheck(headers: &Headers) -> bool {
 }
 
 /// Removes the header from a response, and returns the foreign key that was rechecked.
-pub(super) fn take_rechecked(headers: &Headers) -> Option<Rc<[u8]>> {
+pub(super) fn take_rechecked_key(headers: &Headers) -> Option<Rc<[u8]>> {
     let header = headers.last(HEADER)?;
     headers.remove(HEADER);
     header.value
@@ -43,7 +43,7 @@ pub(super) fn take_rechecked(headers: &Headers) -> Option<Rc<[u8]>> {
 impl<K: 'static, V: 'static, KO: 'static, VO, VR> Resolve<K, V, KO, VO, VR> {
     /// Handles an outdated response without a foreign row. Returns true if the current row has no result either.
     /// If that is unknown, sends a recheck.
-    pub(super) fn confirm(
+    pub(super) fn confirm_no_result(
         &self,
         cx: &TaskContext,
         record: &Record<'_, K, SubscriptionResponse>,

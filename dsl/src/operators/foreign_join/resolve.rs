@@ -10,8 +10,8 @@ use crate::{
 
 use super::{
     hash::hash128,
-    latest::Latest,
-    recheck::{SubscriptionSink, take_rechecked},
+    latest::LatestSubscriptions,
+    recheck::{SubscriptionSink, take_rechecked_key},
     subscribe::Extractor,
     wire::{FOREIGN_KEY_HEADER, SubscriptionResponse},
 };
@@ -26,7 +26,7 @@ pub(super) struct Resolve<K, V, KO, VO, VR> {
     pub(super) value: SharedSerde<V>,
     pub(super) foreign: SharedSerde<VO>,
     pub(super) key: SharedSerde<K>,
-    pub(super) latest: Rc<Latest>,
+    pub(super) latest: Rc<LatestSubscriptions>,
     pub(super) extractor: Extractor<K, V, KO>,
     pub(super) foreign_key: SharedSerde<KO>,
     pub(super) joiner: Joiner<V, VO, VR>,
@@ -123,10 +123,10 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Receiver<K, 
     for Resolve<K, V, KO, VO, VR>
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, SubscriptionResponse>) -> ProcessResult {
-        let rechecked = take_rechecked(record.headers);
+        let rechecked = take_rechecked_key(record.headers);
         let resolved = match self.resolve(cx, &record) {
             Ok(None) if !self.left && record.value.foreign.is_empty() => {
-                let confirmed = self.confirm(cx, &record, rechecked.as_deref());
+                let confirmed = self.confirm_no_result(cx, &record, rechecked.as_deref());
                 confirmed.map(|has_no_result| has_no_result.then_some(None))
             }
             resolved => resolved,

@@ -15,26 +15,26 @@ use super::recheck::is_recheck;
 use super::wire::{FOREIGN_KEY_HEADER, Instruction, Subscription, SubscriptionResponse, SubscriptionSerde, put_prefix};
 
 /// Stores or deletes a subscription, and forwards it.
-pub(super) struct Keep<KO> {
+pub(super) struct StoreSubscription<KO> {
     pub(super) node: Arc<str>,
     pub(super) store: Rc<KeyValueStore>,
     pub(super) foreign_key: SharedSerde<KO>,
     /// Present if a subscription from an earlier version can have its primary key in another encoding.
     pub(super) primary_key: Option<Arc<dyn KeyCodec>>,
     pub(super) children: Children<Option<KO>, Subscription>,
-    pub(super) scratch: RefCell<KeepScratch>,
+    pub(super) scratch: RefCell<StoreSubscriptionScratch>,
 }
 
 #[derive(Default)]
-pub(super) struct KeepScratch {
+pub(super) struct StoreSubscriptionScratch {
     foreign_key: Vec<u8>,
     row_key: Vec<u8>,
     row: Vec<u8>,
 }
 
-impl<KO> Keep<KO> {
+impl<KO> StoreSubscription<KO> {
     /// Applies the subscription to the store. Returns `false` for a recheck of a row that has no subscription.
-    fn keep(
+    fn store_subscription(
         &self,
         cx: &TaskContext,
         key: &KO,
@@ -42,7 +42,7 @@ impl<KO> Keep<KO> {
         record: &Record<'_, Option<KO>, Subscription>,
     ) -> Result<bool, Box<ProcessError>> {
         let mut scratch = self.scratch.borrow_mut();
-        let KeepScratch {
+        let StoreSubscriptionScratch {
             foreign_key,
             row_key,
             row,
@@ -81,7 +81,7 @@ impl<KO> Keep<KO> {
     }
 }
 
-impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
+impl<KO: 'static> Receiver<Option<KO>, Subscription> for StoreSubscription<KO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         match record.key {
             None if record.value.instruction != Instruction::KeepAndRespond => {
@@ -90,7 +90,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
             }
             // A left-join row without a foreign key gets a response, but is never stored.
             None => self.children.forward(cx, record),
-            Some(key) => match self.keep(cx, key, record.key_bytes, &record) {
+            Some(key) => match self.store_subscription(cx, key, record.key_bytes, &record) {
                 Ok(true) => self.children.forward(cx, record),
                 Ok(false) => {
                     let without_result = Subscription {
@@ -106,7 +106,7 @@ impl<KO: 'static> Receiver<Option<KO>, Subscription> for Keep<KO> {
 }
 
 /// Responds to a subscription with the current foreign row.
-pub(super) struct RespondNow<KO, VO> {
+pub(super) struct RespondToSubscription<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) foreign: Rc<dyn ValueGetter<KO, VO>>,
     pub(super) value: SharedSerde<VO>,
@@ -117,7 +117,7 @@ pub(super) struct RespondNow<KO, VO> {
     pub(super) response: RefCell<SubscriptionResponse>,
 }
 
-impl<KO: 'static, VO: 'static> RespondNow<KO, VO> {
+impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
     fn headers(&self, record: &Record<'_, Option<KO>, Subscription>) -> Result<Option<Headers>, Box<ProcessError>> {
         let Some(serde) = &self.foreign_key_serde else {
             return Ok(None);
@@ -199,7 +199,7 @@ fn put_value<V>(serde: &dyn Serde<V>, value: &V, out: &mut Vec<u8>) -> Result<()
     write(serde, value, out).map(|_| ())
 }
 
-impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondNow<KO, VO> {
+impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondToSubscription<KO, VO> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, Option<KO>, Subscription>) -> ProcessResult {
         let mut response = self.response.take();
         let prepared = self.prepare(cx, &record, &mut response);
@@ -225,7 +225,7 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondNow
 }
 
 /// Responds to all subscribers of a changed foreign row, in primary key order.
-pub(super) struct RespondAll<KO, VO> {
+pub(super) struct RespondToForeignUpdate<KO, VO> {
     pub(super) node: Arc<str>,
     pub(super) versioned: bool,
     /// Whether responses include their foreign key.
@@ -235,19 +235,23 @@ pub(super) struct RespondAll<KO, VO> {
     pub(super) key: SharedSerde<KO>,
     pub(super) value: SharedSerde<VO>,
     pub(super) children: Children<Vec<u8>, SubscriptionResponse>,
-    pub(super) scratch: RefCell<AllScratch>,
+    pub(super) scratch: RefCell<ForeignUpdateScratch>,
 }
 
 #[derive(Default)]
-pub(super) struct AllScratch {
+pub(super) struct ForeignUpdateScratch {
     key: Vec<u8>,
     prefix: Vec<u8>,
     subscription: Subscription,
     response: SubscriptionResponse,
 }
 
-impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
-    fn prepare(&self, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> Result<(), Box<ProcessError>> {
+impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
+    fn prepare(
+        &self,
+        change: &Change<'_, KO, VO>,
+        scratch: &mut ForeignUpdateScratch,
+    ) -> Result<(), Box<ProcessError>> {
         let write_error = |e| faults::write("key", &self.node, e);
         write_key(&*self.key, change.key, &mut scratch.key).map_err(write_error)?;
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(write_error)?;
@@ -259,11 +263,16 @@ impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
         Ok(())
     }
 
-    fn respond(&self, cx: &TaskContext, change: &Change<'_, KO, VO>, scratch: &mut AllScratch) -> ProcessResult {
+    fn respond(
+        &self,
+        cx: &TaskContext,
+        change: &Change<'_, KO, VO>,
+        scratch: &mut ForeignUpdateScratch,
+    ) -> ProcessResult {
         let headers = self
             .includes_foreign_key
             .then(|| with_foreign_key(change.headers, Some(&scratch.key)));
-        let AllScratch {
+        let ForeignUpdateScratch {
             prefix,
             subscription,
             response,
@@ -298,7 +307,7 @@ impl<KO: 'static, VO: 'static> RespondAll<KO, VO> {
     }
 }
 
-impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for RespondAll<KO, VO> {
+impl<KO: 'static, VO: 'static> TableReceiver<KO, VO> for RespondToForeignUpdate<KO, VO> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, KO, VO>) -> ProcessResult {
         if self.versioned && !change.is_latest {
             // An out-of-order update: the latest version has already been sent.

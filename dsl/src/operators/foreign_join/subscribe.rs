@@ -14,7 +14,7 @@ use crate::operators::key_pair::KeyPair;
 
 use super::{
     hash::hash128,
-    latest::Latest,
+    latest::LatestSubscriptions,
     wire::{Instruction, Subscription},
 };
 
@@ -32,7 +32,7 @@ pub(super) struct Subscribe<K, V, KO> {
     pub(super) value: SharedSerde<V>,
     pub(super) foreign_key: SharedSerde<KO>,
     /// Present if responses include their foreign key.
-    pub(super) latest: Option<Rc<Latest>>,
+    pub(super) latest: Option<Rc<LatestSubscriptions>>,
     pub(super) children: Children<Option<KO>, Subscription>,
     pub(super) scratch: RefCell<Scratch>,
 }

@@ -13,13 +13,13 @@ pub enum KeyedEvent<'a, V> {
 }
 
 /// The outputs and timer changes of one call, which are applied if it succeeds. The buffers are reused.
-pub(super) struct Requests<O> {
+pub(super) struct PendingEffects<O> {
     pub(super) outputs: Vec<O>,
     names: String,
     timers: Vec<(Range<usize>, Option<At>)>,
 }
 
-impl<O> Requests<O> {
+impl<O> PendingEffects<O> {
     pub(super) fn new() -> Self {
         Self {
             outputs: Vec::new(),
@@ -51,7 +51,7 @@ pub struct KeyedContext<'a, K, O> {
     pub(super) key: &'a K,
     pub(super) timestamp: i64,
     pub(super) wall_clock_ms: i64,
-    pub(super) requests: &'a mut Requests<O>,
+    pub(super) requests: &'a mut PendingEffects<O>,
 }
 
 impl<'a, K, O> KeyedContext<'a, K, O> {

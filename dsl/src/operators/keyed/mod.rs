@@ -93,7 +93,7 @@ impl<K: 'static, V: 'static> Keyed<K, V> {
     /// ```
     #[must_use]
     pub fn ttl_by_clock(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(Ttl::by_clock(ttl));
+        self.ttl = Some(Ttl::by_wall_clock(ttl));
         self
     }
 

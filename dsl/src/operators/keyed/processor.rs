@@ -3,7 +3,7 @@ use std::{rc::Rc, sync::Arc};
 
 use millstream_state::KeyValueStore;
 
-use super::context::{KeyedContext, KeyedEvent, Requests};
+use super::context::{KeyedContext, KeyedEvent, PendingEffects};
 use crate::{
     engine::{BoxError, DropReason, ProcessError, ProcessResult, Record, TaskContext, deadlines::Expiry},
     processor::{ForwardError, Processor, ProcessorContext, Timer},
@@ -103,7 +103,7 @@ impl<K, S: Default> States<K, S> {
 pub(super) struct KeyedProcessor<K, V, S, O> {
     f: Function<K, V, S, O>,
     states: Option<States<K, S>>,
-    requests: Requests<O>,
+    requests: PendingEffects<O>,
 }
 
 impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
@@ -111,7 +111,7 @@ impl<K: 'static, V, S: Default, O: 'static> KeyedProcessor<K, V, S, O> {
         Self {
             f,
             states: None,
-            requests: Requests::new(),
+            requests: PendingEffects::new(),
         }
     }
 

@@ -115,22 +115,22 @@ impl Reply {
 
 /// A row of the reply store, or an update to one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum ReplyState {
     /// Retries that arrived before the result, oldest first.
     Awaited(Vec<Address>),
     Replied(Reply),
 }
 
-pub(super) struct OutcomeSerde;
+pub(super) struct ReplyStateSerde;
 
-impl Serde<Outcome> for OutcomeSerde {
-    fn serialize(&self, outcome: &Outcome, out: &mut Vec<u8>) -> Result<(), SerdeError> {
+impl Serde<ReplyState> for ReplyStateSerde {
+    fn serialize(&self, outcome: &ReplyState, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         match outcome {
-            Outcome::Awaited(addresses) => {
+            ReplyState::Awaited(addresses) => {
                 out.push(0);
                 addresses.iter().for_each(|address| address.put(out));
             }
-            Outcome::Replied(reply) => {
+            ReplyState::Replied(reply) => {
                 out.push(1);
                 put_field(reply.value.as_deref(), out);
                 reply.headers.for_each(|name, value| {
@@ -142,7 +142,7 @@ impl Serde<Outcome> for OutcomeSerde {
         Ok(())
     }
 
-    fn deserialize(&self, bytes: &[u8]) -> Result<Outcome, SerdeError> {
+    fn deserialize(&self, bytes: &[u8]) -> Result<ReplyState, SerdeError> {
         let mut reader = Reader(bytes);
         match reader.array()? {
             [0] => {
@@ -150,7 +150,7 @@ impl Serde<Outcome> for OutcomeSerde {
                 while !reader.is_empty() {
                     addresses.push(Address::read(&mut reader)?);
                 }
-                Ok(Outcome::Awaited(addresses))
+                Ok(ReplyState::Awaited(addresses))
             }
             [1] => {
                 let (value, headers) = (reader.field()?.map(<[u8]>::to_vec), Headers::new());
@@ -158,7 +158,7 @@ impl Serde<Outcome> for OutcomeSerde {
                     let name = std::str::from_utf8(reader.bytes()?).map_err(|_| Malformed)?;
                     headers.add(name, reader.field()?);
                 }
-                Ok(Outcome::Replied(Reply { value, headers }))
+                Ok(ReplyState::Replied(Reply { value, headers }))
             }
             _ => Err(Malformed.into()),
         }

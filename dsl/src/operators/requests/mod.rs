@@ -19,8 +19,8 @@ mod source;
 use std::{sync::Arc, time::Duration};
 
 use self::{
-    format::{Outcome, OutcomeSerde},
-    source::{Checks, MAX_AHEAD_MS},
+    format::{ReplyState, ReplyStateSerde},
+    source::{MAX_AHEAD_MS, RequestChecks},
 };
 use super::{merge::pass_through, repartition::added_repartition};
 use crate::{
@@ -148,10 +148,10 @@ impl StreamsBuilder {
             admit: format!("{topic}-requests").into(),
             retries: format!("{topic}-retries").into(),
             respond: format!("{topic}-reply").into(),
-            replies: store(builder, format!("{topic}-replies"), OutcomeSerde, ttl),
+            replies: store(builder, format!("{topic}-replies"), ReplyStateSerde, ttl),
             reply_topics: replies.topics.clone(),
         };
-        let checks = Arc::new(Checks {
+        let checks = Arc::new(RequestChecks {
             topic,
             in_arrival_order,
             max_ahead_ms,
@@ -179,7 +179,7 @@ fn write_requests<K: 'static, V: 'static>(
     writer: &mut TopologyWriter,
     parents: &[Arc<str>],
     source: &RequestSource,
-    checks: &Arc<Checks<K, V>>,
+    checks: &Arc<RequestChecks<K, V>>,
 ) {
     for parent in parents {
         if let Some(node) = writer.nodes.iter_mut().find(|node| node.name == *parent)
@@ -192,7 +192,7 @@ fn write_requests<K: 'static, V: 'static>(
     let admit = nodes::admit::<K, V>(checks.key.clone(), source.retries.clone());
     writer.add_processor(&source.admit, parents, admit);
     writer.set_role(&source.admit, Role::Requests);
-    let retries = pass_through::<Vec<u8>, Outcome>();
+    let retries = pass_through::<Vec<u8>, ReplyState>();
     writer.add_processor(&source.retries, std::slice::from_ref(&source.admit), retries);
     writer.requests.push(source.clone());
 }
@@ -260,9 +260,12 @@ fn write_reply_store(writer: &mut TopologyWriter, source: &RequestSource) {
         store.mover = Some(growth::local_replies());
     } else {
         inputs = inputs.map(|parent| {
-            let (key, value) = (Arc::new(BytesSerde), Arc::new(OutcomeSerde));
+            let (key, value) = (Arc::new(BytesSerde), Arc::new(ReplyStateSerde));
             // The names derive from that of the parent, so the builder's counter is not needed.
-            added_repartition::<Vec<u8>, Outcome>(&mut Builder::default(), &parent, key, value)(parent.clone(), writer)
+            added_repartition::<Vec<u8>, ReplyState>(&mut Builder::default(), &parent, key, value)(
+                parent.clone(),
+                writer,
+            )
         });
         writer.copartition(&inputs);
     }

@@ -1,11 +1,11 @@
-//! The request operators: `Admit` separates first attempts from retries, `Respond` sends results, and `Repeat` resends
-//! them.
+//! The request operators: `AdmitRequest` separates first attempts from retries, `SendReply` sends results, and
+//! `RepeatReply` resends them.
 use std::{cell::RefCell, sync::Arc};
 
 use millstream_state::Headers;
 
 use super::{
-    format::{Address, Outcome, Reply, Ticket, request_id},
+    format::{Address, Reply, ReplyState, Ticket, request_id},
     headers::{NO_RESULT, TICKET},
     outbox::{Outbox, take_child},
 };
@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How many retries of one request can wait for its result. A further one replaces the oldest.
-const MAX_WAITING: usize = 16;
+const MAX_WAITING_RETRIES: usize = 16;
 
 type Failure = Box<ProcessError>;
 
@@ -52,18 +52,18 @@ const DROPPED: &str = "an operator has dropped the request: a filter, a join wit
                        that a handler has skipped";
 
 /// Forwards the first attempt of a request with a ticket, and diverts the others.
-struct Admit<K, V> {
+struct AdmitRequest<K, V> {
     name: Arc<str>,
     key: SharedSerde<K>,
     /// The token of each key and ID.
     tokens: KeyValueStore<Vec<u8>, Vec<u8>>,
-    retries: StreamPort<Vec<u8>, Outcome>,
+    retries: StreamPort<Vec<u8>, ReplyState>,
     children: Children<K, V>,
 }
 
 pub(super) fn admit<K: 'static, V: 'static>(key: SharedSerde<K>, retries: Arc<str>) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port(Admit::<K, V> {
+        Ok(port(AdmitRequest::<K, V> {
             name: scope.name().clone(),
             key: key.clone(),
             tokens: own_store(scope)?,
@@ -73,7 +73,7 @@ pub(super) fn admit<K: 'static, V: 'static>(key: SharedSerde<K>, retries: Arc<st
     })
 }
 
-impl<K, V> Admit<K, V> {
+impl<K, V> AdmitRequest<K, V> {
     /// Returns the token of a request, and whether this is its first attempt.
     fn token(&self, cx: &TaskContext, record: &Record<'_, K, V>, id: &[u8]) -> Result<(Vec<u8>, bool), Failure> {
         // IDs are scoped by key, because the same ID with another key may be in another partition anyway.
@@ -86,7 +86,7 @@ impl<K, V> Admit<K, V> {
         }
         let place = [cx.partition().into(), cx.offset(), record.timestamp].map(i64::to_be_bytes);
         let token = [id, place.as_flattened()].concat();
-        cx.at(record.timestamp, None, || self.tokens.put(&row, &token))
+        cx.with_record_time(record.timestamp, None, || self.tokens.put(&row, &token))
             .map_err(|e| failed(&self.name, e))?;
         Ok((token, true))
     }
@@ -99,7 +99,7 @@ impl<K, V> Admit<K, V> {
         self.children.forward(cx, record.with_own_headers(&headers))
     }
 
-    fn send_to_store(&self, cx: &TaskContext, token: &Vec<u8>, update: &Outcome, timestamp: i64) -> ProcessResult {
+    fn send_to_store(&self, cx: &TaskContext, token: &Vec<u8>, update: &ReplyState, timestamp: i64) -> ProcessResult {
         deliver(
             cx,
             &self.retries,
@@ -108,7 +108,7 @@ impl<K, V> Admit<K, V> {
     }
 }
 
-impl<K, V> Receiver<K, V> for Admit<K, V> {
+impl<K, V> Receiver<K, V> for AdmitRequest<K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let Some(id) = request_id(record.headers) else {
             return self.forward(cx, record, None);
@@ -129,12 +129,12 @@ impl<K, V> Receiver<K, V> for Admit<K, V> {
             // retry.
             let reply = Reply::error(DROPPED);
             reply.headers.add(NO_RESULT, Some(&[]));
-            self.send_to_store(cx, &ticket.token, &Outcome::Replied(reply), record.timestamp)?;
+            self.send_to_store(cx, &ticket.token, &ReplyState::Replied(reply), record.timestamp)?;
         }
         self.send_to_store(
             cx,
             &ticket.token,
-            &Outcome::Awaited(vec![ticket.address]),
+            &ReplyState::Awaited(vec![ticket.address]),
             record.timestamp,
         )
     }
@@ -145,18 +145,18 @@ impl<K, V> Receiver<K, V> for Admit<K, V> {
 }
 
 /// Sends a result to its caller, and then to the reply store. The caller therefore never waits for that store's topic.
-struct Respond<V> {
+struct SendReply<V> {
     name: Arc<str>,
     value: SharedSerde<V>,
     outbox: Outbox,
     last_token: RefCell<Vec<u8>>,
     warning: RefCell<Throttle>,
-    store: Children<Vec<u8>, Outcome>,
+    store: Children<Vec<u8>, ReplyState>,
 }
 
 pub(super) fn respond<K: 'static, V: 'static>(value: SharedSerde<V>, topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port::<K, V>(Respond {
+        Ok(port::<K, V>(SendReply {
             name: scope.name().clone(),
             value: value.clone(),
             outbox: Outbox::take(scope, &topics)?,
@@ -167,7 +167,7 @@ pub(super) fn respond<K: 'static, V: 'static>(value: SharedSerde<V>, topics: Vec
     })
 }
 
-impl<V> Respond<V> {
+impl<V> SendReply<V> {
     fn serialize(&self, cx: &TaskContext, result: &V, address: &Address) -> Result<Reply, Failure> {
         let (headers, mut bytes) = (Headers::new(), Vec::new());
         let at = SerdeContext::value(self.outbox.topic(address), &headers);
@@ -179,7 +179,7 @@ impl<V> Respond<V> {
     }
 }
 
-impl<K, V> Receiver<K, V> for Respond<V> {
+impl<K, V> Receiver<K, V> for SendReply<V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let ticket = match record.headers.last(TICKET).map(|header| header.value) {
             Some(None) => return Ok(()),
@@ -201,23 +201,23 @@ impl<K, V> Receiver<K, V> for Respond<V> {
         };
         cx.request_continues.set(true);
         self.outbox.send(cx, &address, &reply, record.timestamp)?;
-        let replied = Outcome::Replied(reply);
+        let replied = ReplyState::Replied(reply);
         let replied = Record::new(&token, &replied, record.timestamp, cx.no_headers());
         self.store.forward(cx, replied)
     }
 }
 
 /// Keeps each reply, and sends it to the retries that wait for it.
-struct Repeat {
+struct RepeatReply {
     name: Arc<str>,
-    rows: KeyValueStore<Vec<u8>, Outcome>,
+    rows: KeyValueStore<Vec<u8>, ReplyState>,
     outbox: Outbox,
     warning: RefCell<Throttle>,
 }
 
 pub(super) fn repeat(topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
     factory(move |scope| {
-        Ok(port(Repeat {
+        Ok(port(RepeatReply {
             name: scope.name().clone(),
             rows: own_store(scope)?,
             outbox: Outbox::take(scope, &topics)?,
@@ -226,40 +226,42 @@ pub(super) fn repeat(topics: Vec<Arc<str>>) -> Arc<dyn NodeFactory> {
     })
 }
 
-impl Repeat {
+impl RepeatReply {
     /// Applies an update. Returns the reply and its addresses if waiting retries can now get it.
     fn update(
         &self,
         cx: &TaskContext,
         token: &Vec<u8>,
-        update: &Outcome,
+        update: &ReplyState,
     ) -> Result<Option<(Reply, Vec<Address>)>, StoreFailure> {
         match (self.rows.get(token)?, update) {
-            (None, Outcome::Awaited(_)) if is_injected("WaitingRetryDropped") => {}
+            (None, ReplyState::Awaited(_)) if is_injected("WaitingRetryDropped") => {}
             (None, _) => self.rows.put(token, update)?,
-            (Some(Outcome::Replied(reply)), Outcome::Awaited(retries)) => return Ok(Some((reply, retries.clone()))),
-            (Some(Outcome::Awaited(retries)), Outcome::Replied(reply)) => {
+            (Some(ReplyState::Replied(reply)), ReplyState::Awaited(retries)) => {
+                return Ok(Some((reply, retries.clone())));
+            }
+            (Some(ReplyState::Awaited(retries)), ReplyState::Replied(reply)) => {
                 self.rows.put(token, update)?;
                 return Ok(Some((reply.clone(), retries)));
             }
-            (Some(Outcome::Awaited(mut retries)), Outcome::Awaited(more)) => {
+            (Some(ReplyState::Awaited(mut retries)), ReplyState::Awaited(more)) => {
                 retries.extend_from_slice(more);
-                let replaced = retries.drain(..retries.len().saturating_sub(MAX_WAITING));
+                let replaced = retries.drain(..retries.len().saturating_sub(MAX_WAITING_RETRIES));
                 replaced.for_each(|_| cx.count_dropped_as(DropReason::Superseded));
-                self.rows.put(token, &Outcome::Awaited(retries))?;
+                self.rows.put(token, &ReplyState::Awaited(retries))?;
             }
-            (Some(Outcome::Replied(first)), Outcome::Replied(second)) if first != *second => {
+            (Some(ReplyState::Replied(first)), ReplyState::Replied(second)) if first != *second => {
                 discard(cx, &self.warning, &self.name, SECOND_RESULT);
             }
-            (Some(Outcome::Replied(_)), Outcome::Replied(_)) => {}
+            (Some(ReplyState::Replied(_)), ReplyState::Replied(_)) => {}
         }
         Ok(None)
     }
 }
 
-impl Receiver<Vec<u8>, Outcome> for Repeat {
-    fn receive(&self, cx: &TaskContext, record: Record<'_, Vec<u8>, Outcome>) -> ProcessResult {
-        match cx.at(record.timestamp, None, || self.update(cx, record.key, record.value)) {
+impl Receiver<Vec<u8>, ReplyState> for RepeatReply {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, Vec<u8>, ReplyState>) -> ProcessResult {
+        match cx.with_record_time(record.timestamp, None, || self.update(cx, record.key, record.value)) {
             Ok(None) => Ok(()),
             Ok(Some((reply, retries))) => retries
                 .iter()

@@ -19,7 +19,7 @@ use crate::{
 /// requests.
 pub(super) const MAX_AHEAD_MS: i64 = 1_000;
 
-pub(super) struct Checks<K, V> {
+pub(super) struct RequestChecks<K, V> {
     pub(super) topic: Arc<str>,
     /// Whether timestamps are raised to follow arrival order. Callers set them before they race to the broker, so
     /// otherwise a request could miss an earlier one, and pass a limit that the two exceed together.
@@ -33,7 +33,7 @@ pub(super) struct Checks<K, V> {
 }
 
 /// A source factory that wraps its source in the checks.
-struct CheckedSourceFactory<K, V>(Arc<dyn SourceFactory>, Arc<Checks<K, V>>);
+struct CheckedSourceFactory<K, V>(Arc<dyn SourceFactory>, Arc<RequestChecks<K, V>>);
 
 impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<Rc<dyn SourcePort>, Box<ProcessError>> {
@@ -48,7 +48,7 @@ impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
             name: scope.name().clone(),
             checks: self.1.clone(),
             warning: RefCell::default(),
-            misplaced: RefCell::default(),
+            wrong_partition_warning: RefCell::default(),
         })))
     }
 
@@ -57,7 +57,7 @@ impl<K: 'static, V: 'static> SourceFactory for CheckedSourceFactory<K, V> {
     }
 }
 
-impl<K: 'static, V: 'static> Checks<K, V> {
+impl<K: 'static, V: 'static> RequestChecks<K, V> {
     pub(super) fn wrap(self: Arc<Self>, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
         Arc::new(CheckedSourceFactory(source, self))
     }
@@ -72,11 +72,11 @@ impl<K: 'static, V: 'static> Checks<K, V> {
 
 struct CheckedSource<K, V> {
     name: Arc<str>,
-    checks: Arc<Checks<K, V>>,
+    checks: Arc<RequestChecks<K, V>>,
     inner: Rc<dyn SourcePort>,
     outbox: Outbox,
     warning: RefCell<Throttle>,
-    misplaced: RefCell<Throttle>,
+    wrong_partition_warning: RefCell<Throttle>,
 }
 
 impl<K, V> CheckedSource<K, V>
@@ -106,11 +106,11 @@ where
     /// Warns if a request is not in the default partition of its key. That is no error: all callers may use another
     /// partitioner.
     fn check_partition(&self, cx: &TaskContext, key: &[u8]) {
-        let Checks { topic, key: serde, .. } = &*self.checks;
+        let RequestChecks { topic, key: serde, .. } = &*self.checks;
         let hash = murmur2(serde.partition_bytes(key).unwrap_or(key));
         if let Ok(partitions @ 2..) = cx.collector().partition_count(SinkTopic::Dynamic(topic))
             && partition_of_hash(hash, partitions) != cx.partition()
-            && let Some(count) = self.misplaced.borrow_mut().add(cx.wall_clock_ms())
+            && let Some(count) = self.wrong_partition_warning.borrow_mut().add(cx.wall_clock_ms())
         {
             tracing::warn!(
                 task = cx.task_id(),

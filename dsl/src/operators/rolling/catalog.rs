@@ -5,7 +5,7 @@ use millstream_state::{KeyValueStore, UpdateContext};
 
 use super::{
     layout::Plan,
-    rows::{Fault, Result},
+    rows::{Result, RollingError},
 };
 
 pub(super) const KEY: &[u8] = &[0];
@@ -31,7 +31,7 @@ impl Catalog {
             return Ok(None);
         }
         let (generation, inputs, mut added): (_, _, BTreeMap<String, i64>) =
-            serde_json::from_slice(&row).map_err(|_| Fault::Malformed)?;
+            serde_json::from_slice(&row).map_err(|_| RollingError::Malformed)?;
         Ok(Some(Self {
             generation,
             inputs,

@@ -7,7 +7,7 @@ use super::{
     histogram::Histogram,
     layout::{Input, Plan},
     partial::{Fold, Folded, Kind, List, Op, put_float, put_int, put_with, typed},
-    rows::{Fault, Result},
+    rows::{Result, RollingError},
     statistics::Moments,
 };
 use crate::{
@@ -41,7 +41,7 @@ pub(super) type Predicate<V> = Box<dyn Fn(&V) -> bool + Send + Sync>;
 pub struct Rolling<V> {
     pub(super) plan: Plan,
     pub(super) extractors: Vec<Extract<V>>,
-    pub(super) emits: Option<Predicate<V>>,
+    pub(super) emit_predicate: Option<Predicate<V>>,
 }
 
 impl<V: 'static> Rolling<V> {
@@ -58,7 +58,7 @@ impl<V: 'static> Rolling<V> {
         Self {
             plan,
             extractors: Vec::new(),
-            emits: None,
+            emit_predicate: None,
         }
     }
 
@@ -81,7 +81,7 @@ impl<V: 'static> Rolling<V> {
     /// features of later records. This is faster than filtering the results. By default, every record has a result.
     #[must_use]
     pub fn emit_if(mut self, predicate: impl Fn(&V) -> bool + Send + Sync + 'static) -> Self {
-        self.emits = Some(Box::new(predicate));
+        self.emit_predicate = Some(Box::new(predicate));
         self
     }
 
@@ -233,10 +233,10 @@ impl<V: 'static> Rolling<V> {
             }),
         }));
         self.add(name, kind, Cell::sample::<D>(), horizons, move |record, out| {
-            let is_present = write(&*serde, &value(record), out).map_err(Fault::Unwritable)?;
+            let is_present = write(&*serde, &value(record), out).map_err(RollingError::Unwritable)?;
             match out.len() {
                 ..=MAX_VALUE_BYTES => Ok(is_present),
-                _ => Err(Fault::Rejected(too_long.clone())),
+                _ => Err(RollingError::Rejected(too_long.clone())),
             }
         })
     }
@@ -263,10 +263,10 @@ impl<V: 'static> Rolling<V> {
     ) -> [Feature<i64>; H] {
         let (serde, too_long) = (D::default_serde(), FeatureError::TooLong(name.into()));
         self.add(name, Kind::Distinct, Cell::Int(0), horizons, move |record, out| {
-            let is_present = write_key(&*serde, &value(record), out).map_err(Fault::Unwritable)?;
+            let is_present = write_key(&*serde, &value(record), out).map_err(RollingError::Unwritable)?;
             match out.len() {
                 ..=MAX_VALUE_BYTES => Ok(is_present),
-                _ => Err(Fault::Rejected(too_long.clone())),
+                _ => Err(RollingError::Rejected(too_long.clone())),
             }
         })
     }
@@ -287,7 +287,7 @@ impl<V: 'static> Rolling<V> {
         }));
         self.add(name, kind, Cell::sample::<A>(), horizons, move |record, out| {
             let mut bytes = Vec::new();
-            let is_present = write(&*serde, &lift(record), &mut bytes).map_err(Fault::Unwritable)?;
+            let is_present = write(&*serde, &lift(record), &mut bytes).map_err(RollingError::Unwritable)?;
             put_field(Some(&bytes), out);
             Ok(is_present)
         })
@@ -317,7 +317,7 @@ impl<V: 'static> Rolling<V> {
                 Some(Number::Int(n)) if op == Op::Mean => put_float(n as f64, 1, out),
                 Some(Number::Int(n)) => put_int(n.into(), out),
                 Some(Number::Float(x)) if x.is_finite() => put_float(x, 1, out),
-                Some(Number::Float(_)) => return Err(Fault::Rejected(not_finite.clone())),
+                Some(Number::Float(_)) => return Err(RollingError::Rejected(not_finite.clone())),
             }
             Ok(true)
         })
@@ -337,9 +337,9 @@ impl<V: 'static> Rolling<V> {
                 Some(Number::Int(n)) => n as f64,
                 Some(Number::Float(x)) if x.abs() <= MAX_MAGNITUDE => x,
                 Some(Number::Float(x)) if x.is_finite() => {
-                    return Err(Fault::Rejected(FeatureError::TooLarge(feature.clone())));
+                    return Err(RollingError::Rejected(FeatureError::TooLarge(feature.clone())));
                 }
-                Some(Number::Float(_)) => return Err(Fault::Rejected(FeatureError::NotFinite(feature.clone()))),
+                Some(Number::Float(_)) => return Err(RollingError::Rejected(FeatureError::NotFinite(feature.clone()))),
             };
             match kind {
                 Kind::Quantile(_) => put_with(out, |out| Histogram::of(x).write(out)),

@@ -55,7 +55,7 @@ pub(super) struct Counter {
     start: i64,
     counts: Vec<(i64, u64)>,
     /// The time range between the previous and the current `start`.
-    pub(super) passed: Range<i64>,
+    pub(super) passed_range: Range<i64>,
     /// Used for a time before the key's newest record: whether each value occurs later, and whether it occurs in the
     /// horizon.
     reordered: FxHashMap<Vec<u8>, (bool, bool)>,
@@ -69,7 +69,7 @@ impl Counter {
             period: horizon.round(horizon.length / 2).saturating_add(horizon.tile),
             start: i64::MAX,
             counts: Vec::new(),
-            passed: 0..0,
+            passed_range: 0..0,
             reordered: FxHashMap::default(),
         }
     }
@@ -111,7 +111,7 @@ impl Counter {
         let start = self.horizon.start(time);
         let first = start / self.period;
         self.counts.retain(|(period, count)| *period >= first && *count > 0);
-        self.passed = match start < self.start {
+        self.passed_range = match start < self.start {
             true => start..self.start,
             false => self.start.max(first * self.period)..start,
         };
@@ -121,7 +121,7 @@ impl Counter {
 
     #[inline]
     pub(super) fn visit(&mut self, rows: &mut Rows, time: i64, cells: &[u8]) -> Result<()> {
-        if self.passed.contains(&time)
+        if self.passed_range.contains(&time)
             && let Some(occurrence) = Occurrence::read(cells, self.slot)?
             && occurrence.is_newest(rows, self.slot, self.horizon, time)?
         {

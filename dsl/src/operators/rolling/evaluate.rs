@@ -11,7 +11,7 @@ use super::{
     layout::Layout,
     log::{Visitor, each_entry},
     partial::{Kind, Partial, cell},
-    rows::{Fault, Result, Rows},
+    rows::{Result, RollingError, Rows},
 };
 use crate::{operators::FeatureError, serde::framing::Reader};
 
@@ -24,7 +24,7 @@ pub(super) struct Bands {
     totals: Vec<Partial>,
 }
 
-struct Walk<'a> {
+struct BandVisitor<'a> {
     layout: &'a Layout,
     bands: &'a mut Bands,
     counters: &'a mut [Counter],
@@ -33,7 +33,7 @@ struct Walk<'a> {
     is_reordered: bool,
 }
 
-impl Walk<'_> {
+impl BandVisitor<'_> {
     /// Returns the band of `time`: `None` if it is after `end`, and the number of bands if it is before all horizons.
     #[inline]
     fn band(&self, time: i64) -> Option<usize> {
@@ -55,10 +55,11 @@ impl Walk<'_> {
     }
 }
 
-impl Visitor for Walk<'_> {
+impl Visitor for BandVisitor<'_> {
     fn accepts(&self, oldest: i64, newest: i64, max_time: i64) -> bool {
-        let needs_entries = |Counter { passed, .. }: &Counter| {
-            max_time > self.end || (!passed.is_empty() && passed.start <= newest && oldest < passed.end)
+        let needs_entries = |Counter { passed_range, .. }: &Counter| {
+            max_time > self.end
+                || (!passed_range.is_empty() && passed_range.start <= newest && oldest < passed_range.end)
         };
         self.band(oldest) == self.band(newest) && !self.counters.iter().any(needs_entries)
     }
@@ -104,9 +105,9 @@ impl Bands {
         let mut from = layout.longest.start(end);
         for counter in &mut history.counters {
             counter.move_to(end);
-            from = from.min(counter.passed.start);
+            from = from.min(counter.passed_range.start);
         }
-        let mut walk = Walk {
+        let mut walk = BandVisitor {
             layout,
             bands: self,
             counters: &mut history.counters,
@@ -165,12 +166,12 @@ impl Bands {
                         Vec::new()
                     };
                     Some(Value::Folded(
-                        list.values.read(Some(&values)).map_err(Fault::Unreadable)?,
+                        list.values.read(Some(&values)).map_err(RollingError::Unreadable)?,
                     ))
                 }
                 (kind, _) => Value::of(kind, total, end),
             };
-            *out = value.ok_or_else(|| Fault::Rejected(FeatureError::Overflow(feature.name.clone())))?;
+            *out = value.ok_or_else(|| RollingError::Rejected(FeatureError::Overflow(feature.name.clone())))?;
         }
         Ok(())
     }

@@ -81,13 +81,13 @@ impl Value {
     }
 
     fn get<T: 'static>(&self) -> Option<&T> {
-        fn whole_or_inner<N: 'static, T: 'static>(number: &Option<N>) -> Option<&T> {
+        fn plain_or_optional<N: 'static, T: 'static>(number: &Option<N>) -> Option<&T> {
             let whole = (number as &dyn Any).downcast_ref();
             whole.or_else(|| (number.as_ref()? as &dyn Any).downcast_ref())
         }
         match self {
-            Self::Int(number) => whole_or_inner(number),
-            Self::Float(number) => whole_or_inner(number),
+            Self::Int(number) => plain_or_optional(number),
+            Self::Float(number) => plain_or_optional(number),
             Self::Folded(folded) => folded.downcast_ref().or_else(|| typed(folded)),
         }
     }

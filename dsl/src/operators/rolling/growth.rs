@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-struct Mover {
+struct RollingMover {
     router: Router,
     key: Arc<dyn KeyCodec>,
     /// The rows that belong to no key (the catalog and the position of a sweep), by old partition and row key.
@@ -24,7 +24,7 @@ struct Mover {
 pub(super) fn mover(key: Arc<dyn KeyCodec>) -> OpenMover {
     Arc::new(move |router, _| {
         let (key, task_rows) = (key.clone(), BTreeMap::new());
-        Ok(Box::new(Mover { router, key, task_rows }))
+        Ok(Box::new(RollingMover { router, key, task_rows }))
     })
 }
 
@@ -41,7 +41,7 @@ fn combine(first: &[u8], second: &[u8]) -> Option<Vec<u8>> {
         .then(|| serde_json::json!([generation, inputs, added]).to_string().into_bytes())
 }
 
-impl RowMover for Mover {
+impl RowMover for RollingMover {
     fn route(&self, from: i32, row: &[u8], _: Option<&[u8]>) -> Result<Destination, SerdeError> {
         let key = match row {
             _ if row.starts_with(catalog::KEY) => return Ok(Destination::Omitted),

@@ -6,7 +6,7 @@ use super::{
     layout::{Horizon, Layout},
     log::Log,
     partial::{Partial, cell},
-    rows::{Result, Row, Rows, Series},
+    rows::{LogKind, Result, Row, Rows},
 };
 use crate::serde::framing::{Reader, put_field, put_varint};
 
@@ -24,8 +24,8 @@ impl History {
         let counters = layout.distinct.iter();
         Self {
             newest: -1,
-            records: Log::new(Series::Records, 0),
-            tiles: Log::new(Series::Tiles, 0),
+            records: Log::new(LogKind::Records, 0),
+            tiles: Log::new(LogKind::Tiles, 0),
             counters: counters.map(|(slot, horizon)| Counter::new(*slot, *horizon)).collect(),
         }
     }
@@ -33,8 +33,8 @@ impl History {
     /// Resets the history for a key that has no rows. The key may have had records that expired before `cutoff`.
     pub(super) fn clear(&mut self, layout: &Layout, cutoff: i64) {
         self.newest = -1;
-        self.records = Log::new(Series::Records, layout.longest.start(cutoff));
-        self.tiles = Log::new(Series::Tiles, layout.longest.start(cutoff));
+        self.records = Log::new(LogKind::Records, layout.longest.start(cutoff));
+        self.tiles = Log::new(LogKind::Tiles, layout.longest.start(cutoff));
         self.counters.iter_mut().for_each(Counter::reset);
     }
 
@@ -73,7 +73,7 @@ impl History {
     }
 
     /// Removes the entries that no record at or after `cutoff` needs, and writes full pages.
-    pub(super) fn age(
+    pub(super) fn trim_and_seal(
         &mut self,
         rows: &mut Rows,
         layout: &Layout,
@@ -87,14 +87,14 @@ impl History {
                 return Ok(());
             }
             let cells = merge_into_tile(tiles, rows, layout, time, cells)?;
-            tiles.seal(rows, layout, context)?;
+            tiles.seal_page_if_full(rows, layout, context)?;
             tiles.push(layout.longest.round(time), &cells);
             Ok(())
         })?;
         tiles.trim(rows, layout.longest.start(cutoff), &mut |rows, time, cells| {
             release_values(rows, layout, layout.longest, time, cells)
         })?;
-        records.seal(rows, layout, context)
+        records.seal_page_if_full(rows, layout, context)
     }
 }
 

@@ -148,7 +148,7 @@ pub(super) struct Layout {
     /// The input in each slot, or `None` if it has been removed.
     pub(super) slots: Vec<Option<Slot>>,
     /// Whether each slot is a count, a sum or a mean.
-    sums: Vec<bool>,
+    is_sum_by_slot: Vec<bool>,
     pub(super) features: Vec<PlacedFeature>,
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
@@ -206,7 +206,7 @@ impl Layout {
         let is_sum = |slot: &Option<Slot>| slot.as_ref().is_some_and(|slot| slot.kind.is_sum());
         let layout = Self {
             generation,
-            sums: slots.iter().map(is_sum).collect(),
+            is_sum_by_slot: slots.iter().map(is_sum).collect(),
             slots,
             features,
             distinct,
@@ -227,7 +227,7 @@ impl Layout {
     /// Merges the cells of an entry or summary into one total per slot.
     #[inline(always)]
     pub(super) fn add(&self, totals: &mut [Partial], mut cells: &[u8]) -> Result<()> {
-        for (index, (is_sum, total)) in self.sums.iter().zip(totals).enumerate() {
+        for (index, (is_sum, total)) in self.is_sum_by_slot.iter().zip(totals).enumerate() {
             cells = match cells {
                 [] => break,
                 [0, rest @ ..] => rest,

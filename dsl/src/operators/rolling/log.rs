@@ -10,7 +10,7 @@ use millstream_state::UpdateContext;
 use super::{
     layout::Layout,
     partial::Partial,
-    rows::{Result, Row, Rows, Series},
+    rows::{LogKind, Result, Row, Rows},
 };
 use crate::serde::framing::{Malformed, Reader, put_field, put_varint};
 
@@ -32,7 +32,7 @@ pub(super) trait Visitor {
 pub(super) type Removed<'a> = &'a mut dyn FnMut(&mut Rows, i64, &[u8]) -> Result<()>;
 
 pub(super) struct Log {
-    series: Series,
+    series: LogKind,
     pages: Range<u64>,
     /// A lower bound of the highest time in the first page, which saves reading it.
     first_newest: i64,
@@ -82,7 +82,7 @@ pub(super) fn each_entry(entries: &[u8], mut f: impl FnMut(i64, &[u8]) -> Result
 }
 
 impl Log {
-    pub(super) fn new(series: Series, complete_from: i64) -> Self {
+    pub(super) fn new(series: LogKind, complete_from: i64) -> Self {
         Self {
             series,
             pages: 0..0,
@@ -156,7 +156,12 @@ impl Log {
     }
 
     /// Moves the entries of the head row to a page, if they fill one.
-    pub(super) fn seal(&mut self, rows: &mut Rows, layout: &Layout, context: &dyn UpdateContext) -> Result<()> {
+    pub(super) fn seal_page_if_full(
+        &mut self,
+        rows: &mut Rows,
+        layout: &Layout,
+        context: &dyn UpdateContext,
+    ) -> Result<()> {
         if self.tail_entries < PAGE_ENTRIES {
             return Ok(());
         }

@@ -11,7 +11,7 @@ use super::{
     features::FeaturesSerde,
     layout::Plan,
     query::Assembler,
-    rows::{Fault, Result, Rows},
+    rows::{Result, RollingError, Rows},
     sweep::Sweep,
     update::Update,
 };
@@ -38,7 +38,7 @@ struct Definition<K, V, W> {
     plan: Arc<Plan>,
     key: SharedSerde<K>,
     extractors: Arc<[Extract<V>]>,
-    emits: Option<Predicate<V>>,
+    emit_predicate: Option<Predicate<V>>,
     output: Output<V, W>,
 }
 
@@ -80,7 +80,7 @@ impl<V: 'static> Rolling<V> {
             plan,
             key,
             extractors,
-            emits: self.emits,
+            emit_predicate: self.emit_predicate,
             output,
         });
         let factory = factory(move |scope| {
@@ -128,10 +128,10 @@ impl<K, V, W> Operator<K, V, W> {
             plan,
             key,
             extractors,
-            emits,
+            emit_predicate,
             output,
         } = &*self.definition;
-        let failed = |fault: Fault| fault.in_node(&plan.name);
+        let failed = |fault: RollingError| fault.in_node(&plan.name);
         let mut update = match self.update.take() {
             Some(update) => update,
             None => {
@@ -143,9 +143,11 @@ impl<K, V, W> Operator<K, V, W> {
             }
         };
         let result = cx.call(&plan.name, || -> Result<Option<W>> {
-            write_key(&**key, record.key, &mut update.key).map_err(Fault::Unwritable)?;
+            write_key(&**key, record.key, &mut update.key).map_err(RollingError::Unwritable)?;
             update.rows.select(&update.key);
-            let is_emitted = emits.as_ref().is_none_or(|emits| emits(record.value));
+            let is_emitted = emit_predicate
+                .as_ref()
+                .is_none_or(|emit_predicate| emit_predicate(record.value));
             update.evaluate(record.timestamp, cutoff, is_emitted, |input, out| {
                 extractors[input](record.value, out)
             })?;
@@ -197,7 +199,7 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
         Some(&self.grace)
     }
     fn rewound(&self, cx: &TaskContext, lost_until: i64) -> ProcessResult {
-        let failed = |fault: Fault| fault.in_node(&self.definition.plan.name);
+        let failed = |fault: RollingError| fault.in_node(&self.definition.plan.name);
         let Some(mut catalog) = Catalog::read(&self.store).map_err(failed)? else {
             return Ok(());
         };
@@ -210,7 +212,7 @@ impl<K, V, W> TimedOperator for Operator<K, V, W> {
     }
     fn emit_due(&self, cx: &TaskContext, has_time: HasTime<'_>) -> ProcessResult {
         let (plan, now) = (&*self.definition.plan, self.clock.now());
-        let (context, failed) = (cx.update_context(now.max(0), cx.no_headers()), |fault: Fault| {
+        let (context, failed) = (cx.update_context(now.max(0), cx.no_headers()), |fault: RollingError| {
             fault.in_node(&plan.name)
         });
         self.sweep.run(plan, &self.idle, &context, has_time).map_err(failed)?;

@@ -5,7 +5,7 @@ use super::{
     columns::Cell,
     histogram::Histogram,
     recent::{Position, Recent},
-    rows::{Fault, Result},
+    rows::{Result, RollingError},
     statistics::{Decayed, Moments},
 };
 use crate::serde::{
@@ -203,7 +203,7 @@ impl Kind {
         let other = match (self, &mut *total) {
             (_, Partial::Histogram(total)) => return total.add(cell),
             (_, Partial::Recent(total)) => return total.add(cell, self.newest_needed()),
-            (Self::Fold(fold), _) => Partial::Folded(fold.read(Some(cell.0)).map_err(Fault::Unreadable)?),
+            (Self::Fold(fold), _) => Partial::Folded(fold.read(Some(cell.0)).map_err(RollingError::Unreadable)?),
             (Self::Variance | Self::StdDev, _) => Partial::Moments(Moments::read(cell)?),
             (Self::Decayed(..), _) => Partial::Decayed(Decayed::read(cell)?),
             (Self::Quantile(_), _) => {
@@ -253,7 +253,7 @@ impl Kind {
         match (partial, self) {
             (Partial::Int(n), _) => put_int(*n, out),
             (Partial::Float(x, count), _) => put_float(*x, *count, out),
-            (Partial::Folded(folded), Self::Fold(fold)) => fold.put(folded, out).map_err(Fault::Unwritable)?,
+            (Partial::Folded(folded), Self::Fold(fold)) => fold.put(folded, out).map_err(RollingError::Unwritable)?,
             (Partial::Moments(moments), _) => put_with(out, |out| moments.write(out)),
             (Partial::Histogram(histogram), _) => put_with(out, |out| histogram.write(out)),
             (Partial::Decayed(decayed), _) => put_with(out, |out| decayed.write(out)),

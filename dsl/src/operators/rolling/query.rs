@@ -9,7 +9,7 @@ use super::{
     features::{Features, FeaturesSerde},
     history::History,
     layout::{Layout, PlacedFeature},
-    rows::{Fault, Row, Rows},
+    rows::{RollingError, Row, Rows},
     update::Update,
 };
 use crate::{
@@ -43,14 +43,14 @@ pub(super) struct Assembler {
 fn read_unchanged(
     store: &Rc<KeyValueStore>,
     key: &[u8],
-    read: impl Fn(Rows, Option<&[u8]>) -> Result<Outcome, Fault>,
+    read: impl Fn(Rows, Option<&[u8]>) -> Result<Outcome, RollingError>,
 ) -> Result<Found, AssembleError> {
     let rows = || {
         let mut rows = Rows::new(store.clone());
         rows.select(key);
         rows
     };
-    let (mut heads, failed) = (rows(), |fault: Fault| fault.in_query(store.name()));
+    let (mut heads, failed) = (rows(), |fault: RollingError| fault.in_query(store.name()));
     for _ in 0..MAX_READ_ATTEMPTS {
         let head = heads.get(Row::Head).map_err(failed)?.map(<[u8]>::to_vec);
         let result = read(rows(), head.as_deref());
@@ -79,9 +79,11 @@ impl Assembler {
         }
     }
 
-    fn found(&self, time: i64, features: &Features) -> Result<Outcome, Fault> {
+    fn found(&self, time: i64, features: &Features) -> Result<Outcome, RollingError> {
         let mut bytes = Vec::new();
-        self.serde.serialize(features, &mut bytes).map_err(Fault::Unwritable)?;
+        self.serde
+            .serialize(features, &mut bytes)
+            .map_err(RollingError::Unwritable)?;
         Ok(Ok(Some((time, bytes))))
     }
 }

@@ -28,9 +28,9 @@ pub(super) fn slot_of_value(row_key: &[u8]) -> Option<usize> {
     usize::try_from(Reader(rest.strip_prefix(&[VALUE])?).varint().ok()?).ok()
 }
 
-pub(super) type Result<T> = std::result::Result<T, Fault>;
+pub(super) type Result<T> = std::result::Result<T, RollingError>;
 
-pub(super) enum Fault {
+pub(super) enum RollingError {
     State(Box<StateError>),
     Malformed,
     Unreadable(SerdeError),
@@ -38,19 +38,19 @@ pub(super) enum Fault {
     Rejected(FeatureError),
 }
 
-impl From<StateError> for Fault {
+impl From<StateError> for RollingError {
     fn from(error: StateError) -> Self {
         Self::State(Box::new(error))
     }
 }
 
-impl From<Malformed> for Fault {
+impl From<Malformed> for RollingError {
     fn from(_: Malformed) -> Self {
         Self::Malformed
     }
 }
 
-impl Fault {
+impl RollingError {
     pub(super) fn in_node(self, node: &Arc<str>) -> Box<ProcessError> {
         match self {
             Self::State(error) => faults::store(node, *error),
@@ -86,14 +86,14 @@ impl Fault {
 
 /// The two logs of a key. The values are part of the row keys.
 #[derive(Clone, Copy)]
-pub(super) enum Series {
+pub(super) enum LogKind {
     Records = 0,
     Tiles = 1,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum Row<'a> {
-    Page(Series, u64),
+    Page(LogKind, u64),
     /// The newest timestamp of a distinct value in a slot.
     Value(usize, &'a [u8]),
     /// Sorts last, so that expiry deletes it last.
@@ -166,7 +166,7 @@ impl Rows {
         Ok(row.map_or(Ok(-1), |row| Reader(row).long())?)
     }
 
-    pub(super) fn page(&mut self, series: Series, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
+    pub(super) fn page(&mut self, series: LogKind, number: u64, cache: bool) -> Result<Option<Rc<Vec<u8>>>> {
         self.seek(Row::Page(series, number));
         if cache && let Some(page) = self.cache.pages.get(&self.key) {
             return Ok(Some(page.clone()));

@@ -2,7 +2,7 @@
 use super::rows::Result;
 use crate::serde::framing::{Reader, put_varint};
 
-fn float(cell: &mut Reader<'_>) -> Result<f64> {
+fn read_float(cell: &mut Reader<'_>) -> Result<f64> {
     Ok(f64::from_be_bytes(cell.array()?))
 }
 
@@ -24,8 +24,8 @@ impl Moments {
     }
 
     pub(super) fn read(mut cell: Reader<'_>) -> Result<Self> {
-        let (count, mean) = (cell.varint()?, float(&mut cell)?);
-        let squares = if count > 1 { float(&mut cell)? } else { 0.0 };
+        let (count, mean) = (cell.varint()?, read_float(&mut cell)?);
+        let squares = if count > 1 { read_float(&mut cell)? } else { 0.0 };
         Ok(Self { count, mean, squares })
     }
 
@@ -63,14 +63,14 @@ impl Decayed {
     pub(super) fn of(number: &[u8], time: i64) -> Result<Self> {
         Ok(Self {
             time,
-            sum: float(&mut Reader(number))?,
+            sum: read_float(&mut Reader(number))?,
             weights: 1.0,
         })
     }
 
     pub(super) fn read(mut cell: Reader<'_>) -> Result<Self> {
-        let (time, sum) = (cell.varint()? as i64, float(&mut cell)?);
-        let weights = if cell.is_empty() { 1.0 } else { float(&mut cell)? };
+        let (time, sum) = (cell.varint()? as i64, read_float(&mut cell)?);
+        let weights = if cell.is_empty() { 1.0 } else { read_float(&mut cell)? };
         Ok(Self { time, sum, weights })
     }
 

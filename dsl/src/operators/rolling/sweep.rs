@@ -11,7 +11,7 @@ use super::{
     expiry::{INDEX, IdleKeys},
     layout::Plan,
     partial::Kind,
-    rows::{Fault, Result, Rows, slot_of_value},
+    rows::{Result, RollingError, Rows, slot_of_value},
 };
 use crate::{engine::time::HasTime, store::composite::KEYED};
 
@@ -43,7 +43,7 @@ impl Sweep {
         let interrupted = store.get(POSITION, &mut row)?.map(|_| row);
         let new = match Catalog::read(&store) {
             // The error is reported when the first record is processed.
-            Err(Fault::Malformed) => None,
+            Err(RollingError::Malformed) => None,
             catalog => catalog?.and_then(|catalog| first_affected(&catalog, plan)),
         };
         let from = RefCell::new(interrupted.into_iter().chain(new).min());

@@ -137,7 +137,7 @@ impl Update {
             idle.schedule(&self.key, time, context)?;
         }
         history.newest = history.newest.max(time);
-        history.age(
+        history.trim_and_seal(
             rows,
             layout,
             if is_injected("RollingTrimsWithinGrace") {

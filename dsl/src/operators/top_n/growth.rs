@@ -25,7 +25,7 @@ const UNREADABLE: Obstacle = Obstacle(
     "use the serdes of the old application, and check that its schema registry responds",
 );
 
-struct Mover {
+struct TopNMover {
     /// The name of the operator that ranks the rows, and of its store.
     ranks: Arc<str>,
     n: usize,
@@ -46,7 +46,7 @@ pub(super) fn mover<K: 'static, V, G: 'static>(ranking: &Ranking<K, V, G>, is_do
     let key: Arc<dyn KeyCodec> = Arc::new(ranking.key.clone());
     let group: Arc<dyn KeyCodec> = Arc::new(ranking.group.clone());
     Arc::new(move |own, of_node| {
-        Ok(Box::new(Mover {
+        Ok(Box::new(TopNMover {
             ranks: ranks.clone(),
             n,
             keys: (of_node(&ranks), key.clone()),
@@ -60,7 +60,7 @@ pub(super) fn mover<K: 'static, V, G: 'static>(ranking: &Ranking<K, V, G>, is_do
     })
 }
 
-impl Mover {
+impl TopNMover {
     fn end_partition(&mut self) -> Result<(), Obstacle> {
         let (router, codec) = &self.keys;
         for (row, value) in std::mem::take(&mut self.rows) {
@@ -86,7 +86,7 @@ impl Mover {
     }
 }
 
-impl RowMover for Mover {
+impl RowMover for TopNMover {
     fn route(&self, from: i32, row: &[u8], _: Option<&[u8]>) -> Result<Destination, SerdeError> {
         let key = match row {
             _ if self.groups.is_some() => return Ok(Destination::Omitted),

@@ -22,12 +22,12 @@ pub(super) const UNCONFIRMED: u8 = 4;
 
 /// The group of a row, and its rank in that group.
 #[derive(PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct GroupRank {
     pub(super) group: Vec<u8>,
     pub(super) rank: Vec<u8>,
 }
 
-impl Place {
+impl GroupRank {
     pub(super) fn new(group: &[u8], score: &[u8; 8], key: &[u8]) -> Self {
         Self {
             group: group.to_vec(),
@@ -72,22 +72,22 @@ impl Index {
         rows.filter_map(|row| row.map(group).transpose()).take(limit).collect()
     }
 
-    pub(super) fn place(&self, key: &[u8]) -> Result<Option<Place>> {
+    pub(super) fn place(&self, key: &[u8]) -> Result<Option<GroupRank>> {
         let row = self.get(PLACE, key)?;
         Ok(row
             .split_first_chunk()
-            .map(|(score, group)| Place::new(group, score, key)))
+            .map(|(score, group)| GroupRank::new(group, score, key)))
     }
 
     pub(super) fn move_row(
         &self,
         key: &[u8],
-        old: Option<&Place>,
-        new: Option<&Place>,
+        old: Option<&GroupRank>,
+        new: Option<&GroupRank>,
         context: &dyn UpdateContext,
     ) -> Result<()> {
         let mut place = Vec::new();
-        if let Some(Place { group, rank }) = new {
+        if let Some(GroupRank { group, rank }) = new {
             self.store.put(&index_key(group, rank), Some(&[]), -1, context)?;
             place.extend(rank.iter().take(8).chain(group));
         }
@@ -98,7 +98,7 @@ impl Index {
     }
 
     /// Whether a row in this place is, or would be, in the list of its group.
-    pub(super) fn is_top(&self, place: &Place) -> Result<bool> {
+    pub(super) fn is_top(&self, place: &GroupRank) -> Result<bool> {
         let list = self.get(TOP, &place.group)?;
         let ranks = ranks(&list).map_err(|_| malformed(&self.store))?;
         Ok(ranks.get(self.n - 1).is_none_or(|last| place.rank[..] <= **last))
@@ -108,8 +108,8 @@ impl Index {
     pub(super) fn updated_list(
         &self,
         group: &[u8],
-        old: Option<&Place>,
-        new: Option<&Place>,
+        old: Option<&GroupRank>,
+        new: Option<&GroupRank>,
         context: &dyn UpdateContext,
     ) -> Result<Vec<u8>> {
         let stored = self.get(TOP, group)?;

@@ -12,7 +12,7 @@ use std::{
 use millstream_state::{StateError, UpdateContext};
 
 use super::{
-    index::{Index, Place, SETTINGS, TOP, UNCONFIRMED},
+    index::{GroupRank, Index, SETTINGS, TOP, UNCONFIRMED},
     rank::sortable,
 };
 use crate::{
@@ -26,9 +26,9 @@ use crate::{
 };
 
 /// The number of lists rebuilt between two commit opportunities after N has changed.
-pub(super) const RESIZED_PER_STEP: usize = 256;
+pub(super) const LISTS_RESIZED_PER_STEP: usize = 256;
 /// The number of marked groups that triggers a commit request.
-const MAX_UNCONFIRMED: usize = 100_000;
+const MAX_UNCONFIRMED_GROUPS: usize = 100_000;
 
 type Select<K, V, G> = Box<dyn Fn(&K, &V) -> (G, Option<Number>) + Send + Sync>;
 
@@ -42,7 +42,7 @@ pub(super) struct Ranking<K, V, G> {
     pub(super) select: Select<K, V, G>,
 }
 
-struct Local<K, V, G> {
+struct LocalTopN<K, V, G> {
     node: Arc<str>,
     ranking: Arc<Ranking<K, V, G>>,
     index: Index,
@@ -56,7 +56,7 @@ struct Local<K, V, G> {
 pub(super) fn operator<K: 'static, V: 'static, G: 'static>(ranking: Ranking<K, V, G>) -> Arc<dyn NodeFactory> {
     let ranking = Arc::new(ranking);
     factory(move |scope| {
-        let local = Rc::new(Local {
+        let local = Rc::new(LocalTopN {
             node: scope.name().clone(),
             ranking: ranking.clone(),
             index: Index {
@@ -86,7 +86,7 @@ fn outside_record(cx: &TaskContext) -> impl UpdateContext + '_ {
     cx.update_context(cx.stream_time().max(0), cx.no_headers())
 }
 
-impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
+impl<K: 'static, V: 'static, G: 'static> LocalTopN<K, V, G> {
     fn stored<T>(&self, result: Result<T, StateError>) -> Result<T, Box<ProcessError>> {
         result.map_err(|error| faults::store(&self.node, error))
     }
@@ -128,13 +128,13 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
             return Ok(());
         };
         let (groups, context) = (
-            self.stored(self.index.groups(TOP, &from, RESIZED_PER_STEP + 1))?,
+            self.stored(self.index.groups(TOP, &from, LISTS_RESIZED_PER_STEP + 1))?,
             outside_record(cx),
         );
-        for group in groups.iter().take(RESIZED_PER_STEP) {
+        for group in groups.iter().take(LISTS_RESIZED_PER_STEP) {
             self.rebuild(cx, group, &context)?;
         }
-        if let Some(next) = groups.get(RESIZED_PER_STEP) {
+        if let Some(next) = groups.get(LISTS_RESIZED_PER_STEP) {
             self.resizing.replace(Some((next.clone(), punctuation)));
             return Ok(());
         }
@@ -159,12 +159,12 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         Ok(())
     }
 
-    fn mark(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
+    fn mark_unconfirmed(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         let mut unconfirmed = self.unconfirmed.borrow_mut();
         if cx.defers_deletions() && !unconfirmed.contains(group) && !is_injected("TopNListNotResent") {
             self.stored(self.index.put(UNCONFIRMED, group, &[1], context))?;
             unconfirmed.insert(group.to_vec());
-            if unconfirmed.len() >= MAX_UNCONFIRMED {
+            if unconfirmed.len() >= MAX_UNCONFIRMED_GROUPS {
                 cx.request_commit();
             }
         }
@@ -180,7 +180,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     }
 
     fn rebuild(&self, cx: &TaskContext, group: &[u8], context: &dyn UpdateContext) -> ProcessResult {
-        self.mark(cx, group, context)?;
+        self.mark_unconfirmed(cx, group, context)?;
         let list = self.stored(self.index.list_after(group, &[], self.ranking.n, context))?;
         self.publish(cx, group, &list, context)
     }
@@ -201,7 +201,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         cx: &TaskContext,
         change: &Change<'_, K, V>,
         key: &[u8],
-    ) -> Result<Option<Place>, Box<ProcessError>> {
+    ) -> Result<Option<GroupRank>, Box<ProcessError>> {
         let ranking = &*self.ranking;
         let selected = cx.call(&self.node, || {
             change.new.map(|value| (ranking.select)(change.key, value))
@@ -216,10 +216,16 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         let mut bytes = Vec::new();
         let has_group =
             write_key(&*ranking.group, &group, &mut bytes).map_err(|e| faults::write("group", &self.node, e))?;
-        Ok(has_group.then(|| Place::new(&bytes, &score, key)))
+        Ok(has_group.then(|| GroupRank::new(&bytes, &score, key)))
     }
 
-    fn update(&self, cx: &TaskContext, key: &[u8], new: Option<Place>, context: &dyn UpdateContext) -> ProcessResult {
+    fn update(
+        &self,
+        cx: &TaskContext,
+        key: &[u8],
+        new: Option<GroupRank>,
+        context: &dyn UpdateContext,
+    ) -> ProcessResult {
         let old = self.stored(self.index.place(key))?;
         if old == new {
             return Ok(());
@@ -229,7 +235,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
         for slot in &mut top {
             let Some(place) = *slot else { continue };
             if is_resizing || self.stored(self.index.is_top(place))? {
-                self.mark(cx, &place.group, context)?;
+                self.mark_unconfirmed(cx, &place.group, context)?;
                 groups.push(&place.group);
             } else {
                 *slot = None;
@@ -247,7 +253,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
     }
 }
 
-impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<Local<K, V, G>> {
+impl<K: 'static, V: 'static, G: 'static> TableReceiver<K, V> for Rc<LocalTopN<K, V, G>> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         if self.ranking.versioned && !change.is_latest {
             return Ok(());

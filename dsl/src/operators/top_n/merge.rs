@@ -11,7 +11,7 @@ use std::{
 use millstream_state::{Headers, KeyValueStore, StateError};
 
 use super::{
-    local::RESIZED_PER_STEP,
+    local::LISTS_RESIZED_PER_STEP,
     rank::{flip, ranks},
 };
 use crate::{
@@ -122,22 +122,25 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         let Some((from, punctuation)) = self.resizing.take() else {
             return Ok(());
         };
-        let rows = self.results.range(Some(&from), None, false).take(RESIZED_PER_STEP + 1);
+        let rows = self
+            .results
+            .range(Some(&from), None, false)
+            .take(LISTS_RESIZED_PER_STEP + 1);
         let rows: Vec<_> = self.stored(rows.collect())?;
-        for row in rows.iter().take(RESIZED_PER_STEP) {
+        for row in rows.iter().take(LISTS_RESIZED_PER_STEP) {
             let result = self.stored(self.merge(&row.key))?;
             // A result whose key has been migrated to another encoding has no lists under it.
             if *result != *row.value && !result.is_empty() {
                 let key = self.plan.key.deserialize(&row.key);
                 let key = key.map_err(|e| faults::row::<G>(&self.plan.store, self.results.name(), e))?;
                 let origin = (row.timestamp, cx.no_headers());
-                cx.deferred(&row.key, || {
+                cx.in_deferred_result(&row.key, || {
                     let emitted = self.emit(cx, (&key, &row.key), &result, origin);
                     emitted.or_else(|error| cx.operator_failed(error, origin.0, origin.1))
                 })?;
             }
         }
-        match rows.get(RESIZED_PER_STEP) {
+        match rows.get(LISTS_RESIZED_PER_STEP) {
             Some(next) => *self.resizing.borrow_mut() = Some((next.key.to_vec(), punctuation)),
             None => punctuation.cancel(),
         }

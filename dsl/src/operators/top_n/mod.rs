@@ -62,7 +62,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let mut builder = self.builder.borrow_mut();
         builder.check_name(&name);
         if n == 0 {
-            builder.argument(&name, "top_n needs an n of at least 1");
+            builder.invalid_argument(&name, "top_n needs an n of at least 1");
         }
         let key = builder.resolve_serde(&name, None, self.key_serde.as_ref());
         let group_serde = builder.resolve_serde::<G>(&name, None, None);

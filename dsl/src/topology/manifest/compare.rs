@@ -89,10 +89,10 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     let is_added = |(name, store): &(&String, &Store)| store.changelog.is_some() && !old.stores.contains_key(*name);
     let added: Vec<&str> = new.stores.iter().filter(is_added).map(|(name, _)| &**name).collect();
     for (name, store) in old.stores.iter().filter(|(name, _)| !new.stores.contains_key(*name)) {
-        add(name, Named { name, store }.removed(&added));
+        add(name, NamedStore { name, store }.removed(&added));
     }
     for (name, store) in &new.stores {
-        let own = Named { name, store };
+        let own = NamedStore { name, store };
         match (old.stores.get(name), old.retired.get(name)) {
             (Some(before), _) => add(name, own.altered(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
@@ -129,7 +129,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         }
     }
     // A changed grace period has been reported with its own operator.
-    if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight()) {
+    if old.ordered && new.ordered && changes.iter().all(|change| change.verdict != in_flight_verdict()) {
         changes.extend(changed_hold(old, new));
     }
     changes
@@ -138,18 +138,22 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
 /// Finds an operator whose clock shifts because another one was added, removed or changed upstream.
 fn changed_hold(old: &Manifest, new: &Manifest) -> Option<Change> {
     new.stores.iter().find_map(|(name, store)| {
-        let (was, is, own) = (old.stores.get(name)?.hold_ms?, store.hold_ms?, Named { name, store });
+        let (was, is, own) = (
+            old.stores.get(name)?.hold_ms?,
+            store.hold_ms?,
+            NamedStore { name, store },
+        );
         (was != is).then(|| Change {
             name: name.clone(),
             what: format!("the time for which upstream operators hold the input of {own} was {was} ms and is {is} ms"),
-            verdict: in_flight(),
+            verdict: in_flight_verdict(),
         })
     })
 }
 
 /// Returns the verdict for a changed hold, the time for which upstream operators delay results. Records in ordered
 /// topics have stamps that depend on the holds of the version that wrote them.
-fn in_flight() -> Verdict {
+fn in_flight_verdict() -> Verdict {
     rejected(
         Risk::RecordsInFlight,
         "the operators after a repartition topic would see results out of order or late",
@@ -188,18 +192,18 @@ fn rejected(risk: Risk, loss: impl Into<String>, remedy: impl Into<String>) -> V
     Verdict::Rejected { risk, loss, remedy }
 }
 
-struct Named<'a> {
+struct NamedStore<'a> {
     name: &'a str,
     store: &'a Store,
 }
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for NamedStore<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the {} {}", self.kind().map_or("store", Kind::name), self.name)
     }
 }
 
-impl Named<'_> {
+impl NamedStore<'_> {
     fn kind(&self) -> Option<Kind> {
         let declared = self.store.settings.as_ref().map(|settings| settings.kind);
         declared.or(self.name.ends_with(HELD_RECORDS).then_some(Kind::HeldRecords))
@@ -348,7 +352,7 @@ impl Named<'_> {
                 }
             }
         }
-        found.extend(self.rerouted(before));
+        found.extend(self.routing_changes(before));
         found
     }
 
@@ -364,11 +368,11 @@ impl Named<'_> {
             )
         });
         late.into_iter()
-            .chain((in_other_tasks && is_ordered).then(in_flight))
+            .chain((in_other_tasks && is_ordered).then(in_flight_verdict))
             .collect()
     }
 
-    fn rerouted(&self, before: &Store) -> Option<(String, Verdict)> {
+    fn routing_changes(&self, before: &Store) -> Option<(String, Verdict)> {
         let (old, new) = (before.partitioner, self.store.partitioner);
         let name = |partitioner| match partitioner {
             Partitioner::Producers => "the producers of its source topic",

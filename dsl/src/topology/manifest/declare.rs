@@ -27,7 +27,7 @@ impl Topology {
     #[doc(hidden)]
     pub fn manifest_of(&self, application_id: &str) -> Manifest {
         let (data, mut manifest) = (&*self.inner, Manifest::default());
-        let times = Times::of(data);
+        let times = TimeFlows::of(data);
         for subtopology in &data.subtopologies {
             let internal = subtopology.sources.iter().filter(|topic| is_internal(topic));
             manifest.repartition_topics.extend(names(internal, application_id));
@@ -55,7 +55,7 @@ fn names<'a>(topics: impl IntoIterator<Item = &'a TopicRef>, application_id: &st
 
 fn entry(
     data: &TopologyData,
-    times: &Times,
+    times: &TimeFlows,
     (part, index): (&Subtopology, usize),
     store: &StoreBuilder,
     id: &str,
@@ -112,12 +112,12 @@ fn entry(
 }
 
 /// How event time passes through each node.
-struct Times {
+struct TimeFlows {
     flows: Vec<Flow>,
     has_clock: Vec<bool>,
 }
 
-impl Times {
+impl TimeFlows {
     fn of(data: &TopologyData) -> Self {
         let mut has_clock: Vec<_> = data.nodes.iter().map(|node| timing(node).is_some()).collect();
         for timed_store in deadline_stores(&data.nodes, &data.stores) {
@@ -175,7 +175,7 @@ fn settings(store: &StoreBuilder) -> Settings {
         settings = settings.with_ms(Setting::Retention, ms);
     }
     match store.ttl {
-        Some(ttl) if ttl.by_clock => settings.with(Setting::Ttl, format_args!("{} ms by the wall clock", ttl.ms)),
+        Some(ttl) if ttl.by_wall_clock => settings.with(Setting::Ttl, format_args!("{} ms by the wall clock", ttl.ms)),
         Some(ttl) => settings.with_ms(Setting::Ttl, ttl.ms),
         None => settings,
     }

@@ -9,9 +9,9 @@ use crate::{
         sliding_aggregate::sliding_aggregate,
         window_aggregate::window_aggregate,
     },
-    options::{Extent, Materialized},
+    options::{Materialized, WindowExtent},
     serde::{SessionWindowedSerde, SharedSerde, TimeWindowedSerde},
-    table::{KTable, Planned, output::WindowPlan, view::WindowStoredView},
+    table::{KTable, PlannedStore, output::WindowPlan, view::WindowStoredView},
     topology::{
         Builder, BuilderRef, GraphId,
         manifest::{Kind, ON_WINDOW_CLOSE, Setting, Settings},
@@ -23,29 +23,29 @@ use super::operator_node::StoreAndFactory;
 
 /// The kinds of time window.
 #[derive(Clone)]
-pub(crate) enum TimeCut {
+pub(crate) enum TimeWindowKind {
     Aligned(SharedWindows),
     Sliding(SlidingWindows),
 }
 
-/// How an aggregation divides time: into time windows, or into session windows with their merger.
-pub(crate) enum Cut<K, A> {
-    Time(TimeCut),
+/// The windows of an aggregation: time windows, or session windows with their merger.
+pub(crate) enum WindowKind<K, A> {
+    Time(TimeWindowKind),
     Session(SessionWindows, Merge<K, A>),
 }
-impl<K, A> Clone for Cut<K, A> {
+impl<K, A> Clone for WindowKind<K, A> {
     fn clone(&self) -> Self {
         match self {
-            Self::Time(cut) => Self::Time(cut.clone()),
+            Self::Time(window_kind) => Self::Time(window_kind.clone()),
             Self::Session(windows, merge) => Self::Session(*windows, merge.clone()),
         }
     }
 }
 
-impl TimeCut {
-    fn extent(&self) -> Extent {
+impl TimeWindowKind {
+    fn extent(&self) -> WindowExtent {
         match self {
-            Self::Aligned(windows) => Extent {
+            Self::Aligned(windows) => WindowExtent {
                 size_ms: windows.size_ms(),
                 grace_ms: windows.grace_ms(),
                 min_retention_ms: windows.size_ms().saturating_add(windows.grace_ms()),
@@ -53,7 +53,7 @@ impl TimeCut {
                 cached_on_close: true,
             },
             // The previous record's window may be read, and it starts up to twice the time difference earlier.
-            Self::Sliding(windows) => Extent {
+            Self::Sliding(windows) => WindowExtent {
                 size_ms: windows.difference_ms,
                 grace_ms: windows.grace_ms,
                 min_retention_ms: windows.difference_ms.saturating_mul(2).saturating_add(windows.grace_ms),
@@ -79,27 +79,27 @@ impl TimeCut {
     }
 }
 
-impl<K: 'static, A: 'static> Cut<K, A> {
+impl<K: 'static, A: 'static> WindowKind<K, A> {
     fn settings(&self) -> Settings {
-        let Extent { size_ms, grace_ms, .. } = self.extent();
+        let WindowExtent { size_ms, grace_ms, .. } = self.extent();
         let of = |windows: &str, size| {
             let settings = Settings::of(Kind::WindowedAggregation).with(Setting::WindowType, windows);
             settings.with_ms(size, size_ms).with_ms(Setting::Grace, grace_ms)
         };
         match self {
-            Self::Time(TimeCut::Aligned(windows)) => match windows.alignment() {
+            Self::Time(TimeWindowKind::Aligned(windows)) => match windows.alignment() {
                 Alignment::Every(ms) => of("time", Setting::WindowSize).with_ms(Setting::Advance, ms),
                 Alignment::From(ms) => of("unlimited", Setting::WindowSize).with_ms(Setting::WindowStart, ms),
                 Alignment::Custom => of("custom", Setting::WindowSize),
             },
-            Self::Time(TimeCut::Sliding(_)) => of("sliding", Setting::WindowSize),
+            Self::Time(TimeWindowKind::Sliding(_)) => of("sliding", Setting::WindowSize),
             Self::Session(..) => of("session", Setting::Gap),
         }
     }
-    fn extent(&self) -> Extent {
+    fn extent(&self) -> WindowExtent {
         match self {
-            Self::Time(cut) => cut.extent(),
-            Self::Session(windows, _) => Extent {
+            Self::Time(window_kind) => window_kind.extent(),
+            Self::Session(windows, _) => WindowExtent {
                 size_ms: windows.gap_ms,
                 grace_ms: windows.grace_ms,
                 min_retention_ms: windows.gap_ms.saturating_add(windows.grace_ms),
@@ -111,10 +111,10 @@ impl<K: 'static, A: 'static> Cut<K, A> {
     /// Returns the first rule that the window definition violates.
     fn problem(&self, strategy: EmitStrategy) -> Option<String> {
         let (own, closes) = match self {
-            Self::Time(cut) => (cut.problem(strategy), cut.closes()),
+            Self::Time(window_kind) => (window_kind.problem(strategy), window_kind.closes()),
             Self::Session(..) => (None, true),
         };
-        let Extent {
+        let WindowExtent {
             size_ms,
             grace_ms,
             min_retention_ms,
@@ -129,7 +129,7 @@ impl<K: 'static, A: 'static> Cut<K, A> {
     /// How long after the end of its window a result may change.
     fn grace_ms(&self) -> i64 {
         match self {
-            Self::Time(cut) => cut.extent().grace_ms,
+            Self::Time(window_kind) => window_kind.extent().grace_ms,
             Self::Session(windows, _) => windows.gap_ms.saturating_add(windows.grace_ms),
         }
     }
@@ -142,8 +142,8 @@ impl<K: 'static, A: 'static> Cut<K, A> {
         emission: Emission,
     ) -> Arc<dyn NodeFactory> {
         match self {
-            Self::Time(TimeCut::Aligned(windows)) => window_aggregate(windows.clone(), fold, plan, emission),
-            Self::Time(TimeCut::Sliding(windows)) => sliding_aggregate(*windows, value, fold, plan, emission),
+            Self::Time(TimeWindowKind::Aligned(windows)) => window_aggregate(windows.clone(), fold, plan, emission),
+            Self::Time(TimeWindowKind::Sliding(windows)) => sliding_aggregate(*windows, value, fold, plan, emission),
             Self::Session(windows, merge) => session_aggregate(*windows, fold, merge.clone(), plan, emission),
         }
     }
@@ -152,9 +152,9 @@ impl<K: 'static, A: 'static> Cut<K, A> {
 /// A windowed table under construction.
 pub(super) struct WindowedTable<K, A> {
     pub(super) store: Arc<str>,
-    cut: Cut<K, A>,
+    window_kind: WindowKind<K, A>,
     strategy: EmitStrategy,
-    planned: Planned<WindowPlan<K, A>>,
+    planned: PlannedStore<WindowPlan<K, A>>,
     queryable: Option<Arc<str>>,
     send_old: Rc<Cell<bool>>,
 }
@@ -167,19 +167,19 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         materialized: &Materialized<K, A>,
         prefix: &str,
         inherited: (Option<&SharedSerde<K>>, Option<&SharedSerde<A>>),
-        (cut, strategy): (Cut<K, A>, EmitStrategy),
+        (window_kind, strategy): (WindowKind<K, A>, EmitStrategy),
     ) -> Self {
         let store = materialized.store_name(builder, prefix);
         let on_close = strategy == EmitStrategy::OnWindowClose;
         let emit = if on_close { ON_WINDOW_CLOSE } else { "on update" };
-        let windows = (cut.extent(), cut.settings().with(Setting::Emit, emit));
+        let windows = (window_kind.extent(), window_kind.settings().with(Setting::Emit, emit));
         let planned = materialized.plan_windowed(builder, &store, inherited, windows, on_close);
-        if let Some(problem) = cut.problem(strategy) {
-            builder.argument(&store, problem);
+        if let Some(problem) = window_kind.problem(strategy) {
+            builder.invalid_argument(&store, problem);
         }
         Self {
             store,
-            cut,
+            window_kind,
             strategy,
             planned,
             queryable: materialized.name.clone(),
@@ -188,7 +188,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     }
 
     pub(super) fn grace_ms(&self) -> i64 {
-        self.cut.grace_ms()
+        self.window_kind.grace_ms()
     }
 
     /// Returns the store and the operator factory for one stream.
@@ -196,17 +196,17 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
     /// The operator is created at build time, because a downstream operator may still enable old values.
     pub(super) fn operator(
         &self,
-        make: impl Fn(&Cut<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
+        make: impl Fn(&WindowKind<K, A>, WindowPlan<K, A>, Emission) -> Arc<dyn NodeFactory> + 'static,
     ) -> StoreAndFactory {
-        let Planned { plan, store } = self.planned.clone();
-        let (cut, strategy, send_old) = (self.cut.clone(), self.strategy, self.send_old.clone());
+        let PlannedStore { plan, store } = self.planned.clone();
+        let (window_kind, strategy, send_old) = (self.window_kind.clone(), self.strategy, self.send_old.clone());
         let make = move || {
             let emission = Emission {
                 strategy,
                 send_old: send_old.get(),
                 shares_clock: false,
             };
-            make(&cut, plan.clone(), emission)
+            make(&window_kind, plan.clone(), emission)
         };
         (store, Box::new(make))
     }
@@ -219,7 +219,7 @@ impl<K: 'static, A: 'static> WindowedTable<K, A> {
         sources: Arc<std::collections::BTreeSet<Arc<str>>>,
     ) -> KTable<Windowed<K>, A> {
         let WindowPlan { key, value, .. } = self.planned.plan;
-        let Extent { size_ms, sessions, .. } = self.cut.extent();
+        let WindowExtent { size_ms, sessions, .. } = self.window_kind.extent();
         let key_serde: SharedSerde<Windowed<K>> = if sessions {
             Arc::new(SessionWindowedSerde::new(key.clone()))
         } else {
