@@ -283,12 +283,12 @@ impl StreamsHandle {
     async fn until_output_is_visible(&self) -> Result<()> {
         let (start, progress) = (Instant::now(), self.running()?.progress.clone());
         let shared_progress = progress.clone();
-        let results = Arc::new(blocking(move || shared_progress.results()).await?);
+        let results = Arc::new(blocking(move || shared_progress.output_end_offsets()).await?);
         // The end offsets may include uncommitted results of newer records.
         self.running()?.controls.request_commit();
         loop {
             let (shared_progress, results) = (progress.clone(), results.clone());
-            let Some(hidden) = blocking(move || shared_progress.hidden(&results)).await? else {
+            let Some(hidden) = blocking(move || shared_progress.partition_with_hidden_output(&results)).await? else {
                 return Ok(());
             };
             if start.elapsed() > VISIBILITY_TIMEOUT {
@@ -341,7 +341,7 @@ impl StreamsHandle {
             let what = format!("an instance has 1 to 1,024 stream threads, not {threads}");
             return Err(Error::new(ErrorKind::Configuration, what).advised("pause() stops processing"));
         }
-        self.running()?.controls.want_threads(threads);
+        self.running()?.controls.request_thread_count(threads);
         Ok(())
     }
 

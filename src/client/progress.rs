@@ -145,7 +145,7 @@ impl Progress {
         let is_timed = self.timed.values().flatten().any(|timed| timed == topic)
             || self
                 .patterns
-                .reader(topic)
+                .matching_source(topic)
                 .is_some_and(|(id, _)| self.timed.contains_key(&id));
         is_timed.then(|| {
             Pending::of_offset(&offset.metadata).unwrap_or(Pending {
@@ -161,7 +161,7 @@ impl Progress {
         let (uncommitted, ..) = self.with(&self.ui_clients, |clients| self.uncommitted(clients))?;
         let lags = uncommitted.into_iter().filter_map(|(partition, offsets)| {
             let by_name = self.topics.get(&*partition.topic).copied();
-            let subtopology = by_name.or_else(|| Some(self.patterns.reader(&partition.topic)?.0))?;
+            let subtopology = by_name.or_else(|| Some(self.patterns.matching_source(&partition.topic)?.0))?;
             Some((subtopology, partition, length(&offsets)))
         });
         Ok(lags.collect())
@@ -172,7 +172,7 @@ impl Progress {
         let mut topics: Vec<String> = self.topics.keys().cloned().collect();
         if !self.patterns.is_empty() {
             let all = clients.admin.topics(TIMEOUT)?.into_iter();
-            topics.extend(all.filter(|topic| self.patterns.reader(topic).is_some()));
+            topics.extend(all.filter(|topic| self.patterns.matching_source(topic).is_some()));
         }
         let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
         // Read the committed offsets before the end offsets. The ends then include all output of those commits, so zero
@@ -225,19 +225,19 @@ impl Progress {
     }
 
     /// Returns the end offsets of the application's output topics, including open transactions.
-    pub(crate) fn results(&self) -> Result<Results> {
+    pub(crate) fn output_end_offsets(&self) -> Result<OutputEndOffsets> {
         let mut topics = self.outputs.clone();
         topics.extend(self.written.topics());
         let topics: Vec<String> = topics.into_iter().collect();
         self.with_clients(|clients| {
             let partitions = clients.admin.partitions(&topics, TIMEOUT)?;
             let ends = clients.ends(&partitions, Isolation::ReadUncommitted)?;
-            Ok(Results { partitions, ends })
+            Ok(OutputEndOffsets { partitions, ends })
         })
     }
 
     /// Returns a partition in which an open transaction still hides some of `results` from `read_committed` consumers.
-    pub(crate) fn hidden(&self, results: &Results) -> Result<Option<TopicPartition>> {
+    pub(crate) fn partition_with_hidden_output(&self, results: &OutputEndOffsets) -> Result<Option<TopicPartition>> {
         let stable = self.with_clients(|clients| clients.ends(&results.partitions, Isolation::ReadCommitted))?;
         let mut pairs = results.partitions.iter().zip(results.ends.iter().zip(stable));
         Ok(pairs
@@ -266,8 +266,8 @@ pub(crate) struct Remaining {
     pub(crate) next_due: Option<i64>,
 }
 
-/// The end offsets of the output partitions, from [`Progress::results`].
-pub(crate) struct Results {
+/// The end offsets of the output partitions, from [`Progress::output_end_offsets`].
+pub(crate) struct OutputEndOffsets {
     partitions: Vec<TopicPartition>,
     ends: Vec<i64>,
 }

@@ -39,7 +39,7 @@ impl PartitionOwners {
         wanted.map(|known| known.partition).max()
     }
 
-    pub(crate) fn learn(&self, endpoints: Vec<QueryEndpoint>) {
+    pub(crate) fn set_endpoints(&self, endpoints: Vec<QueryEndpoint>) {
         *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
     }
 
@@ -81,7 +81,7 @@ mod tests {
             standby,
         };
         let owners = PartitionOwners::default();
-        owners.learn(vec![
+        owners.set_endpoints(vec![
             endpoint(1, vec![partition(1)], vec![partition(0)]),
             endpoint(2, vec![partition(0)], vec![]),
         ]);

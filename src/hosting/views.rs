@@ -20,7 +20,7 @@ pub(crate) enum Role {
 
 /// A read view of one task's committed state.
 #[derive(Clone, Debug)]
-pub(crate) struct TaskRows {
+pub(crate) struct TaskView {
     pub(crate) view: CommittedView,
     pub(crate) role: Role,
     /// The value of [`CommittedView::wipes`] for which `role` holds.
@@ -30,7 +30,7 @@ pub(crate) struct TaskRows {
 /// The read views of this instance. Written by stream threads and the state updater, and read by queries.
 #[derive(Debug, Default)]
 pub(crate) struct Views {
-    tasks: RwLock<BTreeMap<TaskId, TaskRows>>,
+    tasks: RwLock<BTreeMap<TaskId, TaskView>>,
     globals: OnceLock<CommittedView>,
     /// The partition counts of the topics that this instance's tasks read.
     counts: RwLock<BTreeMap<String, i32>>,
@@ -38,12 +38,12 @@ pub(crate) struct Views {
 
 impl Views {
     /// Publishes a restored task that runs on the stream thread of this group member.
-    pub(crate) fn show(&self, task: TaskId, member: u64, view: CommittedView) {
+    pub(crate) fn publish_active(&self, task: TaskId, member: u64, view: CommittedView) {
         self.put(task, Role::Active(member), view);
     }
 
     /// Withdraws a task that the member no longer runs. Its database may stay open for a while, but becomes stale.
-    pub(crate) fn hide(&self, task: TaskId, member: u64) {
+    pub(crate) fn withdraw_active(&self, task: TaskId, member: u64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         if tasks.get(&task).is_some_and(|rows| rows.role == Role::Active(member)) {
             tasks.remove(&task);
@@ -51,20 +51,20 @@ impl Views {
     }
 
     /// Publishes a standby replica.
-    pub(crate) fn show_standby(&self, task: TaskId, view: CommittedView) {
+    pub(crate) fn publish_standby(&self, task: TaskId, view: CommittedView) {
         self.put(task, Role::Standby(None), view);
     }
 
     fn put(&self, task: TaskId, role: Role, view: CommittedView) {
         let wipes = view.wipes();
-        let rows = TaskRows { view, role, wipes };
+        let rows = TaskView { view, role, wipes };
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         // Drop the views of closed tasks.
         tasks.retain(|_, rows| rows.view.is_open());
         tasks.insert(task, rows);
     }
 
-    pub(crate) fn standby_is_complete(&self, task: TaskId, at_ms: i64) {
+    pub(crate) fn set_standby_caught_up(&self, task: TaskId, at_ms: i64) {
         let mut tasks = self.tasks.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(rows) = tasks
             .get_mut(&task)
@@ -75,7 +75,7 @@ impl Views {
         }
     }
 
-    pub(crate) fn show_globals(&self, view: CommittedView) {
+    pub(crate) fn publish_globals(&self, view: CommittedView) {
         self.globals.get_or_init(|| view);
     }
 
@@ -83,7 +83,7 @@ impl Views {
         self.globals.get()
     }
 
-    pub(crate) fn of(&self, task: TaskId) -> Option<TaskRows> {
+    pub(crate) fn of(&self, task: TaskId) -> Option<TaskView> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner);
         tasks.get(&task).filter(|rows| rows.view.is_open()).cloned()
     }
@@ -92,12 +92,12 @@ impl Views {
     pub(crate) fn sizes(&self) -> Vec<(TaskId, Vec<StoreSize>)> {
         let tasks = self.tasks.read().unwrap_or_else(PoisonError::into_inner).clone();
         // A task that closes meanwhile has no sizes.
-        let sizes = |(task, rows): (TaskId, TaskRows)| Some((task, rows.view.sizes().ok()?));
+        let sizes = |(task, rows): (TaskId, TaskView)| Some((task, rows.view.sizes().ok()?));
         tasks.into_iter().filter_map(sizes).collect()
     }
 
     /// Records partition counts from the brokers' metadata.
-    pub(crate) fn learn_counts(&self, counts: &[(String, i32)]) {
+    pub(crate) fn update_partition_counts(&self, counts: &[(String, i32)]) {
         let mut known = self.counts.write().unwrap_or_else(PoisonError::into_inner);
         known.extend(counts.iter().cloned());
     }

@@ -74,7 +74,7 @@ pub(super) async fn rejection_as_json(response: Response) -> Response {
 /// Adds the staleness header to a response from a standby replica.
 pub(super) fn with_freshness(freshness: Freshness, response: impl IntoResponse) -> Response {
     (
-        rpc::behind(freshness).map(|behind| [(rpc::STALENESS_HEADER, behind)]),
+        rpc::staleness_header(freshness).map(|behind| [(rpc::STALENESS_HEADER, behind)]),
         response,
     )
         .into_response()

@@ -138,8 +138,8 @@ impl TaskSnapshot {
     }
 }
 
-/// The stream thread's private state between two metrics updates.
-pub(crate) struct Notes {
+/// Collects the metrics of a stream thread, and publishes them periodically.
+pub(crate) struct MetricsRecorder {
     cell: ThreadCell,
     due: Duration,
     poll_interval: Duration,
@@ -147,12 +147,12 @@ pub(crate) struct Notes {
     processed: u64,
     dropped: DroppedRecords,
     /// The span of the commit in flight.
-    pub(crate) commit: Span,
+    pub(crate) commit_span: Span,
     /// The span from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,
 }
 
-impl Notes {
+impl MetricsRecorder {
     pub(crate) fn new(registry: &Registry, thread: usize, config: &StreamsConfig) -> Self {
         registry.limits.get_or_init(|| MemoryReport::limits(config));
         let cell = registry.cell(thread);
@@ -168,17 +168,17 @@ impl Notes {
             commit_began: Duration::ZERO,
             processed,
             dropped,
-            commit: Span::none(),
+            commit_span: Span::none(),
             rebalance: None,
         }
     }
 
-    pub(crate) fn are_due(&self, now: Now) -> bool {
+    pub(crate) fn is_publish_due(&self, now: Now) -> bool {
         now.elapsed >= self.due
     }
 
     /// Publishes the metrics of all tasks of the thread. A task that is not yet running is `None`.
-    pub(crate) fn write<'a>(
+    pub(crate) fn publish<'a>(
         &mut self,
         tasks: impl Iterator<Item = (TaskId, Option<&'a Task>)>,
         consumer: &dyn Consumer,
@@ -199,7 +199,7 @@ impl Notes {
     }
 
     /// Adds the counts of one round.
-    pub(crate) fn work(&mut self, processed: u64, dropped: &DroppedRecords) {
+    pub(crate) fn record_round(&mut self, processed: u64, dropped: &DroppedRecords) {
         self.processed += processed;
         self.dropped.add(dropped);
     }
@@ -215,12 +215,12 @@ impl Notes {
 
     pub(crate) fn commit_begins(&mut self, thread: usize, now: Now) -> Span {
         self.commit_began = now.elapsed;
-        self.commit = tracing::debug_span!("commit", thread);
-        self.commit.clone()
+        self.commit_span = tracing::debug_span!("commit", thread);
+        self.commit_span.clone()
     }
 
     /// Records a successful commit.
-    pub(crate) fn is_committed<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Now) {
+    pub(crate) fn record_commit<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>, now: Now) {
         let took = now.elapsed.saturating_sub(self.commit_began);
         let mut snapshot = lock(&self.cell);
         snapshot.commits += 1;
@@ -243,7 +243,7 @@ impl Notes {
 }
 
 /// Clears the tasks of a thread that has stopped.
-impl Drop for Notes {
+impl Drop for MetricsRecorder {
     fn drop(&mut self) {
         let mut snapshot = lock(&self.cell);
         (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);

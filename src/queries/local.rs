@@ -136,7 +136,7 @@ impl<K, V> Local<K, V> {
     /// `NotHere`: another instance may have the key. `Retry`: a task is moving or being restored. `Processing`: the
     /// search found different rows in two partitions. `State`: the disk cannot be read.
     pub fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
-        self.decoder().plain(self.find(self.key(key), KeyQuery::Latest)?)
+        self.decoder().value_only(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
     /// Returns the latest value of a key with its timestamp, which is -1 in stores that keep none.
@@ -144,7 +144,8 @@ impl<K, V> Local<K, V> {
     /// # Errors
     /// Same as [`get`](Self::get).
     pub fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
-        self.decoder().timed(self.find(self.key(key), KeyQuery::Latest)?)
+        self.decoder()
+            .with_timestamp(self.find(self.key(key), KeyQuery::Latest)?)
     }
 
     /// Returns a key's rolling features, or its value in a versioned table, as of a time in milliseconds since the epoch.

@@ -77,7 +77,7 @@ impl Queries {
             topology: instance.topology.clone(),
             application_id: config.application_id.clone(),
             views: instance.views.clone(),
-            owners: instance.places.clone(),
+            owners: instance.owners.clone(),
             state: instance.state.clone(),
             #[cfg(feature = "http")]
             slow_hosts: routing::SlowHosts::default(),

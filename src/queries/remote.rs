@@ -127,7 +127,7 @@ impl<K, V> Remote<K, V> {
     /// `Retry`, with the reason, if no instance responded in time; `State` if the host cannot read its disk.
     pub async fn get(&self, key: &K) -> Result<QueryResult<Option<V>>> {
         self.decoder()?
-            .plain(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
+            .value_only(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
 
     /// Like [`get`](Self::get), with the timestamp of the value, which is -1 in stores that keep none.
@@ -136,7 +136,7 @@ impl<K, V> Remote<K, V> {
     /// Same as [`get`](Self::get).
     pub async fn get_with_timestamp(&self, key: &K) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
         self.decoder()?
-            .timed(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
+            .with_timestamp(self.find(self.local.get()?.key(key), KeyQuery::Latest).await?)
     }
 
     /// Returns a key's value in a versioned table as of a timestamp, in milliseconds since the epoch.
@@ -242,7 +242,7 @@ impl Source {
         {
             let topics = inputs.to_vec();
             let counts = blocking(move || progress.partition_counts(&topics)).await?;
-            self.queries.views.learn_counts(&counts);
+            self.queries.views.update_partition_counts(&counts);
         }
         Ok(())
     }

@@ -74,11 +74,11 @@ impl<K, V> RowDecoder<'_, K, V> {
         })
     }
 
-    pub(super) fn plain(&self, found: Found) -> Result<QueryResult<Option<V>>> {
+    pub(super) fn value_only(&self, found: Found) -> Result<QueryResult<Option<V>>> {
         self.one(found, |value, _| value)
     }
 
-    pub(super) fn timed(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
+    pub(super) fn with_timestamp(&self, found: Found) -> Result<QueryResult<Option<ValueAndTimestamp<V>>>> {
         self.one(found, |value, row| ValueAndTimestamp {
             value,
             timestamp: row.from_ms,

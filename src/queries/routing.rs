@@ -14,7 +14,7 @@ use super::{
     lookup::KeyQuery,
     result::Found,
     rpc,
-    search::{conclusive, is_unavailable},
+    search::{is_unavailable, require_conclusive},
     source::Source,
 };
 use crate::{
@@ -26,7 +26,7 @@ use crate::{
 /// How long a host may take before the next one is queried too.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// How long a slow host stays at the end of the query order.
-const DEMOTION: Duration = Duration::from_secs(2);
+const SLOW_HOST_PENALTY: Duration = Duration::from_secs(2);
 
 /// The hosts that were slow recently, each with the time when it last was.
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl SlowHosts {
 
     fn put_last(&self, mut hosts: Vec<Address>) -> VecDeque<Address> {
         let mut slow = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        slow.retain(|_, at| at.elapsed() < DEMOTION);
+        slow.retain(|_, at| at.elapsed() < SLOW_HOST_PENALTY);
         hosts.sort_by_key(|host| slow.contains_key(host));
         hosts.into()
     }
@@ -56,7 +56,7 @@ impl Source {
         query: KeyQuery,
         deadline: Instant,
     ) -> Result<Found> {
-        let local = || conclusive(&self.store, partition, self.find_in(partition, key, query));
+        let local = || require_conclusive(&self.store, partition, self.find_in(partition, key, query));
         let mut last = match local() {
             Err(error) if error.kind() == ErrorKind::NotHere => no_host(self, partition),
             Err(error) if is_unavailable(&error) => error,
@@ -74,7 +74,7 @@ impl Source {
             let result = rpc::lookup(&call, key, query, deadline.saturating_duration_since(Instant::now())).await;
             // Check the staleness again: the response has aged in transit, and an older version ignores the bound.
             let result = result.and_then(|found| self.check_staleness(partition, found.1).map(|()| found));
-            (address, conclusive(&self.store, partition, result))
+            (address, require_conclusive(&self.store, partition, result))
         };
         let slow = &self.queries.slow_hosts;
         let hosts = || slow.put_last(self.queries.owners.of(inputs, partition, self.reads_standbys()));

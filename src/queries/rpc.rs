@@ -188,7 +188,7 @@ pub(crate) fn read(ask: &str, from: i64, to: i64) -> Option<(KeyQuery, Option<Wi
     })
 }
 
-pub(crate) fn behind(freshness: Freshness) -> Option<String> {
+pub(crate) fn staleness_header(freshness: Freshness) -> Option<String> {
     match freshness {
         Freshness::Current => None,
         Freshness::Copy(None) => Some(UNKNOWN.into()),

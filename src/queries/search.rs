@@ -30,7 +30,7 @@ impl<'a> Search<'a> {
 
     /// Adds the result of a partition. Fails if neither another partition nor a retry can help.
     pub(super) fn add(&mut self, partition: i32, result: Result<Found>) -> Result<()> {
-        match conclusive(self.store, partition, result) {
+        match require_conclusive(self.store, partition, result) {
             Err(error) if is_unavailable(&error) => self.unavailable.push((partition, error)),
             Err(error) => return Err(error),
             Ok((rows, freshness)) if rows.is_empty() => self.freshness = staler(self.freshness, freshness),
@@ -78,7 +78,7 @@ impl<'a> Search<'a> {
 }
 
 /// Rejects an empty result from a standby replica that has never caught up.
-pub(super) fn conclusive(store: &str, partition: i32, result: Result<Found>) -> Result<Found> {
+pub(super) fn require_conclusive(store: &str, partition: i32, result: Result<Found>) -> Result<Found> {
     match result {
         Ok((rows, Freshness::Copy(None))) if rows.is_empty() => Err(not_caught_up(store, partition)),
         result => result,

@@ -116,9 +116,12 @@ impl Source {
             (StoreLocation::Global, _) => Ok(0),
             (_, Some(partition)) => Ok(partition),
             (StoreLocation::Tasks { topics, .. }, None) => {
-                let topics = topics.as_ref().ok_or_else(|| self.read_by_pattern())?;
+                let topics = topics.as_ref().ok_or_else(|| self.pattern_source_error())?;
                 let count = self.queries.views.partitions(topics);
-                Ok(partition_of(partition_bytes, count.ok_or_else(|| self.nothing_here())?))
+                Ok(partition_of(
+                    partition_bytes,
+                    count.ok_or_else(|| self.no_local_partition_error())?,
+                ))
             }
         }
     }
@@ -138,7 +141,7 @@ impl Source {
         match (&self.location, self.partition) {
             (StoreLocation::Global, _) => Ok(vec![0]),
             (_, Some(partition)) => Ok(vec![partition]),
-            (StoreLocation::Tasks { topics: None, .. }, None) => Err(self.read_by_pattern()),
+            (StoreLocation::Tasks { topics: None, .. }, None) => Err(self.pattern_source_error()),
             (
                 StoreLocation::Tasks {
                     subtopology, inputs, ..
@@ -146,7 +149,9 @@ impl Source {
                 None,
             ) => {
                 let Queries { views, owners, .. } = &*self.queries;
-                let count = views.partitions(inputs).ok_or_else(|| self.nothing_here())?;
+                let count = views
+                    .partitions(inputs)
+                    .ok_or_else(|| self.no_local_partition_error())?;
                 // The group may know of new partitions before the next metadata refresh.
                 let assigned = owners.assignment().partitions(*subtopology, true).max();
                 let last = assigned.max(owners.last_partition(inputs)).unwrap_or(0);
@@ -175,7 +180,7 @@ impl Source {
             let rows = assembled.find(&key.bytes, query);
             return self.check_intact(&open).and(rows).map(|rows| (rows, open.freshness));
         }
-        let rows = find(&open.store, key, query).ok_or_else(|| self.unsuitable(query))?;
+        let rows = find(&open.store, key, query).ok_or_else(|| self.unsupported_query_error(query))?;
         let rows = rows.map_err(|error| self.failed(error))?;
         self.check_intact(&open)?;
         Ok((rows, open.freshness))
@@ -305,7 +310,7 @@ impl Source {
             return all;
         }
         match self.assigned_partitions()? {
-            assigned if assigned.is_empty() => Err(self.nothing_here()),
+            assigned if assigned.is_empty() => Err(self.no_local_partition_error()),
             assigned => assigned.into_iter().map(complete).collect(),
         }
     }
@@ -343,7 +348,7 @@ impl Source {
         }
     }
 
-    fn nothing_here(&self) -> Error {
+    fn no_local_partition_error(&self) -> Error {
         self.not_here(format!("no partition of store `{}` is on this instance", self.store))
     }
 
@@ -375,7 +380,7 @@ impl Source {
         })
     }
 
-    fn read_by_pattern(&self) -> Error {
+    fn pattern_source_error(&self) -> Error {
         let what = format!("the source topics of store `{}` are found by a pattern", self.store);
         Error::new(ErrorKind::Topology, what).advised("select a partition with in_partition")
     }
@@ -388,7 +393,7 @@ impl Source {
         }
     }
 
-    fn unsuitable(&self, query: KeyQuery) -> Error {
+    fn unsupported_query_error(&self, query: KeyQuery) -> Error {
         let lacks = match query {
             KeyQuery::AsOf(_) | KeyQuery::History(..) => "keeps no history: make it with Materialized::versioned",
             KeyQuery::Windows(..) => "has no windows",

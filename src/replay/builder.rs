@@ -12,7 +12,7 @@ use super::{
     Input, Output, Report,
     plan::{Partitions, Plan, invalid},
     progress::Progress,
-    resources::{Resources, Share, TemporaryDirectory},
+    resources::{MemoryShare, Resources, TemporaryDirectory},
     rounds::{Outcome, Rounds},
     sink::{self, Sink},
     source::{Source, SourceSettings},
@@ -282,7 +282,7 @@ impl Replay {
             handlers: Arc::new(self.handlers.clone()),
             calls,
             engine,
-            spool: Spool::new(directory.path().into(), Share::Batches.of(self.memory_bytes)),
+            spool: Spool::new(directory.path().into(), MemoryShare::Batches.of(self.memory_bytes)),
             memory_bytes: self.memory_bytes,
             databases,
             is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
@@ -299,7 +299,7 @@ impl Replay {
         sinks: Vec<(Arc<str>, Box<dyn Sink>)>,
         progress: &Progress,
     ) -> Result<Outcome> {
-        let sort_bytes = Share::Sorting.of(self.memory_bytes) / sources.len().max(1);
+        let sort_bytes = MemoryShare::Sorting.of(self.memory_bytes) / sources.len().max(1);
         let settings = |source: &Source| SourceSettings {
             application_id: self.application_id.clone(),
             partitions: self.partitions.of(&source.topic),
@@ -309,7 +309,7 @@ impl Replay {
             // Sorted runs last until the end, so they must not use up the memory for batches.
             spool: Spool::new(resources.directory.path().into(), 0),
             now_ms: resources.now_ms,
-            before: None,
+            cut_over: None,
         };
         let outcome = thread::scope(|scope| {
             let (_running, until_closed) = channel::<()>();

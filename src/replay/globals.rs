@@ -10,7 +10,7 @@ use crate::{
     cluster::{TaskId, TopicPartition},
     dsl::engine::{SourceIndex, TaskGraph},
     error::Result,
-    runtime::stream::not_built,
+    runtime::stream::task_build_error,
     state::{GlobalReader, GlobalState, StoreSpec},
     task::{at_record, order::replay::time_of},
 };
@@ -44,7 +44,7 @@ impl<'a> Globals<'a> {
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, &[]));
         let environment = resources.environment((TASK.into(), -1), collector.clone(), state.state().clone(), wall_ms);
         let graph = plan.topology.build_global(environment);
-        let graph = graph.map_err(|error| not_built(*error, TASK.into()))?;
+        let graph = graph.map_err(|error| task_build_error(*error, TASK.into()))?;
         graph.track_effects();
         graph.start_replay(resources.now_ms);
         Ok(Some(Self {
@@ -90,6 +90,8 @@ impl<'a> Globals<'a> {
     }
 
     pub(super) fn close(&self) -> Result<()> {
-        self.graph.close().map_err(|error| not_built(*error, TASK.into()))
+        self.graph
+            .close()
+            .map_err(|error| task_build_error(*error, TASK.into()))
     }
 }

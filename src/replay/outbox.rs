@@ -142,7 +142,7 @@ impl ReplayCollector {
         let number = match target.writers.get(lane) {
             Some(number) => *number,
             None if topic.reader.is_none() => 0,
-            None => return Err(CollectorError(UNPLANNED.into())),
+            None => return Err(CollectorError(UNPLANNED_WRITER.into())),
         };
         let row = NewRow {
             stamp,
@@ -166,7 +166,7 @@ impl ReplayCollector {
     }
 }
 
-const UNPLANNED: &str =
+const UNPLANNED_WRITER: &str =
     "the topology also reads this topic, which a replay can order only if the sink names it: write it with `to`";
 
 impl Target {

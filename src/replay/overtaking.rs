@@ -22,16 +22,16 @@ pub(super) enum RoundSharing {
 ///
 /// `lanes` has each lane with its sub-topology, in the order in which they run. `upstream` lists the lanes that write
 /// to each lane, and has no cycle.
-pub(super) fn places(
+pub(super) fn round_sharing_by_lane(
     topology: &Topology,
     lanes: &[(usize, u32)],
     upstream: &[Vec<usize>],
 ) -> Option<Vec<RoundSharing>> {
-    let mut places = vec![RoundSharing::Anywhere; lanes.len()];
+    let mut sharing = vec![RoundSharing::Anywhere; lanes.len()];
     for (position, &(lane, subtopology)) in lanes.iter().enumerate().rev() {
         let siblings = |lanes: &[(usize, u32)]| lanes.iter().filter(|(_, other)| *other == subtopology).count();
         let is_ahead = siblings(&lanes[position + 1..]) > 0;
-        if !is_ahead && places[lane] == RoundSharing::Anywhere {
+        if !is_ahead && sharing[lane] == RoundSharing::Anywhere {
             continue;
         }
         let planned = topology
@@ -39,17 +39,17 @@ pub(super) fn places(
             .lanes
             .get(lane)
             .filter(|lane| !lane.acts_on_time)?;
-        if places[lane] == RoundSharing::Anywhere {
-            places[lane] = match planned.is_separate && siblings(lanes) == 2 {
+        if sharing[lane] == RoundSharing::Anywhere {
+            sharing[lane] = match planned.is_separate && siblings(lanes) == 2 {
                 true => RoundSharing::AmongOtherKeys,
                 false => RoundSharing::Alone,
             };
         }
         upstream[lane]
             .iter()
-            .for_each(|writer| places[*writer] = RoundSharing::Alone);
+            .for_each(|writer| sharing[*writer] = RoundSharing::Alone);
     }
-    Some(places)
+    Some(sharing)
 }
 
 /// The maximum number of key hashes, which bounds their memory in a long round.
@@ -57,16 +57,16 @@ const MAX_KEYS: usize = 400_000;
 
 /// The key hashes of the current round's `AmongOtherKeys` rows.
 #[derive(Default)]
-pub(super) struct Keys {
+pub(super) struct RoundKeys {
     hashes: FxHashSet<u64>,
     is_closed: bool,
 }
 
-impl Keys {
+impl RoundKeys {
     /// Returns whether a row may be added to the round, which has `rows` rows so far.
     #[inline]
-    pub(super) fn admit(&mut self, row: RawRow<'_>, place: RoundSharing, rows: usize) -> bool {
-        match place {
+    pub(super) fn admit(&mut self, row: RawRow<'_>, round_sharing: RoundSharing, rows: usize) -> bool {
+        match round_sharing {
             RoundSharing::Anywhere => !self.is_closed,
             RoundSharing::Alone => {
                 self.is_closed = true;

@@ -6,19 +6,19 @@
 
 /// The size at which a round ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Size {
+pub(super) struct RoundSize {
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }
 
-const SHORT: Size = Size {
+const SHORT_ROUND: RoundSize = RoundSize {
     rows: 32_768,
     bytes: 2 << 20,
 };
 /// A read from RocksDB costs about as much as buffering this many input rows on disk.
 const ROWS_PER_READ: u64 = 4;
 
-impl Size {
+impl RoundSize {
     pub(super) fn reaches(self, limit: Self) -> bool {
         self.rows >= limit.rows || self.bytes >= limit.bytes
     }
@@ -26,7 +26,7 @@ impl Size {
 
 pub(super) struct Paging {
     memory_bytes: usize,
-    limit: Size,
+    limit: RoundSize,
     /// The number of database reads so far.
     reads: u64,
     /// The number of recent reads beyond one per `ROWS_PER_READ` input rows.
@@ -37,34 +37,34 @@ impl Paging {
     pub(super) fn new(memory_bytes: usize) -> Self {
         Self {
             memory_bytes,
-            limit: SHORT,
+            limit: SHORT_ROUND,
             reads: 0,
             excess: 0,
         }
     }
 
-    pub(super) fn limit(&self) -> Size {
+    pub(super) fn limit(&self) -> RoundSize {
         self.limit
     }
 
     /// Returns whether a round counts as long. One that ended early does not, because it is not worth emptying the
     /// caches for.
-    pub(super) fn is_long(&self, round: Size) -> bool {
-        self.limit != SHORT && round.reaches(SHORT)
+    pub(super) fn is_long(&self, round: RoundSize) -> bool {
+        self.limit != SHORT_ROUND && round.reaches(SHORT_ROUND)
     }
 
     /// Switches to long rounds after sustained database reads. `reads` is the number of rows that all tasks have read
     /// back from their databases since the start.
-    pub(super) fn after_round(&mut self, round: Size, reads: u64) {
+    pub(super) fn after_round(&mut self, round: RoundSize, reads: u64) {
         let added = reads - std::mem::replace(&mut self.reads, reads);
         self.excess = (self.excess + added).saturating_sub(round.rows as u64 / ROWS_PER_READ);
         // The threshold is about the number of rows that fill the row cache, so a short burst does not count.
-        if self.limit == SHORT && self.excess > (self.memory_bytes >> 10) as u64 {
+        if self.limit == SHORT_ROUND && self.excess > (self.memory_bytes >> 10) as u64 {
             tracing::info!("the state exceeds the row cache, so the replay buffers long rounds on disk");
             // A round keeps 8 bytes per row in memory.
-            self.limit = Size {
-                rows: (self.memory_bytes / 64 - 1).max(2 * SHORT.rows),
-                bytes: self.memory_bytes.saturating_mul(2).max(2 * SHORT.bytes),
+            self.limit = RoundSize {
+                rows: (self.memory_bytes / 64 - 1).max(2 * SHORT_ROUND.rows),
+                bytes: self.memory_bytes.saturating_mul(2).max(2 * SHORT_ROUND.bytes),
             };
         }
     }
@@ -80,12 +80,12 @@ mod tests {
         let mut is_long_after = |rounds, each| {
             for _ in 0..rounds {
                 reads += each;
-                paging.after_round(SHORT, reads);
+                paging.after_round(SHORT_ROUND, reads);
             }
-            paging.is_long(SHORT)
+            paging.is_long(SHORT_ROUND)
         };
         assert!(!is_long_after(1, 200_000) && !is_long_after(10_000, 5_000));
         assert!(is_long_after(20, 30_000) && is_long_after(100, 0));
-        assert!(!paging.is_long(Size { rows: 10, bytes: 1_000 }));
+        assert!(!paging.is_long(RoundSize { rows: 10, bytes: 1_000 }));
     }
 }

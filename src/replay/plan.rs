@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 
 use super::{
     codec::unknown_topic,
-    overtaking::{RoundSharing, places},
+    overtaking::{RoundSharing, round_sharing_by_lane},
 };
 use crate::{
     StreamsConfig,
@@ -47,7 +47,7 @@ pub(super) struct Topic {
     /// An index into the outputs.
     pub(super) output: Option<usize>,
     /// The restriction on which rows may share a round with the topic's input rows.
-    pub(super) place: RoundSharing,
+    pub(super) round_sharing: RoundSharing,
 }
 
 pub(super) struct Lane {
@@ -142,7 +142,7 @@ impl Plan {
                 partitions: self.partitions.of(name),
                 reader: None,
                 output: None,
-                place: RoundSharing::Anywhere,
+                round_sharing: RoundSharing::Anywhere,
             });
         }
         &mut self.topics[index]
@@ -161,7 +161,7 @@ impl Plan {
         filled.extend(inputs.iter().map(|name| name.to_string()));
         filled.sort();
         for source in topology.source_topics() {
-            let declares = |name: &&String| match patterns.reader(name) {
+            let declares = |name: &&String| match patterns.matching_source(name) {
                 Some((part, SourceIndex(n))) => self
                     .subtopology(part)
                     .is_some_and(|p| p.sources[n as usize] == source.topic),
@@ -221,7 +221,7 @@ impl Plan {
             .filter(|topic| matches!(topic.reader, Some((_, TopicRef::Pattern(_)))));
         let matched: Vec<String> = read.map(|topic| topic.name.to_string()).collect();
         let description = describe(&self.topology, &StreamsConfig::new(&*self.application_id));
-        let description = patterns.applied(&description, &matched);
+        let description = patterns.with_matching_topics(&description, &matched);
         let external = |name: &str| {
             let topic = &self.topics[self.topic(name)?];
             (!matches!(topic.reader, Some((_, TopicRef::Internal(_))))).then_some(topic.partitions)
@@ -272,24 +272,34 @@ impl Plan {
                 None => {}
             }
         }
-        let mut left: Vec<usize> = (0..self.lanes.len()).collect();
-        while !left.is_empty() {
+        let mut unscheduled: Vec<usize> = (0..self.lanes.len()).collect();
+        while !unscheduled.is_empty() {
             let waits = |lane: usize, only_planned: bool| {
                 let mut edges = upstream[lane].iter();
-                edges.any(|(from, is_planned)| left.contains(from) && (*is_planned || !only_planned))
+                edges.any(|(from, is_planned)| unscheduled.contains(from) && (*is_planned || !only_planned))
             };
-            let mut step: Vec<usize> = left.iter().copied().filter(|lane| !waits(*lane, false)).collect();
+            let mut step: Vec<usize> = unscheduled
+                .iter()
+                .copied()
+                .filter(|lane| !waits(*lane, false))
+                .collect();
             if step.is_empty() {
                 self.has_cycle = true;
-                step.push(left.iter().copied().find(|lane| !waits(*lane, true)).unwrap_or(left[0]));
+                step.push(
+                    unscheduled
+                        .iter()
+                        .copied()
+                        .find(|lane| !waits(*lane, true))
+                        .unwrap_or(unscheduled[0]),
+                );
             }
-            left.retain(|lane| !step.contains(lane));
+            unscheduled.retain(|lane| !step.contains(lane));
             self.steps.push(step);
         }
-        self.place_rows(&upstream);
+        self.plan_round_sharing(&upstream);
     }
 
-    fn place_rows(&mut self, upstream: &[Vec<(usize, bool)>]) {
+    fn plan_round_sharing(&mut self, upstream: &[Vec<(usize, bool)>]) {
         let lanes = self
             .steps
             .iter()
@@ -298,13 +308,14 @@ impl Plan {
         let upstream = upstream
             .iter()
             .map(|edges| edges.iter().map(|(from, _)| *from).collect());
-        let Some(places) = places(&self.topology, &Vec::from_iter(lanes), &Vec::from_iter(upstream)) else {
+        let Some(sharing) = round_sharing_by_lane(&self.topology, &Vec::from_iter(lanes), &Vec::from_iter(upstream))
+        else {
             self.has_cycle = true;
             return;
         };
         for topic in &mut self.topics {
             if let Some((Reader::Lane(lane), _)) = topic.reader {
-                topic.place = places[lane];
+                topic.round_sharing = sharing[lane];
             }
         }
     }

@@ -33,20 +33,20 @@ pub struct Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [read, written, late, skipped] = [self.read, self.written, self.late, self.skipped].map(grouped);
+        let [read, written, late, skipped] = [self.read, self.written, self.late, self.skipped].map(with_commas);
         write!(f, "{read} rows read, {written} written, {late} late, {skipped} skipped")?;
         if self.left_out > 0 {
-            write!(f, ", {} results left out", grouped(self.left_out))?;
+            write!(f, ", {} results left out", with_commas(self.left_out))?;
         }
         write!(f, " in {:.1} s", self.elapsed.as_secs_f64())
     }
 }
 
 /// Formats a number with a comma between groups of three digits.
-fn grouped(number: u64) -> String {
+fn with_commas(number: u64) -> String {
     match number {
         ..1000 => number.to_string(),
-        _ => format!("{},{:03}", grouped(number / 1000), number % 1000),
+        _ => format!("{},{:03}", with_commas(number / 1000), number % 1000),
     }
 }
 
@@ -88,7 +88,7 @@ impl Progress {
         let percent = percent
             .map(|percent| format!("{} %, ", percent.min(100)))
             .unwrap_or_default();
-        let written = grouped(self.written.load(Relaxed));
-        format!("replay: {percent}{} rows read, {written} written", grouped(read))
+        let written = with_commas(self.written.load(Relaxed));
+        format!("replay: {percent}{} rows read, {written} written", with_commas(read))
     }
 }

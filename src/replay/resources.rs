@@ -15,7 +15,7 @@ use crate::{
 
 /// The shares of the memory budget, in sixteenths.
 #[derive(Clone, Copy)]
-pub(super) enum Share {
+pub(super) enum MemoryShare {
     Databases,
     RowCaches,
     Uncommitted,
@@ -26,7 +26,7 @@ pub(super) enum Share {
     Held,
 }
 
-impl Share {
+impl MemoryShare {
     pub(super) fn of(self, memory_bytes: usize) -> usize {
         let sixteenths = match self {
             Self::Databases | Self::RowCaches => 4,
@@ -56,7 +56,7 @@ pub(super) struct Resources {
 
 impl Resources {
     /// Returns the part of a budget for the stores of one task.
-    pub(super) fn per_database(&self, share: Share) -> usize {
+    pub(super) fn per_database(&self, share: MemoryShare) -> usize {
         share.of(self.memory_bytes) / self.databases.max(1)
     }
 
@@ -85,7 +85,8 @@ impl Resources {
         // More than half of `uncommitted_bytes` accounts for the copies that a commit makes. They exceed the budget
         // only during the commit.
         self.always_evicts
-            || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks) > Share::Uncommitted.of(self.memory_bytes)
+            || (graph.state().uncommitted_bytes() / 2).saturating_mul(tasks)
+                > MemoryShare::Uncommitted.of(self.memory_bytes)
     }
 }
 
@@ -109,12 +110,12 @@ impl TemporaryDirectory {
 
     #[cfg(feature = "rocksdb")]
     pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
-        StateEngine::rocksdb(&self.0, "state", Share::Databases.of(memory_bytes)).map_err(state_failed)
+        StateEngine::rocksdb(&self.0, "state", MemoryShare::Databases.of(memory_bytes)).map_err(state_failed)
     }
 
     #[cfg(not(feature = "rocksdb"))]
     pub(super) fn engine(&self, memory_bytes: usize) -> Result<StateEngine> {
-        let unused = Share::Databases.of(memory_bytes);
+        let unused = MemoryShare::Databases.of(memory_bytes);
         tracing::info!(
             unused,
             "the memory budget does not limit the stores without the feature `rocksdb`"

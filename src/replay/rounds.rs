@@ -7,14 +7,14 @@ use std::{sync::Arc, thread::Scope};
 use super::{
     globals::Globals,
     outbox::{Batch, Outbox},
-    overtaking::Keys,
-    paging::{Paging, Size},
+    overtaking::RoundKeys,
+    paging::{Paging, RoundSize},
     plan::{Plan, Reader},
     resources::Resources,
     sink::Sink,
     spool::{MergedRuns, Run},
     threads::{ReaderThread, WorkerThread, WriterThread},
-    worker::{Failure, Job, Status, Worker},
+    worker::{Failure, Job, TaskStatus, Worker},
 };
 use crate::{
     dsl::engine::DroppedRecords,
@@ -46,12 +46,12 @@ pub(super) struct Rounds<'scope> {
     inboxes: Vec<Vec<Vec<Batch>>>,
     /// The number of batches in `inboxes`.
     waiting: usize,
-    statuses: Vec<Status>,
+    statuses: Vec<TaskStatus>,
     rows: Outbox,
     round_rows: usize,
     paging: Paging,
     /// The size of the current round.
-    size: Size,
+    size: RoundSize,
 }
 
 impl<'scope> Rounds<'scope> {
@@ -73,7 +73,7 @@ impl<'scope> Rounds<'scope> {
             false => (threads.min(plan.steps.iter().map(width).max().unwrap_or(1)), round_rows),
         };
         let spawn = |index| WorkerThread::spawn(scope, resources, reader.clone(), (index, threads));
-        let unopened = Status {
+        let unopened = TaskStatus {
             due: i64::MIN,
             open_stage: u32::MAX,
             dropped: DroppedRecords::default(),
@@ -98,7 +98,7 @@ impl<'scope> Rounds<'scope> {
             rows: Outbox::default(),
             round_rows,
             paging: Paging::new(resources.memory_bytes),
-            size: Size { rows: 0, bytes: 0 },
+            size: RoundSize { rows: 0, bytes: 0 },
         })
     }
 
@@ -143,7 +143,7 @@ impl<'scope> Rounds<'scope> {
     /// Applies the global rows at the round's first timestamp, and collects the other rows up to the next global one.
     fn read_round(&mut self) -> Result<Round> {
         let (mut times, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        let mut keys = Keys::default();
+        let mut keys = RoundKeys::default();
         let limit = loop {
             let Some((stamp, index, is_global)) = self.next_row() else {
                 break stamp_after(times.last().copied().unwrap_or(-1));
@@ -151,14 +151,14 @@ impl<'scope> Rounds<'scope> {
             if times.last() != Some(&time_of(stamp)) {
                 times.push(time_of(stamp));
             }
-            let is_full = rows >= self.round_rows || Size { rows, bytes }.reaches(self.paging.limit());
+            let is_full = rows >= self.round_rows || RoundSize { rows, bytes }.reaches(self.paging.limit());
             if is_full || (is_global && times.len() > 1) {
                 break stamp;
             }
             let reader = &mut self.readers[index];
             match (reader.head(), &mut self.globals) {
                 (Some(row), Some(globals)) if is_global => globals.apply(reader.topic, row)?,
-                (Some(row), _) if !keys.admit(row, self.plan.topics[reader.topic].place, rows) => break stamp,
+                (Some(row), _) if !keys.admit(row, self.plan.topics[reader.topic].round_sharing, rows) => break stamp,
                 (Some(row), _) => {
                     let buffer = self
                         .rows
@@ -170,7 +170,7 @@ impl<'scope> Rounds<'scope> {
             }
             reader.advance()?;
         };
-        self.size = Size { rows, bytes };
+        self.size = RoundSize { rows, bytes };
         let batches = self.rows.take();
         self.deliver(batches)?;
         Ok(Round {

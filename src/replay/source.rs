@@ -51,7 +51,7 @@ pub(crate) struct SourceSettings {
     pub(crate) spool: Spool,
     pub(crate) now_ms: i64,
     /// The cut-over of a warm start. Rows from this event time on are left out.
-    pub(crate) before: Option<i64>,
+    pub(crate) cut_over: Option<i64>,
 }
 
 /// How far a [`Source`] has been read. Shared with other threads.
@@ -82,10 +82,12 @@ impl Source {
     pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, input: I) -> Result<Self> {
         let mut sources = topology.source_topics();
         sources.retain(|source| source.serdes.is_some());
-        let pattern = Patterns::of(topology, "")?.reader(topic).and_then(|(id, source)| {
-            let part = topology.subtopologies().iter().find(|part| part.id == id)?;
-            part.sources.get(source.0 as usize).cloned()
-        });
+        let pattern = Patterns::of(topology, "")?
+            .matching_source(topic)
+            .and_then(|(id, source)| {
+                let part = topology.subtopologies().iter().find(|part| part.id == id)?;
+                part.sources.get(source.0 as usize).cloned()
+            });
         let declared = pattern.unwrap_or_else(|| TopicRef::External(topic.into()));
         let Some(source) = sources.iter().find(|source| source.topic == declared) else {
             let names = sources.iter().map(|source| &**source.topic.name());
@@ -122,7 +124,7 @@ impl Source {
             match self.input.read(&self.topic, settings.partitions, &mut row) {
                 Ok(true) => {
                     let before = reader.time;
-                    let Some(row) = reader.stamp(self, &row, settings.before)? else {
+                    let Some(row) = reader.stamp(self, &row, settings.cut_over)? else {
                         read += 1;
                         continue;
                     };
@@ -241,7 +243,7 @@ impl Reader {
         }
         if self.order == RowOrder::Sorted && (0..self.time).contains(&time) {
             let what = format!("the row is {} ms older than the one before it", self.time - time);
-            return Err(source.failed(&what).advised(UNSORTED));
+            return Err(source.failed(&what).advised(UNSORTED_ADVICE));
         }
         // A row without a valid time is ordered after its predecessor. The task drops it or calls a handler.
         if time >= 0 {
@@ -262,7 +264,7 @@ impl Reader {
     }
 }
 
-const UNSORTED: &str = "let the input sort its rows (`sort()`, or RowOrder::Sort in an input of your own), or keep their \
+const UNSORTED_ADVICE: &str = "let the input sort its rows (`sort()`, or RowOrder::Sort in an input of your own), or keep their \
     order and accept late rows (`arrival_order()`, RowOrder::Arrival)";
 
 #[cold]

@@ -16,9 +16,9 @@ use crate::{
 
 /// The memory budget and the file that runs share. Clones share them too.
 #[derive(Clone)]
-pub(crate) struct Spool(Arc<Mutex<Space>>);
+pub(crate) struct Spool(Arc<Mutex<SpoolState>>);
 
-struct Space {
+struct SpoolState {
     directory: PathBuf,
     free_bytes: usize,
     /// The temporary file, which exists only while a chunk is on disk.
@@ -26,20 +26,20 @@ struct Space {
     chunks_on_disk: usize,
 }
 
-enum Place {
+enum ChunkLocation {
     Memory(Vec<u8>),
     Disk(u64),
 }
 
 struct Chunk {
     spool: Spool,
-    place: Place,
+    location: ChunkLocation,
     length: usize,
 }
 
 impl Spool {
     pub(crate) fn new(directory: PathBuf, memory_bytes: usize) -> Self {
-        Self(Arc::new(Mutex::new(Space {
+        Self(Arc::new(Mutex::new(SpoolState {
             directory,
             free_bytes: memory_bytes,
             file: None,
@@ -47,28 +47,28 @@ impl Spool {
         })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Space> {
+    fn lock(&self) -> MutexGuard<'_, SpoolState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, bytes: Vec<u8>) -> Result<Chunk> {
+    fn store_chunk(&self, bytes: Vec<u8>) -> Result<Chunk> {
         let (mut space, length) = (self.lock(), bytes.len());
-        let place = match space.free_bytes.checked_sub(length) {
+        let location = match space.free_bytes.checked_sub(length) {
             Some(free_bytes) => {
                 space.free_bytes = free_bytes;
-                Place::Memory(bytes)
+                ChunkLocation::Memory(bytes)
             }
-            None => Place::Disk(space.append(&bytes).map_err(|e| space.failed(e))?),
+            None => ChunkLocation::Disk(space.append(&bytes).map_err(|e| space.failed(e))?),
         };
         Ok(Chunk {
             spool: self.clone(),
-            place,
+            location,
             length,
         })
     }
 }
 
-impl Space {
+impl SpoolState {
     fn append(&mut self, bytes: &[u8]) -> io::Result<u64> {
         let file = match &mut self.file {
             Some(file) => file,
@@ -97,9 +97,9 @@ impl Space {
 
 impl Chunk {
     fn load(mut self) -> Result<Vec<u8>> {
-        match &mut self.place {
-            Place::Memory(bytes) => Ok(std::mem::take(bytes)),
-            Place::Disk(at) => {
+        match &mut self.location {
+            ChunkLocation::Memory(bytes) => Ok(std::mem::take(bytes)),
+            ChunkLocation::Disk(at) => {
                 let mut space = self.spool.lock();
                 space.read(*at, self.length).map_err(|e| space.failed(e))
             }
@@ -110,9 +110,9 @@ impl Chunk {
 impl Drop for Chunk {
     fn drop(&mut self) {
         let mut space = self.spool.lock();
-        match self.place {
-            Place::Memory(_) => space.free_bytes += self.length,
-            Place::Disk(_) => space.chunks_on_disk -= 1,
+        match self.location {
+            ChunkLocation::Memory(_) => space.free_bytes += self.length,
+            ChunkLocation::Disk(_) => space.chunks_on_disk -= 1,
         }
         if space.chunks_on_disk == 0 {
             space.file = None;
@@ -139,7 +139,7 @@ impl Run {
         if self.last.len() >= CHUNK_BYTES {
             let mut full = std::mem::replace(&mut self.last, Vec::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 8));
             full.shrink_to_fit();
-            self.full.push_back(spool.keep(full)?);
+            self.full.push_back(spool.store_chunk(full)?);
         }
         Ok(&mut self.last)
     }

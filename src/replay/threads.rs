@@ -15,7 +15,7 @@ use super::{
     resources::Resources,
     sink::Sink,
     source::{Source, SourceProgress, SourceSettings},
-    worker::{Done, Job, Worker},
+    worker::{Job, JobResult, Worker},
 };
 use crate::{
     application_scope,
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The capacity of a channel in chunks. It holds more than a round, so that readers and writers work during one.
-const CHUNKS: usize = 128;
+const CHANNEL_CHUNKS: usize = 128;
 
 /// A thread whose panic becomes an error.
 pub(super) struct Thread<'scope, T>(Option<ScopedJoinHandle<'scope, Result<T>>>);
@@ -90,7 +90,7 @@ impl<'scope> ReaderThread<'scope> {
         (source, settings): (&'scope mut Source, SourceSettings),
         progress: &'scope SourceProgress,
     ) -> Result<Self> {
-        let (sender, chunks) = sync_channel(CHUNKS);
+        let (sender, chunks) = sync_channel(CHANNEL_CHUNKS);
         let (topic, name) = (settings.rank, format!("replay-read-{}", source.topic));
         let read = move || {
             let (mut chunk, send) = (new_chunk(), |chunk| sender.send(chunk).map_err(|_| stopped()));
@@ -153,7 +153,7 @@ impl<'scope> WriterThread<'scope> {
         (topic, mut sink): (Arc<str>, Box<dyn Sink>),
         progress: &'scope Progress,
     ) -> Result<Self> {
-        let (chunks, receiver) = sync_channel::<Option<Vec<u8>>>(CHUNKS);
+        let (chunks, receiver) = sync_channel::<Option<Vec<u8>>>(CHANNEL_CHUNKS);
         let write = move || {
             while let Some(chunk) = receiver.recv().map_err(|_| stopped())? {
                 let (written, left_out) = sink.write(&chunk)?;
@@ -195,7 +195,7 @@ impl<'scope> WriterThread<'scope> {
 /// A [`Worker`] on another thread.
 pub(super) struct WorkerThread<'scope> {
     jobs: SyncSender<(Arc<Round>, Vec<Job>)>,
-    done: Receiver<Vec<Done>>,
+    done: Receiver<Vec<JobResult>>,
     thread: Thread<'scope, ()>,
 }
 
@@ -222,7 +222,7 @@ impl<'scope> WorkerThread<'scope> {
         self.jobs.send((round.clone(), jobs)).map_err(|_| self.thread.failure())
     }
 
-    pub(super) fn wait(&mut self) -> Result<Vec<Done>> {
+    pub(super) fn wait(&mut self) -> Result<Vec<JobResult>> {
         self.done.recv().map_err(|_| self.thread.failure())
     }
 

@@ -4,13 +4,13 @@ use std::{rc::Rc, sync::Arc, thread, time::Duration};
 use super::{
     outbox::{Batch, ReplayCollector},
     plan::invalid,
-    resources::{Resources, Share, state_failed},
+    resources::{MemoryShare, Resources, state_failed},
 };
 use crate::{
     cluster::TopicPartition,
     dsl::engine::{DroppedRecords, TaskGraph, calls::Notify},
     error::{Error, Result},
-    runtime::{spill::Spill, stream::not_built},
+    runtime::{spill::Spill, stream::task_build_error},
     state::{GlobalReader, NoChangelog, StoreSpec, TaskOptions, TaskState},
     task::{
         order::{
@@ -35,7 +35,7 @@ pub(super) struct Job {
 
 /// The state of a task after a job.
 #[derive(Clone, Copy)]
-pub(super) struct Status {
+pub(super) struct TaskStatus {
     /// A lower bound for the time at which the task has time-driven work, such as a timer or a closing window.
     pub(super) due: i64,
     /// The first stage with an open window, or `u32::MAX`.
@@ -59,7 +59,7 @@ impl From<Error> for Failure {
 }
 
 /// The index of a task, and the outcome of its job.
-pub(super) type Done = (usize, std::result::Result<(Status, Vec<Batch>), Failure>);
+pub(super) type JobResult = (usize, std::result::Result<(TaskStatus, Vec<Batch>), Failure>);
 
 struct OpenTask {
     task: ReplayTask,
@@ -84,7 +84,7 @@ fn commit(task: &ReplayTask) -> Result<()> {
 
 impl<'a> Worker<'a> {
     pub(super) fn new(resources: &'a Resources, globals: Option<GlobalReader>, threads: usize) -> Self {
-        let held_bytes = Share::Held.of(resources.memory_bytes) / threads;
+        let held_bytes = MemoryShare::Held.of(resources.memory_bytes) / threads;
         Self {
             resources,
             globals,
@@ -95,8 +95,8 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs the jobs in order, and stops after the first one that fails.
-    pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<Done> {
-        let mut done: Vec<Done> = Vec::with_capacity(jobs.len());
+    pub(super) fn run(&mut self, round: &Round, jobs: Vec<Job>) -> Vec<JobResult> {
+        let mut done: Vec<JobResult> = Vec::with_capacity(jobs.len());
         for job in jobs {
             let (index, outcome) = (job.task, self.run_job(round, job));
             let stamp = self.tasks[index].as_ref().and_then(|open| open.task.failed_stamp);
@@ -108,7 +108,7 @@ impl<'a> Worker<'a> {
         done
     }
 
-    fn run_job(&mut self, round: &Round, job: Job) -> Result<(Status, Vec<Batch>)> {
+    fn run_job(&mut self, round: &Round, job: Job) -> Result<(TaskStatus, Vec<Batch>)> {
         if self.tasks[job.task].is_none() {
             self.tasks[job.task] = Some(self.open(job.task, round.times.first().copied().unwrap_or(0))?);
         }
@@ -129,7 +129,8 @@ impl<'a> Worker<'a> {
         let (resources, threads) = (self.resources, self.threads);
         if job.is_long {
             // The budget of a row cache includes its uncommitted rows.
-            let bytes = Share::RowCaches.of(resources.memory_bytes) + Share::Uncommitted.of(resources.memory_bytes);
+            let bytes =
+                MemoryShare::RowCaches.of(resources.memory_bytes) + MemoryShare::Uncommitted.of(resources.memory_bytes);
             task.graph().state().lend_row_cache(bytes / threads);
         }
         let after_step = |task: &ReplayTask| match job.is_long && resources.must_commit(task.graph(), threads) {
@@ -144,7 +145,7 @@ impl<'a> Worker<'a> {
         if job.is_long {
             graph.state().return_row_cache();
         }
-        let status = Status {
+        let status = TaskStatus {
             due: task.next_due_time(),
             open_stage: graph.pending_results().map_or(u32::MAX, |(_, stage)| stage),
             dropped: graph.dropped_by_reason(),
@@ -163,7 +164,7 @@ impl<'a> Worker<'a> {
         let database = resources.engine.open_task(&name, &specs).map_err(state_failed)?;
         let options = TaskOptions {
             cache_bytes: 0,
-            row_cache_bytes: resources.per_database(Share::RowCaches),
+            row_cache_bytes: resources.per_database(MemoryShare::RowCaches),
             globals: self.globals.as_ref(),
         };
         let state = TaskState::with(database, Rc::new(NoChangelog), options);
@@ -171,7 +172,7 @@ impl<'a> Worker<'a> {
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
         let graph = plan.topology.build_task(id.subtopology, environment);
-        let graph = graph.map_err(|error| not_built(*error, name.clone()))?;
+        let graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
         graph.track_effects();
         graph.start_replay(resources.now_ms);
         self.connect_calls(&graph).map_err(|e| e.task(name.clone()))?;

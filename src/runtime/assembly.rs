@@ -14,15 +14,15 @@ use std::{
 
 use super::{
     Next,
+    coarse_clock::CoarseClock,
     control::{
-        ClassicControl, ClassicParts, Compatibility, Control, GroupLeader, LeaderHandle, LeaderParts, StreamsControl,
-        Topologies, arrangements,
+        ClassicControl, ClassicParts, Compatibility, Control, GroupLeader, JoinTopologies, LeaderHandle, LeaderParts,
+        StreamsControl, arrangements,
         takeover::{Takeover, member_prefix},
     },
-    globals::{GlobalMaker, Globals},
+    globals::{GlobalThreadFactory, Globals},
     horizon::HorizonTracker,
-    link::{ControlHandle, Joining, MemberLink, MemberShared, ToControl},
-    pace::Pace,
+    link::{ControlHandle, MemberLink, MemberShared, ThreadLink, ToControl},
     patterns::Patterns,
     positions::Positions,
     restore_consumer::restore_consumer,
@@ -33,7 +33,7 @@ use super::{
     stream::{StopFlags, StreamThread, ThreadContext, UncaughtAction},
     tombstone_retention::TombstoneRetention,
     updater::{Command, StateUpdater, UpdaterHandle, UpdaterParts},
-    upkeep::{Processed, Upkeep},
+    upkeep::{PurgeableOffsets, Upkeep},
     wake::Park,
 };
 use crate::{
@@ -66,7 +66,7 @@ pub(crate) struct Blueprint {
     /// The topology description that is sent to the group coordinator.
     pub(crate) description: Arc<TopologyDescription>,
     /// The manifest to record once the instance has a task.
-    pub(crate) unrecorded: Option<super::deployment::Unrecorded>,
+    pub(crate) unrecorded: Option<super::deployment::UnrecordedManifest>,
     pub(crate) compact_offsets: bool,
     pub(crate) patterns: Arc<Patterns>,
     pub(crate) cluster: Arc<dyn Cluster>,
@@ -75,12 +75,12 @@ pub(crate) struct Blueprint {
     pub(crate) state: Arc<StateMachine>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) stop: Arc<StopFlags>,
-    pub(crate) pace: Arc<dyn Pace>,
+    pub(crate) clock: Arc<dyn CoarseClock>,
     pub(crate) calls: Arc<CallRuntime>,
     pub(crate) connectors: Arc<super::connect::Connectors>,
     /// The store views for interactive queries.
     pub(crate) views: Arc<Views>,
-    pub(crate) places: Arc<PartitionOwners>,
+    pub(crate) owners: Arc<PartitionOwners>,
     pub(crate) sources: Arc<SourceCounts>,
     /// The partition counts of the output topics.
     pub(crate) counts: Arc<KnownCounts>,
@@ -123,7 +123,7 @@ pub(crate) struct Services {
 
 /// The services that an instance's stream threads share, and the channels to them.
 pub(crate) struct Assembly {
-    pub(crate) b: Arc<Blueprint>,
+    pub(crate) blueprint: Arc<Blueprint>,
     pub(crate) client_id: String,
     control: ControlHandle,
     updater: UpdaterHandle,
@@ -132,18 +132,19 @@ pub(crate) struct Assembly {
 
 impl Assembly {
     pub(crate) fn new(blueprint: Blueprint, wakers: ServiceWakers) -> Result<(Self, Services)> {
-        let b = Arc::new(blueprint);
-        let client_id = client_id(&b);
-        let positions = b.config.group.is_classic().then(Arc::<Positions>::default);
+        let blueprint = Arc::new(blueprint);
+        let client_id = client_id(&blueprint);
+        let positions = blueprint.config.group.is_classic().then(Arc::<Positions>::default);
         let (control, control_machine, leader) = match &positions {
-            None => make_control(&b, &client_id, wakers.control)?,
-            Some(positions) => make_classic_control(&b, &client_id, positions, wakers.control, wakers.leader)?,
+            None => make_control(&blueprint, &client_id, wakers.control)?,
+            Some(positions) => make_classic_control(&blueprint, &client_id, positions, wakers.control, wakers.leader)?,
         };
-        let globals = Globals::of(&b.topology, &b.state);
-        let (updater, updater_machine) = make_updater(&b, &client_id, wakers.updater, positions, globals.clone())?;
+        let globals = Globals::of(&blueprint.topology, &blueprint.state);
+        let (updater, updater_machine) =
+            make_updater(&blueprint, &client_id, wakers.updater, positions, globals.clone())?;
         let assembly = Self {
             globals,
-            b,
+            blueprint,
             client_id,
             control,
             updater,
@@ -158,22 +159,22 @@ impl Assembly {
 
     /// Returns the number of stream threads, which is zero if the topology has only global stores.
     pub(crate) fn stream_threads(&self) -> usize {
-        stream_threads(&self.b.topology, &self.b.config)
+        stream_threads(&self.blueprint.topology, &self.blueprint.config)
     }
 
     /// Returns the factory for the global thread, if the topology has global stores.
-    pub(crate) fn globals(&self, waker: Arc<dyn Waker>) -> Option<GlobalMaker> {
+    pub(crate) fn globals(&self, waker: Arc<dyn Waker>) -> Option<GlobalThreadFactory> {
         let client_id = format!("{}-global", self.client_id);
-        let consumer = consumer_config(&self.b, format!("{client_id}-consumer"));
+        let consumer = consumer_config(&self.blueprint, format!("{client_id}-consumer"));
         self.globals
             .register_waker(waker.clone())
-            .then(|| GlobalMaker::new(self.b.clone(), self.globals.clone(), consumer, client_id, waker))
+            .then(|| GlobalThreadFactory::new(self.blueprint.clone(), self.globals.clone(), consumer, client_id, waker))
     }
 
     /// Returns the factory for the stream thread with this zero-based index.
-    pub(crate) fn thread(&self, index: usize, waker: Arc<dyn Park>) -> ThreadMaker {
-        ThreadMaker {
-            b: self.b.clone(),
+    pub(crate) fn thread(&self, index: usize, waker: Arc<dyn Park>) -> StreamThreadFactory {
+        StreamThreadFactory {
+            blueprint: self.blueprint.clone(),
             index,
             name: format!("{}-StreamThread-{}", self.client_id, index + 1),
             waker,
@@ -186,7 +187,7 @@ impl Assembly {
     /// Stops the services after all stream threads have stopped.
     pub(crate) fn threads_have_ended(&self) {
         // Threads can stop without a call to `close`, for example when a group-wide shutdown is requested.
-        self.b.state.become_(State::PendingShutdown);
+        self.blueprint.state.transition_to(State::PendingShutdown);
         self.control.send(ToControl::Stop);
         self.updater.send(Command::Stop);
         self.globals.stop();
@@ -218,12 +219,12 @@ fn make_control(b: &Arc<Blueprint>, client_id: &str, waker: Arc<dyn Waker>) -> R
         group,
         receiver,
         b.config.missing_topic_timeout,
-        Topologies {
+        JoinTopologies {
             arrangements: arrangements(&b.description, &b.topology, &b.config.application_id),
             input_has_grown: b.description != super::topology::describe(&b.topology, &b.config),
         },
         b.state.clone(),
-        b.places.clone(),
+        b.owners.clone(),
         Takeover::new(b, client_id)?,
     );
     Ok((
@@ -283,7 +284,7 @@ fn make_classic_control(
         with_java: group.with_kafka_streams,
         positions: positions.clone(),
         state: b.state.clone(),
-        owners: b.places.clone(),
+        owners: b.owners.clone(),
         waker: waker.clone(),
     };
     let control = Control::Classic(Box::new(ClassicControl::new(parts, receiver, handle)));
@@ -298,7 +299,7 @@ fn make_updater(
     globals: Arc<Globals>,
 ) -> Result<(UpdaterHandle, StateUpdater)> {
     let (sender, commands) = channel();
-    let processed = Arc::new(Processed::of(&b.topology, &b.config.application_id));
+    let processed = Arc::new(PurgeableOffsets::of(&b.topology, &b.config.application_id));
     let handle = UpdaterHandle::new(sender, waker.clone(), processed.clone());
     let parts = UpdaterParts {
         horizon: HorizonTracker::new(b, client_id, handle.horizon.clone(), waker.clone())?,
@@ -336,8 +337,8 @@ fn consumer_config(b: &Blueprint, client_id: String) -> ConsumerConfig {
 }
 
 /// Creates a stream thread and its replacements.
-pub(crate) struct ThreadMaker {
-    b: Arc<Blueprint>,
+pub(crate) struct StreamThreadFactory {
+    blueprint: Arc<Blueprint>,
     index: usize,
     pub(crate) name: String,
     waker: Arc<dyn Park>,
@@ -357,27 +358,30 @@ enum Stage {
 /// Runs a stream thread and its replacements. It is created on the OS thread that drives it, because a stream thread
 /// cannot move between OS threads.
 pub(crate) struct StreamRunner {
-    maker: ThreadMaker,
+    factory: StreamThreadFactory,
     stage: Stage,
 }
 
 impl StreamRunner {
-    pub(crate) fn new(maker: ThreadMaker) -> Self {
+    pub(crate) fn new(factory: StreamThreadFactory) -> Self {
         Self {
-            maker,
+            factory,
             stage: Stage::Starting,
         }
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
-        self.maker.b.state.responds(self.maker.index, now.elapsed);
+        self.factory
+            .blueprint
+            .state
+            .mark_responsive(self.factory.index, now.elapsed);
         let stepped = catch_unwind(AssertUnwindSafe(|| self.try_step(now)))
             .unwrap_or_else(|_| Err(Error::new(ErrorKind::Fatal, "a stream thread has panicked")));
         match stepped {
             Ok(next) => next,
             // The thread could not be created or has panicked, so the handler has not seen the error yet.
             Err(error) => {
-                let action = (self.maker.b.on_error)(&error);
+                let action = (self.factory.blueprint.on_error)(&error);
                 self.ended(Some((error, action)), now)
             }
         }
@@ -385,19 +389,19 @@ impl StreamRunner {
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
         match &mut self.stage {
-            Stage::Starting if !self.maker.globals.are_ready() => {
-                if self.maker.b.stop.requested() {
+            Stage::Starting if !self.factory.globals.are_ready() => {
+                if self.factory.blueprint.stop.requested() {
                     return Ok(self.ended(None, now));
                 }
                 Ok(Next::WaitUntil(now.elapsed + GLOBALS_POLL_INTERVAL))
             }
             Stage::Starting => {
-                self.stage = Stage::Running(Box::new(self.maker.make(now)?));
+                self.stage = Stage::Running(Box::new(self.factory.create_thread(now)?));
                 Ok(Next::Again)
             }
             Stage::Running(thread) => match thread.step(now) {
                 Next::Stopped => {
-                    let failure = thread.take_ended().and_then(|ended| ended.failure);
+                    let failure = thread.take_exit().and_then(|ended| ended.failure);
                     Ok(self.ended(failure, now))
                 }
                 next => Ok(next),
@@ -412,10 +416,10 @@ impl StreamRunner {
     }
 
     fn ended(&mut self, failure: Option<(Error, UncaughtAction)>, now: Now) -> Next {
-        let b = &self.maker.b;
+        let b = &self.factory.blueprint;
         match failure {
             Some((error, UncaughtAction::ReplaceThread)) if !b.stop.requested() => {
-                tracing::warn!(thread = self.maker.name, %error, "the stream thread is replaced");
+                tracing::warn!(thread = self.factory.name, %error, "the stream thread is replaced");
                 let at = now.elapsed + REPLACEMENT_BACKOFF;
                 self.stage = Stage::AwaitingReplacement(at);
                 return Next::WaitUntil(at);
@@ -426,15 +430,15 @@ impl StreamRunner {
             }
             None => {}
         }
-        b.state.thread(self.maker.index, ThreadState::Dead);
+        b.state.set_thread_state(self.factory.index, ThreadState::Dead);
         self.stage = Stage::Finished;
         Next::Stopped
     }
 }
 
-impl ThreadMaker {
-    fn make(&self, now: Now) -> Result<StreamThread> {
-        let b = &self.b;
+impl StreamThreadFactory {
+    fn create_thread(&self, now: Now) -> Result<StreamThread> {
+        let b = &self.blueprint;
         let waker: Arc<dyn Waker> = self.waker.clone();
         let config = consumer_config(b, format!("{}-consumer", self.name));
         let consumer = b.consumer(&config, waker.clone())?;
@@ -462,7 +466,7 @@ impl ThreadMaker {
             metrics: b.metrics.clone(),
             state: b.state.clone(),
             stop: b.stop.clone(),
-            pace: b.pace.clone(),
+            clock: b.clock.clone(),
             updater: self.updater.clone(),
             calls: b.calls.clone(),
             connectors: b.connectors.clone(),
@@ -479,7 +483,7 @@ impl ThreadMaker {
     /// The lookup blocks the stream thread briefly, like that of a sink's partitions. Only large records need it.
     fn limit_lookup(&self) -> LimitLookup {
         const TIMEOUT: Duration = Duration::from_secs(2);
-        let (cluster, client_id) = (self.b.cluster.clone(), format!("{}-admin", self.name));
+        let (cluster, client_id) = (self.blueprint.cluster.clone(), format!("{}-admin", self.name));
         let mut admin = None;
         Box::new(move |topic| {
             if admin.is_none() {
@@ -494,7 +498,7 @@ impl ThreadMaker {
     }
 
     fn producer_factory(&self) -> ProducerFactory {
-        let b = &self.b;
+        let b = &self.blueprint;
         // A replacement aborts the open transaction of its predecessor by using the same ID. No application ID contains `@`.
         let instance = match &b.config.group.instance_name {
             Some(name) => format!("@{name}"),
@@ -511,19 +515,19 @@ impl ThreadMaker {
     }
 
     fn producer_buffer_waiter(&self) -> Box<dyn FnMut() -> bool> {
-        let (waker, stop) = (self.waker.clone(), self.b.stop.clone());
-        let (state, pace, index) = (self.b.state.clone(), self.b.pace.clone(), self.index);
+        let (waker, stop) = (self.waker.clone(), self.blueprint.stop.clone());
+        let (state, clock, index) = (self.blueprint.state.clone(), self.blueprint.clock.clone(), self.index);
         Box::new(move || {
-            state.responds(index, pace.now());
+            state.mark_responsive(index, clock.now());
             state.waits_for(index, "brokers to acknowledge records");
             waker.wait(Duration::from_millis(1));
-            !stop.kill()
+            !stop.is_kill_requested()
         })
     }
 
     fn join(&self) -> MemberLink {
         static MEMBERS: AtomicU64 = AtomicU64::new(1);
-        let b = &self.b;
+        let b = &self.blueprint;
         let member = MEMBERS.fetch_add(1, Relaxed);
         let (to_thread, from_control) = channel();
         let shared = Arc::new(MemberShared::default());
@@ -539,7 +543,7 @@ impl ThreadMaker {
             client_tags: b.config.client_tags.clone(),
             timing: Timing::default(),
         };
-        self.control.send(ToControl::Join(Box::new(Joining {
+        self.control.send(ToControl::Join(Box::new(ThreadLink {
             member,
             config,
             to_thread,

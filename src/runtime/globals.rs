@@ -8,7 +8,7 @@
 
 mod completeness;
 mod dead_letters;
-mod filler;
+mod loader;
 mod once;
 
 use std::{
@@ -20,7 +20,7 @@ use std::{
     time::Duration,
 };
 
-use filler::Filler;
+use loader::GlobalStoreLoader;
 
 use super::{Next, assembly::Blueprint, state_machine::StateMachine, stream::UncaughtAction};
 use crate::{
@@ -48,7 +48,7 @@ impl Globals {
     pub(super) fn of(topology: &Topology, state: &Arc<StateMachine>) -> Arc<Self> {
         let needed = !topology.global_stores().is_empty();
         if !needed {
-            state.globals_ready();
+            state.set_globals_ready();
         }
         Arc::new(Self {
             needed,
@@ -85,24 +85,24 @@ impl Globals {
 
 /// Creates the [`GlobalRunner`] on the thread that drives it.
 #[derive(Clone)]
-pub(crate) struct GlobalMaker {
-    b: Arc<Blueprint>,
+pub(crate) struct GlobalThreadFactory {
+    blueprint: Arc<Blueprint>,
     globals: Arc<Globals>,
     consumer: ConsumerConfig,
     client_id: String,
     waker: Arc<dyn Waker>,
 }
 
-impl GlobalMaker {
+impl GlobalThreadFactory {
     pub(super) fn new(
-        b: Arc<Blueprint>,
+        blueprint: Arc<Blueprint>,
         globals: Arc<Globals>,
         consumer: ConsumerConfig,
         client_id: String,
         waker: Arc<dyn Waker>,
     ) -> Self {
         Self {
-            b,
+            blueprint,
             globals,
             consumer,
             client_id,
@@ -122,30 +122,30 @@ enum Stage {
     /// Looking up the partitions and their offsets.
     Opening(Clients, Duration),
     /// Loading up to the initial end offsets. Holds the time of the last progress.
-    Filling(Box<Filler>, Clients, Duration),
+    Loading(Box<GlobalStoreLoader>, Clients, Duration),
     /// Following the topics. Holds the time of the next check for new partitions.
-    Following(Box<Filler>, Clients, Duration),
+    Following(Box<GlobalStoreLoader>, Clients, Duration),
     /// Waiting for shutdown, because readers may still be using the stores.
-    Failed(Option<Box<Filler>>, bool),
+    Failed(Option<Box<GlobalStoreLoader>>, bool),
     Finished,
 }
 
 /// Loads the global stores and keeps them up to date.
 pub(crate) struct GlobalRunner {
-    maker: GlobalMaker,
+    factory: GlobalThreadFactory,
     stage: Stage,
 }
 
 impl GlobalRunner {
-    pub(crate) fn new(maker: GlobalMaker) -> Self {
+    pub(crate) fn new(factory: GlobalThreadFactory) -> Self {
         Self {
-            maker,
+            factory,
             stage: Stage::Starting,
         }
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
-        if self.maker.globals.stop.load(SeqCst) {
+        if self.factory.globals.stop.load(SeqCst) {
             self.close();
             return Next::Stopped;
         }
@@ -158,23 +158,23 @@ impl GlobalRunner {
     }
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
-        let b = &self.maker.b;
+        let b = &self.factory.blueprint;
         let later = Next::WaitUntil(now.elapsed + b.config.poll_interval);
         match &mut self.stage {
             Stage::Starting => {
                 let clients = Clients {
-                    consumer: b.consumer(&self.maker.consumer, self.maker.waker.clone())?,
-                    admin: b.cluster.admin(&format!("{}-admin", self.maker.client_id))?,
+                    consumer: b.consumer(&self.factory.consumer, self.factory.waker.clone())?,
+                    admin: b.cluster.admin(&format!("{}-admin", self.factory.client_id))?,
                 };
                 self.stage = Stage::Opening(clients, now.elapsed);
                 Ok(Next::Again)
             }
-            Stage::Opening(clients, since) => match Filler::open(&self.maker, clients, now) {
-                Ok(filler) => {
+            Stage::Opening(clients, since) => match GlobalStoreLoader::open(&self.factory, clients, now) {
+                Ok(loader) => {
                     let Stage::Opening(clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
                         return Ok(Next::Again);
                     };
-                    self.stage = Stage::Filling(Box::new(filler), clients, now.elapsed);
+                    self.stage = Stage::Loading(Box::new(loader), clients, now.elapsed);
                     Ok(Next::Again)
                 }
                 Err(e) if e.kind() == ErrorKind::Retry && now.elapsed < *since + b.config.startup_timeout => {
@@ -183,29 +183,29 @@ impl GlobalRunner {
                 }
                 Err(e) => Err(e),
             },
-            Stage::Filling(filler, clients, since) => {
-                let before = filler.records();
-                let moved = filler.round(clients, now, b)?;
-                add(&b.metrics.records_restored, filler.records() - before);
-                if filler.is_filled() {
-                    return self.filled(now);
+            Stage::Loading(loader, clients, since) => {
+                let before = loader.records();
+                let moved = loader.process_round(clients, now, b)?;
+                add(&b.metrics.records_restored, loader.records() - before);
+                if loader.is_loaded() {
+                    return self.finish_loading(now);
                 }
                 if moved {
                     *since = now.elapsed;
                     return Ok(Next::Again);
                 }
                 if now.elapsed >= *since + b.config.startup_timeout {
-                    return Err(filler.stall_error(b.config.startup_timeout));
+                    return Err(loader.stall_error(b.config.startup_timeout));
                 }
                 Ok(later)
             }
-            Stage::Following(filler, clients, check_at) => {
+            Stage::Following(loader, clients, check_at) => {
                 if now.elapsed >= *check_at {
-                    filler.take_new_partitions(clients)?;
+                    loader.take_new_partitions(clients)?;
                     *check_at = now.elapsed + b.config.metadata_max_age;
                 }
-                let moved = filler.round(clients, now, b)?;
-                let at = filler
+                let moved = loader.process_round(clients, now, b)?;
+                let at = loader
                     .track_versions(clients, now)?
                     .min(now.elapsed + b.config.poll_interval);
                 Ok(if moved { Next::Again } else { Next::WaitUntil(at) })
@@ -215,48 +215,48 @@ impl GlobalRunner {
         }
     }
 
-    fn filled(&mut self, now: Now) -> Result<Next> {
-        let Stage::Filling(filler, clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
+    fn finish_loading(&mut self, now: Now) -> Result<Next> {
+        let Stage::Loading(loader, clients, _) = std::mem::replace(&mut self.stage, Stage::Finished) else {
             return Ok(Next::Again);
         };
-        tracing::info!(records = filler.records(), "the global stores are loaded");
-        let reader = filler.reader()?;
-        if let Some(view) = filler.view()? {
-            self.maker.b.views.show_globals(view);
+        tracing::info!(records = loader.records(), "the global stores are loaded");
+        let reader = loader.reader()?;
+        if let Some(view) = loader.view()? {
+            self.factory.blueprint.views.publish_globals(view);
         }
-        let check_at = now.elapsed + self.maker.b.config.metadata_max_age;
-        self.stage = Stage::Following(filler, clients, check_at);
-        self.maker.globals.reader.get_or_init(|| reader);
-        self.maker.globals.state.globals_ready();
+        let check_at = now.elapsed + self.factory.blueprint.config.metadata_max_age;
+        self.stage = Stage::Following(loader, clients, check_at);
+        self.factory.globals.reader.get_or_init(|| reader);
+        self.factory.globals.state.set_globals_ready();
         Ok(Next::Again)
     }
 
     /// Stops the instance regardless of the handler's result, which can only escalate to stopping the whole
     /// application.
     fn fail(&mut self, error: Error) {
-        let b = &self.maker.b;
+        let b = &self.factory.blueprint;
         tracing::error!(error = %error, "the global thread has failed");
         add(&b.metrics.failed_threads, 1);
         let is_corrupt = error.state_error().is_some_and(StateError::is_corruption);
         if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
-            b.stop.request_of_all();
+            b.stop.request_application_shutdown();
         }
-        let filler = match std::mem::replace(&mut self.stage, Stage::Finished) {
-            Stage::Filling(filler, ..) | Stage::Following(filler, ..) => Some(filler),
+        let loader = match std::mem::replace(&mut self.stage, Stage::Finished) {
+            Stage::Loading(loader, ..) | Stage::Following(loader, ..) => Some(loader),
             _ => None,
         };
-        self.stage = Stage::Failed(filler, is_corrupt);
+        self.stage = Stage::Failed(loader, is_corrupt);
         b.state.fail(error);
         b.stop.request();
     }
 
     fn close(&mut self) {
-        let (filler, is_corrupt) = match std::mem::replace(&mut self.stage, Stage::Finished) {
-            Stage::Filling(filler, ..) | Stage::Following(filler, ..) => (Some(filler), false),
-            Stage::Failed(filler, is_corrupt) => (filler, is_corrupt),
+        let (loader, is_corrupt) = match std::mem::replace(&mut self.stage, Stage::Finished) {
+            Stage::Loading(loader, ..) | Stage::Following(loader, ..) => (Some(loader), false),
+            Stage::Failed(loader, is_corrupt) => (loader, is_corrupt),
             Stage::Starting | Stage::Opening(..) | Stage::Finished => (None, false),
         };
-        if let Some(Err(e)) = filler.map(|filler| filler.close(is_corrupt)) {
+        if let Some(Err(e)) = loader.map(|loader| loader.close(is_corrupt)) {
             tracing::warn!(error = %e, "the global stores were not closed cleanly; the next start reads what is missing");
         }
     }

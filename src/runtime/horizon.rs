@@ -45,14 +45,14 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Horizons {
     common: Horizon,
     /// One horizon for each topic that a source connector writes.
-    limited: Vec<Horizon>,
+    by_connector_topic: Vec<Horizon>,
 }
 
 impl Horizons {
     /// See [`Task::follow`].
     pub(super) fn apply(&self, task: &mut Task, buffer: usize, now: Now) -> Result<bool> {
         let mut is_ready = false;
-        for horizon in &self.limited {
+        for horizon in &self.by_connector_topic {
             if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
                 is_ready |= task.follow(horizon, buffer, now)?;
             }
@@ -63,22 +63,22 @@ impl Horizons {
 
 /// Connects the stream threads with the tracker.
 pub(crate) struct SharedHorizon {
-    seen: AtomicI64,
+    max_seen_ms: AtomicI64,
     current: Mutex<Arc<Horizons>>,
 }
 
 impl Default for SharedHorizon {
     fn default() -> Self {
         Self {
-            seen: AtomicI64::new(-1),
+            max_seen_ms: AtomicI64::new(-1),
             current: Mutex::default(),
         }
     }
 }
 
 impl SharedHorizon {
-    pub(super) fn see(&self, time: i64) {
-        self.seen.fetch_max(time, Relaxed);
+    pub(super) fn observe_time(&self, time: i64) {
+        self.max_seen_ms.fetch_max(time, Relaxed);
     }
 
     pub(super) fn get(&self) -> Arc<Horizons> {
@@ -94,17 +94,17 @@ pub(crate) struct HorizonTracker {
     state: Arc<StateMachine>,
     connectors: Arc<Connectors>,
     /// The horizon times of the topics that source connectors write, at the last lookup.
-    limited: BTreeMap<String, i64>,
+    by_connector_topic: BTreeMap<String, i64>,
     group: Box<dyn GroupClient>,
     partitions: Vec<TopicPartition>,
     /// The bounds of the repartition topics from before ordering was enabled, until they have been checked.
-    former: Option<Vec<(TopicPartition, (i64, i64))>>,
+    unordered_bounds: Option<Vec<(TopicPartition, (i64, i64))>>,
     /// `None` while a request for the committed offsets is in flight.
     probe_at: Option<Duration>,
     step_at: Duration,
     refresh_at: Duration,
-    seen: i64,
-    /// When `seen` last increased, if it was close to the wall clock then.
+    max_seen_ms: i64,
+    /// When `max_seen_ms` last increased, if it was close to the wall clock then.
     live_at: Option<Duration>,
     /// Future horizon times, and when each takes effect.
     upcoming: VecDeque<(i64, Duration)>,
@@ -136,16 +136,16 @@ impl HorizonTracker {
             shared,
             state: b.state.clone(),
             connectors: b.connectors.clone(),
-            limited: BTreeMap::new(),
+            by_connector_topic: BTreeMap::new(),
             group: b
                 .cluster
                 .group(&format!("{client_id}-horizon"), &b.config.application_id, waker)?,
             partitions: Vec::new(),
-            former: None,
+            unordered_bounds: None,
             probe_at: Some(Duration::ZERO),
             step_at: Duration::ZERO,
             refresh_at: Duration::ZERO,
-            seen: -1,
+            max_seen_ms: -1,
             live_at: None,
             upcoming: VecDeque::new(),
             time: -1,
@@ -157,8 +157,8 @@ impl HorizonTracker {
             return Next::WaitUntil(self.step_at);
         }
         self.step_at = now.elapsed + INTERVAL;
-        if self.former.is_none() {
-            self.former = Some(self.former_topics(admin).inspect_err(warn).unwrap_or_default());
+        if self.unordered_bounds.is_none() {
+            self.unordered_bounds = Some(self.fetch_unordered_bounds(admin).inspect_err(warn).unwrap_or_default());
         }
         self.probe(now.elapsed);
         let target = self.target(now);
@@ -172,9 +172,9 @@ impl HorizonTracker {
             self.upcoming.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
         }
-        let limited = self.limited_times();
-        if limited != self.limited {
-            (self.limited, self.refresh_at) = (limited, now.elapsed);
+        let by_connector_topic = self.connector_topic_times();
+        if by_connector_topic != self.by_connector_topic {
+            (self.by_connector_topic, self.refresh_at) = (by_connector_topic, now.elapsed);
         }
         if now.elapsed >= self.refresh_at {
             match self.look_up(admin) {
@@ -201,8 +201,8 @@ impl HorizonTracker {
                     offsets
                         .iter()
                         .filter_map(|o| time_seen(&o.metadata))
-                        .for_each(|time| self.shared.see(time));
-                    self.warn_of_former_topics(&offsets);
+                        .for_each(|time| self.shared.observe_time(time));
+                    self.warn_of_unread_unordered_topics(&offsets);
                     self.follow_warm_start(&offsets);
                 }
                 Ok(_) => {}
@@ -210,9 +210,9 @@ impl HorizonTracker {
             }
         }
         if !self.partitions.is_empty() && self.probe_at.take_if(|at| *at <= now).is_some() {
-            let former = self.former.iter().flatten().map(|(partition, _)| partition);
+            let unordered = self.unordered_bounds.iter().flatten().map(|(partition, _)| partition);
             self.group.send(GroupRequest::fetch_offsets(
-                self.partitions.iter().chain(former).cloned().collect(),
+                self.partitions.iter().chain(unordered).cloned().collect(),
             ));
         }
     }
@@ -238,7 +238,7 @@ impl HorizonTracker {
         }
     }
 
-    fn former_topics(&self, admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, (i64, i64))>> {
+    fn fetch_unordered_bounds(&self, admin: &mut dyn Admin) -> cluster::Result<Vec<(TopicPartition, (i64, i64))>> {
         let names = self.topology.order_plan().unordered_names(&self.application_id);
         if names.is_empty() {
             return Ok(Vec::new());
@@ -248,8 +248,8 @@ impl HorizonTracker {
         Ok(partitions.into_iter().zip(bounds).collect())
     }
 
-    fn warn_of_former_topics(&mut self, committed: &[OffsetToCommit]) {
-        for (place, (first, end)) in self.former.replace(Vec::new()).unwrap_or_default() {
+    fn warn_of_unread_unordered_topics(&mut self, committed: &[OffsetToCommit]) {
+        for (place, (first, end)) in self.unordered_bounds.replace(Vec::new()).unwrap_or_default() {
             let from = committed
                 .iter()
                 .find(|o| o.partition == place)
@@ -269,26 +269,26 @@ impl HorizonTracker {
     fn target(&mut self, now: Now) -> i64 {
         let settings = self.topology.event_time();
         let (slack, delay) = (settings.ordering_slack().unwrap_or_default(), settings.producer_delay());
-        let seen = self.shared.seen.load(Relaxed);
-        if seen > std::mem::replace(&mut self.seen, seen) {
-            let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(seen)) <= slack;
+        let max_seen_ms = self.shared.max_seen_ms.load(Relaxed);
+        if max_seen_ms > std::mem::replace(&mut self.max_seen_ms, max_seen_ms) {
+            let is_live = slack > delay && Duration::from_millis(now.wall_ms.abs_diff(max_seen_ms)) <= slack;
             self.live_at = is_live.then_some(now.elapsed);
         }
         // Advance with the clock after live input. Otherwise the first record after a pause would be further ahead of
         // the other writers than the slack allows.
         let live = self
             .live_at
-            .map(|at| round_down(seen + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
+            .map(|at| round_down(max_seen_ms + now.elapsed.saturating_sub(at).as_millis() as i64, slack));
         let idle = settings
             .idle_delay()
             .map(|idle| round_down(before(now.wall_ms, idle.saturating_sub(delay)), idle));
-        live.into_iter().chain(idle).fold(seen, i64::max)
+        live.into_iter().chain(idle).fold(max_seen_ms, i64::max)
     }
 
-    fn limited_times(&self) -> BTreeMap<String, i64> {
+    fn connector_topic_times(&self) -> BTreeMap<String, i64> {
         let topics = self.connectors.sources.iter().map(|source| &source.endpoint.topic);
-        let limited = |topic: &String| Some((topic.clone(), self.connectors.complete_to(topic)?.min(self.time)));
-        topics.filter_map(limited).collect()
+        let time_of = |topic: &String| Some((topic.clone(), self.connectors.watermark_ms(topic)?.min(self.time)));
+        topics.filter_map(time_of).collect()
     }
 
     /// Returns `None` while a topic is missing, which its tasks report.
@@ -331,10 +331,10 @@ impl HorizonTracker {
             ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).collect(),
             writers: BTreeMap::new(),
         };
-        let limited = self.limited.iter().map(split_off).collect();
+        let by_connector_topic = self.by_connector_topic.iter().map(split_off).collect();
         Ok(Some(Horizons {
             common: horizon,
-            limited,
+            by_connector_topic,
         }))
     }
 }
@@ -346,7 +346,7 @@ fn round_down(time: i64, tolerance: Duration) -> i64 {
 
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
-    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
-        tracing::warn!(%error, left_out, "{MESSAGE}");
+    if let Some(suppressed) = log_throttle::left_out(MESSAGE) {
+        tracing::warn!(%error, suppressed, "{MESSAGE}");
     }
 }

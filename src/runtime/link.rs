@@ -34,7 +34,7 @@ pub(crate) enum ToThread {
 
 /// Requests to the control thread.
 pub(crate) enum ToControl {
-    Join(Box<Joining>),
+    Join(Box<ThreadLink>),
     Acknowledge {
         member: u64,
         owned: TaskLists,
@@ -48,7 +48,7 @@ pub(crate) enum ToControl {
 }
 
 /// The control thread's end of the link to a stream thread.
-pub(crate) struct Joining {
+pub(crate) struct ThreadLink {
     pub(crate) member: u64,
     pub(crate) config: MemberConfig,
     pub(crate) to_thread: Sender<ToThread>,
@@ -56,7 +56,7 @@ pub(crate) struct Joining {
     pub(crate) shared: Arc<MemberShared>,
 }
 
-impl Joining {
+impl ThreadLink {
     /// Publishes the member's identity. Call it before sending the events of the same step: a thread may commit as soon
     /// as it is assigned tasks, and must not once it has lost them.
     pub(crate) fn publish(&self, identity: Option<GroupIdentity>, settled: bool) {

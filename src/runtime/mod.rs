@@ -9,6 +9,7 @@
 
 pub(crate) mod assembly;
 pub(crate) mod calls;
+pub(crate) mod coarse_clock;
 pub(crate) mod connect;
 pub(crate) mod control;
 pub(crate) mod deployment;
@@ -21,7 +22,6 @@ pub(crate) mod identity;
 pub(crate) mod link;
 mod lookups;
 pub(crate) mod output_topics;
-pub(crate) mod pace;
 pub(crate) mod patterns;
 pub(crate) mod positions;
 pub(crate) mod protocol;

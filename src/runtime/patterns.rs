@@ -70,7 +70,7 @@ impl Patterns {
     }
 
     /// Returns the sub-topology and the source of the first pattern that matches a topic.
-    pub(crate) fn reader(&self, topic: &str) -> Option<(u32, SourceIndex)> {
+    pub(crate) fn matching_source(&self, topic: &str) -> Option<(u32, SourceIndex)> {
         let own = topic.strip_prefix(&self.prefix);
         let internal = own.is_some_and(|name| name.ends_with("-changelog") || name.ends_with("-repartition"));
         if internal || self.named.contains(topic) {
@@ -81,10 +81,14 @@ impl Patterns {
     }
 
     /// Returns the topology with the matching `topics` added as sources.
-    pub(crate) fn applied(&self, topology: &TopologyDescription, topics: &[String]) -> TopologyDescription {
+    pub(crate) fn with_matching_topics(
+        &self,
+        topology: &TopologyDescription,
+        topics: &[String],
+    ) -> TopologyDescription {
         let mut topology = topology.clone();
         for topic in topics {
-            let Some((reader, _)) = self.reader(topic) else {
+            let Some((reader, _)) = self.matching_source(topic) else {
                 continue;
             };
             let is_reader = |s: &&mut SubtopologyDescription| s.id.parse() == Ok(reader);
@@ -109,7 +113,7 @@ mod tests {
         builder.stream(logs).to("out");
         builder.stream::<Option<String>, String>("log-errors").to("errors");
         let patterns = Patterns::of(&builder.build().unwrap(), "app").unwrap();
-        let read = |topic: &&str| patterns.reader(topic).is_some();
+        let read = |topic: &&str| patterns.matching_source(topic).is_some();
         let topics = [
             "log-web",
             "a-log-web",

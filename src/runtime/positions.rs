@@ -20,12 +20,12 @@ use crate::{
 /// Written by the state updater, and read by the control thread for each join.
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
-    known: Mutex<Known>,
-    surveyed: AtomicBool,
+    known: Mutex<KnownPositions>,
+    state_scan_done: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownPositions {
     /// The sum of each task's checkpointed changelog offsets.
     on_disk: BTreeMap<TaskId, i64>,
     /// The active stateful tasks of each member.
@@ -33,7 +33,7 @@ struct Known {
 }
 
 impl Positions {
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownPositions> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -46,12 +46,12 @@ impl Positions {
     }
 
     /// Returns whether the initial scan of the state directory is complete.
-    pub(crate) fn is_surveyed(&self) -> bool {
-        self.surveyed.load(SeqCst)
+    pub(crate) fn is_state_scan_done(&self) -> bool {
+        self.state_scan_done.load(SeqCst)
     }
 
-    pub(crate) fn finish_survey(&self) {
-        self.surveyed.store(true, SeqCst);
+    pub(crate) fn finish_state_scan(&self) {
+        self.state_scan_done.store(true, SeqCst);
     }
 
     /// Sets the active stateful tasks of a member.
@@ -81,8 +81,12 @@ impl Positions {
 
 impl UpdaterParts {
     /// Reads the offsets of all task directories, on the first call only.
-    pub(super) fn survey(&self) {
-        let Some(positions) = self.positions.as_ref().filter(|positions| !positions.is_surveyed()) else {
+    pub(super) fn scan_state_dir(&self) {
+        let Some(positions) = self
+            .positions
+            .as_ref()
+            .filter(|positions| !positions.is_state_scan_done())
+        else {
             return;
         };
         for name in self.engine.idle_tasks().unwrap_or_default() {
@@ -95,17 +99,17 @@ impl UpdaterParts {
                 }
             }
         }
-        positions.finish_survey();
+        positions.finish_state_scan();
     }
 
     /// Records the offsets of a database and closes it.
     pub(super) fn close(&self, name: &str, database: TaskDatabase) {
-        self.note(name, &database);
+        self.record_offsets(name, &database);
         self.metrics.registry.stores.forget(name);
         close(name, database);
     }
 
-    pub(super) fn note(&self, name: &str, database: &TaskDatabase) {
+    pub(super) fn record_offsets(&self, name: &str, database: &TaskDatabase) {
         let (Some(positions), Some(task)) = (&self.positions, task_of(name)) else {
             return;
         };
@@ -124,7 +128,7 @@ impl UpdaterParts {
         }
     }
 
-    pub(super) fn forget(&self, name: &str) {
+    pub(super) fn forget_offsets(&self, name: &str) {
         if let (Some(positions), Some(task)) = (&self.positions, task_of(name)) {
             positions.forget(task);
         }

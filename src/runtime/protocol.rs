@@ -17,15 +17,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF: Duration = Duration::from_millis(200);
 
 /// A protocol, and the reason for choosing it.
-pub(crate) struct Choice {
+pub(crate) struct ProtocolChoice {
     pub(crate) protocol: GroupProtocol,
     reason: &'static str,
 }
 
-impl Choice {
+impl ProtocolChoice {
     /// Chooses a protocol, and retries for `timeout`.
     pub(crate) fn new(
-        steps: &Startup<'_>,
+        startup: &Startup<'_>,
         cluster: &dyn Cluster,
         config: &StreamsConfig,
         timeout: Duration,
@@ -34,9 +34,9 @@ impl Choice {
             let reason = "group_protocol is set";
             return Ok(Self { protocol, reason });
         }
-        let deadline = steps.clock.now().elapsed + timeout;
+        let deadline = startup.clock.now().elapsed + timeout;
         let mut choice = UNKNOWN;
-        steps.repeat(|now| {
+        startup.repeat(|now| {
             choice = match look_up(cluster, &config.application_id) {
                 Err(error) if error.class != ErrorClass::Fatal && now.elapsed < deadline => return Ok(Some(BACKOFF)),
                 Err(error) if error.code == UNSUPPORTED_VERSION => UNKNOWN,
@@ -52,12 +52,12 @@ impl Choice {
     }
 }
 
-const UNKNOWN: Choice = Choice {
+const UNKNOWN: ProtocolChoice = ProtocolChoice {
     protocol: GroupProtocol::Streams,
     reason: "the cluster does not describe its groups",
 };
 
-fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
+fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<ProtocolChoice> {
     // Use a new connection, because a broker reports its features only when a connection opens.
     let Some(mut groups) = cluster.group_admin(&format!("{group}-start"))? else {
         return Ok(UNKNOWN);
@@ -73,5 +73,5 @@ fn look_up(cluster: &dyn Cluster, group: &str) -> cluster::Result<Choice> {
             Err(error) => return Err(error),
         },
     };
-    Ok(Choice { protocol, reason })
+    Ok(ProtocolChoice { protocol, reason })
 }

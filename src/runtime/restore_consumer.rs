@@ -31,19 +31,19 @@ pub(super) fn restore_consumer(
         return Ok(changelogs);
     }
     let sources = open("source-restore-consumer", b.config.isolation())?;
-    Ok(Box::new(ByTopic {
+    Ok(Box::new(RoutingConsumer {
         consumers: [changelogs, sources],
         topics,
     }))
 }
 
 /// Reads `topics` with the second consumer, and all others with the first.
-struct ByTopic {
+struct RoutingConsumer {
     consumers: [Box<dyn Consumer>; 2],
     topics: BTreeSet<Arc<str>>,
 }
 
-impl ByTopic {
+impl RoutingConsumer {
     fn of(&self, partition: &TopicPartition) -> &dyn Consumer {
         &*self.consumers[usize::from(self.topics.contains(&partition.topic))]
     }
@@ -53,7 +53,7 @@ impl ByTopic {
     }
 }
 
-impl Consumer for ByTopic {
+impl Consumer for RoutingConsumer {
     fn assign(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<()> {
         self.of_mut(partition).assign(partition, start)
     }

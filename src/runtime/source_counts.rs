@@ -1,4 +1,4 @@
-//! The partition counts of source topics, and the warning about joins whose inputs are partitioned differently.
+//! The partition counts of source topics, and the warning about joins whose inputs are not co-partitioned.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -20,7 +20,8 @@ use crate::{
     task::{CommittedMetadata, LoggedStores, TableMarker},
 };
 
-/// The note in a task's database that lists the topic of each store's checkpoint, as one `<store> <topic>` per line.
+/// The metadata entry in a task's database that lists the topic of each store's checkpoint, as one
+/// `<store> <topic>` per line.
 const STORE_TOPICS: &str = "store-topics";
 
 /// One partition of a table that is filled from a source topic.
@@ -207,7 +208,7 @@ impl UpdaterParts {
             let table = tables.iter().find(|table| table.replay.store == changelog.store);
             let is_foreign = match &noted {
                 Some(noted) => !noted.lines().any(|known| known == line),
-                // An earlier release wrote this database, so it has no note.
+                // An earlier release wrote this database, so it has no such entry.
                 None => table.is_some_and(|table| table.marker.switched),
             };
             if is_foreign && database.offset(changelog.store).is_some() {

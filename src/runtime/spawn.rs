@@ -12,7 +12,7 @@ use std::{
 use super::{
     Next,
     assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
-    connect::Runner,
+    connect::ConnectorRunner,
     globals::GlobalRunner,
     state_machine::{State, ThreadState},
     stream::StopFlags,
@@ -54,8 +54,8 @@ impl ThreadControls {
     }
 
     /// Requests a change in the number of stream threads.
-    pub(crate) fn want_threads(&self, count: usize) {
-        self.stop.want_threads(count);
+    pub(crate) fn request_thread_count(&self, count: usize) {
+        self.stop.request_thread_count(count);
         self.wake();
     }
 
@@ -100,8 +100,8 @@ impl Instance {
         };
         let (assembly, machines) = Assembly::new(blueprint, wakers)?;
         let (mut control, mut updater, leader) = (machines.control, machines.updater, machines.leader);
-        let (b, name) = (assembly.b.clone(), assembly.client_id.clone());
-        let connectors = Runner::all::<ThreadWaker>(&b, &name)?;
+        let (b, name) = (assembly.blueprint.clone(), assembly.client_id.clone());
+        let connectors = ConnectorRunner::all::<ThreadWaker>(&b, &name)?;
         let mut services = vec![
             spawn(&format!("{name}-control"), move || {
                 drive(clock, &control_waker, |now| control.step(now));
@@ -116,9 +116,9 @@ impl Instance {
             })?);
         }
         let global_waker = Arc::new(ThreadWaker::default());
-        if let Some(maker) = assembly.globals(global_waker.clone()) {
+        if let Some(factory) = assembly.globals(global_waker.clone()) {
             services.push(spawn(&format!("{name}-GlobalStreamThread"), move || {
-                let mut runner = GlobalRunner::new(maker);
+                let mut runner = GlobalRunner::new(factory);
                 drive(clock, &global_waker, |now| runner.step(now));
             })?);
         }
@@ -126,7 +126,7 @@ impl Instance {
             let name = runner.name().to_owned();
             services.push(spawn(&name, move || drive(clock, &waker, |now| runner.step(now)))?);
         }
-        b.state.become_(State::Rebalancing);
+        b.state.transition_to(State::Rebalancing);
         let controls = ThreadControls {
             wakers: Wakers::default(),
             stop: b.stop.clone(),
@@ -149,7 +149,7 @@ impl Instance {
             let StreamThreads { assembly, .. } = threads;
             assembly.threads_have_ended();
             services.into_iter().for_each(join_service);
-            let state = assembly.b.state.clone();
+            let state = assembly.blueprint.state.clone();
             drop(assembly);
             warnings.log_due(Duration::MAX);
             state.end();
@@ -164,9 +164,9 @@ impl Instance {
         &self.controls
     }
 
-    pub(crate) fn request_stop(&self, stays: bool) {
-        if stays {
-            self.controls.stop.request_staying();
+    pub(crate) fn request_stop(&self, remains_in_group: bool) {
+        if remains_in_group {
+            self.controls.stop.request_remaining_in_group();
         } else {
             self.controls.stop.request();
         }
@@ -229,7 +229,7 @@ struct Closing(Instance);
 static CLOSING_INSTANCES: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns whether a dropped instance may still hold its state directory.
-pub(crate) fn is_one_ending() -> bool {
+pub(crate) fn is_any_instance_closing() -> bool {
     CLOSING_INSTANCES.load(SeqCst) > 0
 }
 
@@ -279,10 +279,10 @@ impl StreamThreads {
     /// Starts the stream thread with this zero-based index, which is either new or that of an ended thread.
     fn spawn(&mut self, index: usize) -> Result<()> {
         let (clock, waker) = (self.clock, Arc::new(ThreadWaker::default()));
-        let maker = self.assembly.thread(index, waker.clone());
+        let factory = self.assembly.thread(index, waker.clone());
         let own = waker.clone();
-        let thread = spawn(&maker.name.clone(), move || {
-            let mut runner = StreamRunner::new(maker);
+        let thread = spawn(&factory.name.clone(), move || {
+            let mut runner = StreamRunner::new(factory);
             drive(clock, &own, |now| runner.step(now));
         })?;
         let mut wakers = self.controls.wakers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -301,13 +301,13 @@ impl StreamThreads {
 
     /// Monitors the stream threads until all have ended.
     fn supervise(&mut self, warnings: &Repeats) {
-        let b = self.assembly.b.clone();
+        let b = self.assembly.blueprint.clone();
         let mut check_at = Duration::ZERO;
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
         // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
-            b.pace.tick();
+            b.clock.tick();
             let now = self.clock.now();
             log_stall(&b, now.elapsed, &mut check_at);
             summary.step(&b.metrics, b.state.state() == State::Running, now);
@@ -332,16 +332,16 @@ impl StreamThreads {
 
     /// Starts one missing thread, and returns the new count. Surplus threads stop on their own.
     fn adjust(&mut self, count: usize) -> usize {
-        let wanted = self.assembly.b.stop.threads_wanted().unwrap_or(count);
+        let wanted = self.assembly.blueprint.stop.requested_thread_count().unwrap_or(count);
         let is_free = self.threads.get(count).is_none_or(JoinHandle::is_finished);
         if wanted <= count || self.threads.is_empty() || !is_free {
             return count.min(wanted);
         }
-        self.assembly.b.state.add_thread(count);
+        self.assembly.blueprint.state.add_thread(count);
         if let Err(error) = self.spawn(count) {
             tracing::error!(%error, "could not add a stream thread");
-            self.assembly.b.state.thread(count, ThreadState::Dead);
-            self.assembly.b.stop.want_threads(count);
+            self.assembly.blueprint.state.set_thread_state(count, ThreadState::Dead);
+            self.assembly.blueprint.stop.request_thread_count(count);
             return count;
         }
         count + 1

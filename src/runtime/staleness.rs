@@ -15,12 +15,12 @@ type Offsets = Vec<(StoreIndex, i64)>;
 
 /// Offsets to reach, each with the time of its request in milliseconds since the epoch.
 #[derive(Default)]
-pub(super) struct Targets {
+pub(super) struct OffsetTargets {
     pending: VecDeque<(i64, Offsets)>,
     reached_ms: Option<i64>,
 }
 
-impl Targets {
+impl OffsetTargets {
     pub(super) fn push(&mut self, requested_ms: i64, offsets: Offsets) {
         self.pending.truncate(MAX_TARGETS - 1);
         self.pending.push_back((requested_ms, offsets));
@@ -37,15 +37,15 @@ impl Targets {
 
 pub(super) struct Staleness {
     pub(super) changelogs: Vec<(StoreIndex, TopicPartition)>,
-    pub(super) changelog_ends: Targets,
+    pub(super) changelog_ends: OffsetTargets,
     /// The committed offsets of the stores that follow a source topic, if there are any.
-    pub(super) source_offsets: Option<Targets>,
+    pub(super) source_offsets: Option<OffsetTargets>,
 }
 
 impl Staleness {
     /// `requested_ms` must precede the requests for the bounds and limits of `logs`.
     pub(super) fn new(logs: &[Changelog], requested_ms: i64) -> Self {
-        let targets = |offsets| Targets {
+        let targets = |offsets| OffsetTargets {
             pending: VecDeque::from([(requested_ms, offsets)]),
             reached_ms: None,
         };

@@ -150,7 +150,7 @@ impl Default for ThreadProgress {
 }
 
 impl ThreadProgress {
-    pub(crate) fn responds(&self, now: Duration) {
+    pub(crate) fn mark_responsive(&self, now: Duration) {
         self.responded_ms.store(millis(now), Relaxed);
     }
 

@@ -14,7 +14,7 @@ use super::{
     lookups::Lookups,
     source_tables::in_source,
     staleness::Staleness,
-    updater::{UpdaterParts, close, sooner, wipe},
+    updater::{UpdaterParts, close, earlier_wakeup, wipe},
 };
 use crate::{
     clock::Now,
@@ -44,7 +44,7 @@ enum Stage {
     Opening(Duration),
     Following(Box<RestoringTask>, Staleness),
     /// The task has no changelog to follow.
-    Nothing,
+    NoChangelog,
     /// Revoked, but kept open until this time in case it becomes active.
     Lingering(Option<Box<TaskDatabase>>, Duration),
 }
@@ -64,7 +64,7 @@ pub(super) struct Standbys {
 }
 
 impl Standbys {
-    pub(super) fn keep(&mut self, task: TaskId, owner: usize, now: Now) {
+    pub(super) fn start(&mut self, task: TaskId, owner: usize, now: Now) {
         tracing::debug!(task = task_name(task), "started a standby replica");
         let standby = self.tasks.entry(task).or_insert(Standby {
             owner,
@@ -83,17 +83,17 @@ impl Standbys {
         if let Some(standby) = self.tasks.get_mut(&task).filter(|s| s.owner == owner) {
             parts.standby_offsets.forget(task);
             let until = now.elapsed + LINGER;
-            standby.stage = match std::mem::replace(&mut standby.stage, Stage::Nothing) {
+            standby.stage = match std::mem::replace(&mut standby.stage, Stage::NoChangelog) {
                 Stage::Following(replica, _) => {
                     Stage::Lingering(Some(Box::new(replica.finish(parts.consumer.as_mut()))), until)
                 }
-                Stage::Opening(_) | Stage::Nothing => Stage::Lingering(None, until),
+                Stage::Opening(_) | Stage::NoChangelog => Stage::Lingering(None, until),
                 lingering @ Stage::Lingering(..) => lingering,
             };
         }
     }
 
-    pub(super) fn has(&self, task: &str) -> bool {
+    pub(super) fn contains(&self, task: &str) -> bool {
         self.tasks.keys().any(|id| task_name(*id) == task)
     }
 
@@ -103,7 +103,7 @@ impl Standbys {
         match self.tasks.remove(&task)?.stage {
             Stage::Following(replica, _) => Some(replica.finish(parts.consumer.as_mut())),
             Stage::Lingering(database, _) => database.map(|database| *database),
-            Stage::Opening(_) | Stage::Nothing => None,
+            Stage::Opening(_) | Stage::NoChangelog => None,
         }
     }
 
@@ -164,12 +164,17 @@ impl Standbys {
 
     /// Applies at most one batch to each replica.
     pub(super) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
-        let mut next = sooner(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE_INTERVAL));
+        let mut next = earlier_wakeup(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE_INTERVAL));
         self.tasks.retain(|task, standby| {
-            let (stage, wake) = advance(*task, std::mem::replace(&mut standby.stage, Stage::Nothing), parts, now);
-            next = sooner(next, wake);
+            let (stage, wake) = advance(
+                *task,
+                std::mem::replace(&mut standby.stage, Stage::NoChangelog),
+                parts,
+                now,
+            );
+            next = earlier_wakeup(next, wake);
             let kept = stage.is_some();
-            standby.stage = stage.unwrap_or(Stage::Nothing);
+            standby.stage = stage.unwrap_or(Stage::NoChangelog);
             kept
         });
         next
@@ -184,7 +189,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
         Stage::Opening(_) => match open(task, parts, now) {
             Ok((mut replica, staleness)) => {
                 if let Some(view) = replica.view() {
-                    parts.views.show_standby(task, view);
+                    parts.views.publish_standby(task, view);
                 }
                 (Some(Stage::Following(Box::new(replica), staleness)), Next::Again)
             }
@@ -203,7 +208,7 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
             let (stage, next) = follow(task, replica, staleness, parts, now);
             (Some(stage), next)
         }
-        Stage::Nothing => (Some(Stage::Nothing), at(IDLE_INTERVAL)),
+        Stage::NoChangelog => (Some(Stage::NoChangelog), at(IDLE_INTERVAL)),
         Stage::Lingering(database, until) if now.elapsed < until => {
             (Some(Stage::Lingering(database, until)), Next::WaitUntil(until))
         }
@@ -234,7 +239,7 @@ fn follow(
         .stores
         .update(&replica, parts.consumer.as_ref(), now.elapsed);
     if replica.restored() > before {
-        parts.note(replica.task(), replica.database());
+        parts.record_offsets(replica.task(), replica.database());
     }
     let progress = progress.and_then(|progress| {
         follow_commits(task, &mut replica, &mut staleness, parts, now)?;
@@ -250,7 +255,7 @@ fn follow(
         if !replica.is_buffering()
             && let Some(at_ms) = staleness.complete_at_ms(position)
         {
-            parts.views.standby_is_complete(task, at_ms);
+            parts.views.set_standby_caught_up(task, at_ms);
         }
         Ok(progress)
     });
@@ -260,7 +265,7 @@ fn follow(
         Ok(Progress::Done) => {
             let database = replica.finish(parts.consumer.as_mut());
             parts.close(&task_name(task), database);
-            (Stage::Nothing, at(IDLE_INTERVAL))
+            (Stage::NoChangelog, at(IDLE_INTERVAL))
         }
         Err(e) => {
             close_after_error(task, *replica, &e, parts);
@@ -322,12 +327,12 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
         ));
     };
     let tables = parts.source_tables(subtopology, task, &committed)?;
-    parts.count_inputs(subtopology)?;
+    parts.publish_partition_counts(subtopology)?;
     let changelogs = parts.changelogs(subtopology, task, None, &tables, &mut Lookups::default())?;
     let name = task_name(task);
     let mut database = parts.open_database(subtopology, &name)?;
     parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
-    parts.identify_standby(&mut database, &changelogs, now.wall_ms)?;
+    parts.check_standby_logs(&mut database, &changelogs, now.wall_ms)?;
     parts.wipe_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
     let staleness = Staleness::new(&changelogs, requested_ms);
     let replica = parts.restore(name, database, changelogs, &tables, Purpose::StandBy)?;
@@ -343,7 +348,7 @@ fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts:
     let database = replica.finish(parts.consumer.as_mut());
     parts.close(&name, database);
     if error.state_error().is_some_and(StateError::is_corruption) {
-        parts.forget(&name);
+        parts.forget_offsets(&name);
         wipe(&parts.engine, &name);
     }
 }

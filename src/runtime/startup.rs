@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     control::takeover::{members_named, remove_member},
-    deployment::{Deployment, Operator},
+    deployment::{ClusterAdmin, Deployment},
     history::WarmStart,
     wake::ThreadWaker,
 };
@@ -22,7 +22,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
 };
 
-/// Checks that the brokers respond, the source topics exist, and joined topics have equal partition counts.
+/// Checks that the brokers respond, the source topics exist, and joined topics are co-partitioned.
 pub(crate) struct StartupCheck {
     topology: Topology,
     topics: Vec<String>,
@@ -71,7 +71,7 @@ impl StartupCheck {
                 let absent = |topic: &&String| !counts.iter().any(|(n, _)| n == *topic);
                 let missing: Vec<&str> = self.topics.iter().filter(absent).map(String::as_str).collect();
                 if missing.is_empty() {
-                    check_counts(&self.topology, &counts)?;
+                    check_copartitioned(&self.topology, &counts)?;
                     self.counts = counts;
                     return Ok(None);
                 }
@@ -130,7 +130,7 @@ impl Startup<'_> {
         self.repeat(|now| {
             let groups = groups.as_mut();
             // A predecessor that remained in the group would block a new topology until its session times out.
-            if deployment.met_previous_version
+            if deployment.found_previous_version
                 && remover.is_none()
                 && let Some(name) = &config.group.instance_name
                 && let Ok((members, _)) = members_named(groups, group_id, name)
@@ -140,7 +140,7 @@ impl Startup<'_> {
                     remove_member(group.as_mut(), member);
                 }
             }
-            deployment.step(Operator { groups, admin }, now)
+            deployment.step(ClusterAdmin { groups, topics: admin }, now)
         })
     }
 
@@ -161,12 +161,12 @@ impl Startup<'_> {
         };
         self.repeat(|now| {
             let groups = groups.as_mut();
-            warm_start.step(Operator { groups, admin }, now)
+            warm_start.step(ClusterAdmin { groups, topics: admin }, now)
         })
     }
 }
 
-fn check_counts(topology: &Topology, counts: &[(String, i32)]) -> Result<()> {
+fn check_copartitioned(topology: &Topology, counts: &[(String, i32)]) -> Result<()> {
     for subtopology in topology.subtopologies() {
         for group in &subtopology.copartition_groups {
             let sources = group.iter().filter_map(|i| subtopology.sources.get(*i));

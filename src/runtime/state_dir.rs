@@ -42,7 +42,7 @@ pub(crate) fn open(_: &StreamsConfig, topology: &Topology) -> Result<StateEngine
 }
 
 /// Binds the local state to the cluster ID, because a recreated cluster has none of its changelogs.
-pub(crate) fn belong_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> Result<()> {
+pub(crate) fn bind_to_cluster(engine: &StateEngine, admin: &mut dyn Admin) -> Result<()> {
     match admin.cluster_id(REQUEST_TIMEOUT) {
         Ok(Some(id)) => engine.belong_to(&id).map_err(directory_error),
         Ok(None) => Ok(()),

@@ -135,7 +135,7 @@ impl StateMachine {
             *progress = ThreadProgress::default();
         }
         drop(thread_progress);
-        self.thread(thread, ThreadState::Starting);
+        self.set_thread_state(thread, ThreadState::Starting);
     }
 
     fn thread_progress(&self) -> RwLockReadGuard<'_, Vec<ThreadProgress>> {
@@ -155,9 +155,9 @@ impl StateMachine {
         }
     }
 
-    pub(crate) fn responds(&self, thread: usize, now: Duration) {
+    pub(crate) fn mark_responsive(&self, thread: usize, now: Duration) {
         if let Some(progress) = self.thread_progress().get(thread) {
-            progress.responds(now);
+            progress.mark_responsive(now);
         }
     }
 
@@ -218,7 +218,7 @@ impl StateMachine {
     }
 
     /// Lets the stream threads start. An instance with only global stores becomes `Running`.
-    pub(crate) fn globals_ready(&self) {
+    pub(crate) fn set_globals_ready(&self) {
         let mut inner = self.lock();
         inner.globals_ready = true;
         if inner.threads.is_empty() {
@@ -252,7 +252,7 @@ impl StateMachine {
     }
 
     /// Changes the state if the transition is valid, and returns whether it was.
-    pub(crate) fn become_(&self, next: State) -> bool {
+    pub(crate) fn transition_to(&self, next: State) -> bool {
         let done = self.transition(&mut self.lock(), next);
         self.changed.notify_waiters();
         done
@@ -270,10 +270,10 @@ impl StateMachine {
     /// restart immediately.
     pub(crate) fn end(&self) {
         let failed = self.error().is_some();
-        self.become_(if failed { State::Error } else { State::NotRunning });
+        self.transition_to(if failed { State::Error } else { State::NotRunning });
     }
 
-    pub(crate) fn thread(&self, index: usize, thread: ThreadState) {
+    pub(crate) fn set_thread_state(&self, index: usize, thread: ThreadState) {
         let mut inner = self.lock();
         match inner.threads.get_mut(index) {
             Some(slot) if *slot != thread => *slot = thread,
@@ -333,38 +333,38 @@ mod tests {
         let (m, at) = (StateMachine::new("app", 1), Duration::from_secs);
         m.mark_progress(0, at(0));
         m.waits_for(0, "brokers");
-        m.responds(0, at(99));
+        m.mark_responsive(0, at(99));
         assert_eq!(m.stall(at(100), at(1)).unwrap().waits_for, "brokers");
         assert_eq!(m.stuck_thread(at(100), at(1)), None);
         assert!(m.stuck_thread(at(131), at(1)).unwrap().waits_for.contains("function"));
-        m.thread(0, ThreadState::Dead);
+        m.set_thread_state(0, ThreadState::Dead);
         assert_eq!(m.stuck_thread(at(131), at(1)), None);
     }
 
     #[test]
     fn running_requires_all_threads() {
         let m = StateMachine::new("app", 2);
-        assert!(m.become_(State::Rebalancing));
-        m.thread(0, ThreadState::Running);
+        assert!(m.transition_to(State::Rebalancing));
+        m.set_thread_state(0, ThreadState::Running);
         assert_eq!(m.state(), State::Rebalancing);
-        m.thread(1, ThreadState::Running);
+        m.set_thread_state(1, ThreadState::Running);
         assert_eq!(m.state(), State::Running);
-        m.thread(0, ThreadState::Rebalancing);
+        m.set_thread_state(0, ThreadState::Rebalancing);
         assert_eq!(m.state(), State::Rebalancing);
-        m.thread(0, ThreadState::Dead);
+        m.set_thread_state(0, ThreadState::Dead);
         assert_eq!(m.state(), State::Running, "the thread that is left runs");
     }
 
     #[test]
     fn the_first_error_is_kept_and_leads_to_error_only() {
         let m = StateMachine::new("app", 1);
-        m.become_(State::Rebalancing);
+        m.transition_to(State::Rebalancing);
         m.fail(Error::new(ErrorKind::Processing, "first"));
         m.fail(Error::new(ErrorKind::Fatal, "second"));
         assert_eq!(m.error().unwrap().message(), "first");
-        assert!(!m.become_(State::Running));
-        assert!(!m.become_(State::NotRunning));
-        assert!(m.become_(State::Error));
+        assert!(!m.transition_to(State::Running));
+        assert!(!m.transition_to(State::NotRunning));
+        assert!(m.transition_to(State::Error));
         assert!(m.state().is_final());
     }
 
@@ -372,7 +372,7 @@ mod tests {
     fn a_listener_that_subscribes_after_the_end_receives_the_final_state() {
         use futures::{FutureExt, StreamExt};
         let m = StateMachine::new("app", 1);
-        m.become_(State::Rebalancing);
+        m.transition_to(State::Rebalancing);
         m.fail(Error::new(ErrorKind::Processing, "early"));
         m.end();
         assert_eq!(m.listen().collect().now_or_never(), Some(vec![State::Error]));
@@ -384,7 +384,7 @@ mod tests {
         let m = StateMachine::new("app", 1);
         let changes = m.listen();
         for s in [State::Rebalancing, State::PendingShutdown, State::NotRunning] {
-            assert!(m.become_(s));
+            assert!(m.transition_to(s));
         }
         let received: Vec<State> = tokio::runtime::Builder::new_current_thread()
             .build()

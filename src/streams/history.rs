@@ -102,7 +102,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn start(source: Source, config: &StreamsConfig, partitions: i32, before: Option<i64>) -> Result<Records> {
+    fn start(source: Source, config: &StreamsConfig, partitions: i32, cut_over: Option<i64>) -> Result<Records> {
         let settings = SourceSettings {
             application_id: config.application_id.as_str().into(),
             partitions,
@@ -111,7 +111,7 @@ impl Reader {
             sort_bytes: SORT_BYTES,
             spool: Spool::new(config.state_dir.clone(), 0),
             now_ms: Clock::new().now().wall_ms,
-            before,
+            cut_over,
         };
         let ((sender, rows), progress) = (sync_channel(QUEUED_ROWS), Arc::<SourceProgress>::default());
         let (id, shared) = (Some(config.application_id.clone()), progress.clone());

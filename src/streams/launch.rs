@@ -21,14 +21,14 @@ use crate::{
     queries::Queries,
     runtime::{
         assembly::{Blueprint, stream_threads},
-        connect::Setup,
+        coarse_clock::TickingClock,
+        connect::ConnectorSetup,
         deployment::Deployment,
         output_topics,
-        pace::Ticks,
         patterns::Patterns,
-        protocol::Choice,
+        protocol::ProtocolChoice,
         source_counts::SourceCounts,
-        spawn::{Instance, blocking, is_one_ending},
+        spawn::{Instance, blocking, is_any_instance_closing},
         startup::{self, Startup, StartupCheck},
         state_dir,
         state_machine::StateMachine,
@@ -92,28 +92,28 @@ impl KafkaStreamsBuilder {
         let config = self.config;
         let warm_start = self.histories.prepare(&topology, &Arc::new(config.clone()), &cluster)?;
         let has_connectors = !(self.connectors.sources.is_empty() && self.connectors.sinks.is_empty());
-        let mut setup = Setup::new(self.connectors, &topology, &config, &executor)?;
+        let mut setup = ConnectorSetup::new(self.connectors, &topology, &config, &executor)?;
         let engine = open_state_dir(&config, &topology)?;
         let clock = Clock::new();
         let mut admin = cluster.admin(&format!("{}-start", config.application_id))?;
         let patterns = Arc::new(Patterns::of(&topology, &config.application_id)?);
         let mut check = StartupCheck::new(&topology, config.startup_timeout, config.missing_topic_timeout)?;
-        let steps = Startup { clock, cancelled };
-        steps.repeat(|now| check.step(admin.as_mut(), now))?;
-        steps.repeat(|now| setup.check_adapters(now))?;
-        state_dir::belong_to_cluster(&engine, admin.as_mut())?;
+        let startup = Startup { clock, cancelled };
+        startup.repeat(|now| check.step(admin.as_mut(), now))?;
+        startup.repeat(|now| setup.check_adapters(now))?;
+        state_dir::bind_to_cluster(&engine, admin.as_mut())?;
         state_move::growth::run(
-            &steps,
+            &startup,
             (cluster.as_ref(), admin.as_mut()),
             &topology,
             &config,
             has_connectors,
         )?;
         output_topics::request(&topology, admin.as_mut());
-        let (config, deployment) = deploy(&steps, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
-        steps.repeat(|now| setup.create_topics(admin.as_mut(), now))?;
-        steps.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
-        let topology = state_move::prepare(&steps, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
+        let (config, deployment) = deploy(&startup, (&cluster, admin.as_mut()), &topology, &patterns, &config)?;
+        startup.repeat(|now| setup.create_topics(admin.as_mut(), now))?;
+        startup.load(warm_start, cluster.as_ref(), admin.as_mut(), &config.application_id)?;
+        let topology = state_move::prepare(&startup, (cluster.as_ref(), admin.as_mut()), topology, &config, &engine)?;
         let counts = Arc::default();
         let progress = Arc::new(Progress::new(
             cluster.clone(),
@@ -140,7 +140,7 @@ impl KafkaStreamsBuilder {
             state,
             metrics: metrics.clone(),
             stop: Arc::new(StopFlags::default()),
-            pace: Arc::new(Ticks::new(clock)),
+            clock: Arc::new(TickingClock::new(clock)),
             calls: metrics
                 .registry
                 .calls
@@ -148,7 +148,7 @@ impl KafkaStreamsBuilder {
                 .clone(),
             connectors: setup.finish(),
             views: metrics.registry.views.get_or_init(Arc::default).clone(),
-            places: Arc::default(),
+            owners: Arc::default(),
             sources: Arc::new(SourceCounts::new(check.into_counts())),
             counts,
         };
@@ -238,13 +238,13 @@ impl KafkaStreams {
 
 /// Chooses the group protocol and prepares the group. Returns the settings with that protocol.
 fn deploy(
-    steps: &Startup<'_>,
+    startup: &Startup<'_>,
     (cluster, admin): (&Arc<dyn Cluster>, &mut dyn Admin),
     topology: &Topology,
     patterns: &Patterns,
     given: &StreamsConfig,
 ) -> Result<(Arc<StreamsConfig>, Deployment)> {
-    let mut choice = Choice::new(steps, cluster.as_ref(), given, given.startup_timeout)?;
+    let mut choice = ProtocolChoice::new(startup, cluster.as_ref(), given, given.startup_timeout)?;
     loop {
         let config = Arc::new(given.clone().group_protocol(choice.protocol));
         config.validate_for_given_cluster()?;
@@ -252,9 +252,9 @@ fn deploy(
             return Err(startup::patterns_unsupported());
         }
         let mut deployment = Deployment::new(topology, &config, cluster.clone());
-        let deployed = steps.deploy(&mut deployment, cluster.as_ref(), admin, &config);
+        let deployed = startup.deploy(&mut deployment, cluster.as_ref(), admin, &config);
         // Streams groups may have been enabled meanwhile, or another instance may have created the group.
-        match Choice::new(steps, cluster.as_ref(), given, Duration::ZERO) {
+        match ProtocolChoice::new(startup, cluster.as_ref(), given, Duration::ZERO) {
             Ok(later) if later.protocol != choice.protocol => choice = later,
             _ => {
                 deployed?;
@@ -278,7 +278,7 @@ fn open_state_dir(config: &StreamsConfig, topology: &Topology) -> Result<StateEn
     loop {
         match state_dir::open(config, topology) {
             // An instance that was just dropped may still hold the lock.
-            Err(e) if e.kind() == ErrorKind::StateLocked && is_one_ending() => {
+            Err(e) if e.kind() == ErrorKind::StateLocked && is_any_instance_closing() => {
                 std::thread::sleep(Duration::from_millis(10));
             }
             opened => return opened,

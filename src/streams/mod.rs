@@ -233,7 +233,7 @@ impl KafkaStreams {
     /// # Errors
     /// The error that had stopped the instance, or `Timeout` if closing took too long.
     pub async fn close(mut self, options: CloseOptions) -> Result<()> {
-        self.state.become_(State::PendingShutdown);
+        self.state.transition_to(State::PendingShutdown);
         let has_ended = |s: &StateMachine| s.state().is_final();
         // Reserve time for a forced stop.
         let forced_stop_timeout = (options.timeout / 10).min(Duration::from_secs(1));
@@ -271,7 +271,7 @@ impl KafkaStreams {
 impl Drop for KafkaStreams {
     fn drop(&mut self) {
         if !self.state.state().is_final() {
-            self.state.become_(State::PendingShutdown);
+            self.state.transition_to(State::PendingShutdown);
             self.instance.close_in_background();
         }
     }
@@ -300,7 +300,7 @@ pub struct KafkaStreamsBuilder {
     config: StreamsConfig,
     on_error: ErrorHandler,
     histories: history::Inputs,
-    connectors: crate::runtime::connect::Declared,
+    connectors: crate::runtime::connect::DeclaredConnectors,
     handle: StreamsHandle,
 }
 

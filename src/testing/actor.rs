@@ -14,7 +14,7 @@ use crate::{
     runtime::{
         Next,
         assembly::StreamRunner,
-        connect::Runner,
+        connect::ConnectorRunner,
         control::{Control, GroupLeader},
         globals::GlobalRunner,
         updater::StateUpdater,
@@ -54,7 +54,7 @@ pub(super) enum Machine {
     Leader(GroupLeader),
     Global(GlobalRunner),
     Stream(StreamRunner),
-    Connector(Runner),
+    Connector(ConnectorRunner),
     Calls(crate::dsl::engine::calls::Stepped),
 }
 

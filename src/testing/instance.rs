@@ -25,8 +25,8 @@ use crate::{
     runtime::{
         State,
         assembly::{Assembly, Blueprint, ServiceWakers, StreamRunner},
-        connect::{Connectors, Runner, Setup},
-        deployment::{Deployment, Operator, Unrecorded},
+        connect::{ConnectorRunner, ConnectorSetup, Connectors},
+        deployment::{ClusterAdmin, Deployment, UnrecordedManifest},
         globals::GlobalRunner,
         history::WarmStart,
         patterns::Patterns,
@@ -67,7 +67,7 @@ pub(super) struct Instance {
     /// Whether the previous incarnation ran with exactly-once.
     was_exactly_once: bool,
     /// Counters of previous incarnations.
-    past: Counts,
+    earlier_counts: Counts,
 }
 
 pub(super) enum Lifecycle {
@@ -91,7 +91,7 @@ pub(super) struct Machines {
 }
 
 /// The result of a step.
-pub(super) enum Stepped {
+pub(super) enum StepOutcome {
     Continued,
     /// The instance has shut down cleanly.
     Stopped,
@@ -127,7 +127,7 @@ impl Instance {
             zombie_from_us: u64::MAX,
             skew_ms: 0,
             start_at_us,
-            past: Counts::default(),
+            earlier_counts: Counts::default(),
         }
     }
 
@@ -143,7 +143,7 @@ impl Instance {
         let Lifecycle::Up(machines) = &self.lifecycle else {
             return false;
         };
-        let state = &machines.assembly.b.state;
+        let state = &machines.assembly.blueprint.state;
         state.state() == State::Running && !state.awaits_history()
     }
 
@@ -152,7 +152,7 @@ impl Instance {
         let Lifecycle::Up(running) = &self.lifecycle else {
             return false;
         };
-        let rows = running.assembly.b.views.of(task);
+        let rows = running.assembly.blueprint.views.of(task);
         rows.is_some_and(|rows| matches!(rows.role, Role::Active(_)))
     }
 
@@ -189,14 +189,14 @@ impl Instance {
         nth_ready: usize,
         now_us: u64,
         plan: &Plan,
-    ) -> (&'static str, usize, Result<Stepped>) {
+    ) -> (&'static str, usize, Result<StepOutcome>) {
         match &mut self.lifecycle {
-            Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| Stepped::Continued)),
-            Lifecycle::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| Stepped::Continued)),
+            Lifecycle::Down => ("start", 0, self.begin(now_us, plan).map(|()| StepOutcome::Continued)),
+            Lifecycle::Starting { .. } => ("check", 0, self.check(now_us, plan).map(|()| StepOutcome::Continued)),
             Lifecycle::Up(machines) => {
                 let now = local_time(now_us, machines.started_us, self.skew_ms);
                 let stepped = machines.step(nth_ready, now, now_us);
-                if !matches!(stepped.1, Stepped::Continued) {
+                if !matches!(stepped.1, StepOutcome::Continued) {
                     self.go_down();
                 }
                 ("step", stepped.0, Ok(stepped.1))
@@ -244,15 +244,15 @@ impl Instance {
         let now = local_time(now_us, *started_us, self.skew_ms);
         let mut pause = check.step(admin.as_mut(), now)?;
         if let (None, Some(mut groups)) = (pause, self.cluster.group_admin("start")?) {
-            let operator = Operator {
+            let cluster_admin = ClusterAdmin {
                 groups: groups.as_mut(),
-                admin: admin.as_mut(),
+                topics: admin.as_mut(),
             };
-            pause = deployment.step(operator, now)?;
+            pause = deployment.step(cluster_admin, now)?;
             if pause.is_none() {
                 let (groups, admin) = (groups.as_mut(), admin.as_mut());
                 pause = warm_start
-                    .step(Operator { groups, admin }, now)?
+                    .step(ClusterAdmin { groups, topics: admin }, now)?
                     .map(|pause| pause.max(LOAD_STEP));
             }
         }
@@ -272,7 +272,7 @@ impl Instance {
         now_us: u64,
         plan: &Plan,
         description: Arc<TopologyDescription>,
-        unrecorded: Option<Unrecorded>,
+        unrecorded: Option<UnrecordedManifest>,
         compact_offsets: bool,
     ) -> Result<Machines> {
         let threads = self.config.stream_threads;
@@ -290,7 +290,7 @@ impl Instance {
             state: StateMachine::new(&self.config.application_id, threads),
             metrics: Arc::new(Metrics::default()),
             stop: Arc::new(StopFlags::default()),
-            pace: Arc::new(SlowFunctions {
+            clock: Arc::new(SlowFunctions {
                 instance: self.index,
                 world: self.world.clone(),
                 started_us: now_us,
@@ -298,7 +298,7 @@ impl Instance {
             connectors: self.connectors(&calls, &mut executor)?,
             calls: CallRuntime::new(calls),
             views: Arc::default(),
-            places: Arc::default(),
+            owners: Arc::default(),
             sources: Arc::default(),
             counts: Arc::default(),
         };
@@ -312,7 +312,7 @@ impl Instance {
         };
         let declared = external.adapters(executor, &self.world);
         let (mut setup, now) = (
-            Setup::new(declared, &self.topology, &self.config, executor)?,
+            ConnectorSetup::new(declared, &self.topology, &self.config, executor)?,
             local_time(0, 0, self.skew_ms),
         );
         while setup.check_adapters(now)?.is_some() {
@@ -330,7 +330,7 @@ impl Instance {
             leader: for_leader.clone(),
         };
         let (assembly, services) = Assembly::new(blueprint, wakers)?;
-        assembly.b.state.become_(State::Rebalancing);
+        assembly.blueprint.state.transition_to(State::Rebalancing);
         let name = |part: &str| format!("{}.{part}", self.index);
         let mut actors = vec![
             Actor::new(name("control"), Machine::Control(services.control), for_control),
@@ -340,8 +340,8 @@ impl Instance {
             actors.push(Actor::new(name("leader"), Machine::Leader(leader), for_leader));
         }
         let flag = Arc::new(WakeFlag::default());
-        if let Some(maker) = assembly.globals(flag.clone()) {
-            let runner = GlobalRunner::new(maker);
+        if let Some(factory) = assembly.globals(flag.clone()) {
+            let runner = GlobalRunner::new(factory);
             actors.push(Actor::new(name("global"), Machine::Global(runner), flag));
         }
         for index in 0..threads {
@@ -353,7 +353,7 @@ impl Instance {
                 flag,
             ));
         }
-        for (runner, flag) in Runner::all::<WakeFlag>(&assembly.b, &self.index.to_string())? {
+        for (runner, flag) in ConnectorRunner::all::<WakeFlag>(&assembly.blueprint, &self.index.to_string())? {
             actors.push(Actor::new(runner.name().to_owned(), Machine::Connector(runner), flag));
         }
         actors.extend((self.topology.has_async() || self.external.is_some()).then_some(executor));
@@ -368,7 +368,9 @@ impl Instance {
     pub(super) fn queries(&self, now_us: u64) -> Option<Arc<Queries>> {
         let wall_ms = local_time(now_us, 0, self.skew_ms).wall_ms;
         match &self.lifecycle {
-            Lifecycle::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.b, None, move || wall_ms))),
+            Lifecycle::Up(machines) => Some(Arc::new(Queries::new(&machines.assembly.blueprint, None, move || {
+                wall_ms
+            }))),
             _ => None,
         }
     }
@@ -383,7 +385,7 @@ impl Instance {
 
     fn go_down(&mut self) {
         if let Lifecycle::Up(machines) = &self.lifecycle {
-            self.past = self.past.plus(machines.assembly.b.metrics.snapshot());
+            self.earlier_counts = self.earlier_counts.plus(machines.assembly.blueprint.metrics.snapshot());
         }
         self.lifecycle = Lifecycle::Down;
         self.start_at_us = u64::MAX;
@@ -392,10 +394,10 @@ impl Instance {
     /// Requests a graceful shutdown. If `remains_in_group` is set, the instance remains in the group.
     pub(super) fn request_stop(&mut self, remains_in_group: bool) {
         if let Lifecycle::Up(machines) = &self.lifecycle {
-            machines.assembly.b.state.become_(State::PendingShutdown);
+            machines.assembly.blueprint.state.transition_to(State::PendingShutdown);
             match remains_in_group {
-                true => machines.assembly.b.stop.request_staying(),
-                false => machines.assembly.b.stop.request(),
+                true => machines.assembly.blueprint.stop.request_remaining_in_group(),
+                false => machines.assembly.blueprint.stop.request(),
             }
             machines.wake_streams();
         } else {
@@ -406,8 +408,8 @@ impl Instance {
     /// Counters of all its incarnations.
     pub(super) fn counts(&self) -> Counts {
         match &self.lifecycle {
-            Lifecycle::Up(machines) => self.past.plus(machines.assembly.b.metrics.snapshot()),
-            _ => self.past,
+            Lifecycle::Up(machines) => self.earlier_counts.plus(machines.assembly.blueprint.metrics.snapshot()),
+            _ => self.earlier_counts,
         }
     }
 
@@ -459,17 +461,17 @@ impl Machines {
     }
 
     /// Steps one actor and reacts as the supervisor of a real instance would.
-    fn step(&mut self, nth_ready: usize, now: Now, now_us: u64) -> (usize, Stepped) {
+    fn step(&mut self, nth_ready: usize, now: Now, now_us: u64) -> (usize, StepOutcome) {
         let mut ready = self
             .actors
             .iter_mut()
             .enumerate()
             .filter(|(_, a)| a.ready_us() <= now_us);
         let Some((number, actor)) = ready.nth(nth_ready) else {
-            return (0, Stepped::Continued);
+            return (0, StepOutcome::Continued);
         };
         actor.step(now, self.started_us);
-        if self.assembly.b.stop.requested() && actor.is_stream() && actor.stopped {
+        if self.assembly.blueprint.stop.requested() && actor.is_stream() && actor.stopped {
             self.wake_streams();
         }
         if !self.services_notified && self.actors.iter().filter(|a| a.is_stream()).all(|a| a.stopped) {
@@ -481,12 +483,12 @@ impl Machines {
             .iter()
             .all(|a| a.stopped || matches!(a.machine, Machine::Calls(_)))
         {
-            return (number, Stepped::Continued);
+            return (number, StepOutcome::Continued);
         }
-        self.assembly.b.state.end();
-        let ended = match self.assembly.b.state.error() {
-            Some(error) => Stepped::Failed(error),
-            None => Stepped::Stopped,
+        self.assembly.blueprint.state.end();
+        let ended = match self.assembly.blueprint.state.error() {
+            Some(error) => StepOutcome::Failed(error),
+            None => StepOutcome::Stopped,
         };
         (number, ended)
     }
@@ -501,7 +503,7 @@ pub(super) struct Counts {
     pub(super) restored: u64,
     pub(super) dropped: u64,
     pub(super) takeovers: u64,
-    pub(super) misfits: u64,
+    pub(super) standby_rereads: u64,
 }
 
 impl Counts {
@@ -513,7 +515,7 @@ impl Counts {
             restored: self.restored + of.records_restored,
             dropped: self.dropped + of.records_dropped,
             takeovers: self.takeovers + of.standby_takeovers,
-            misfits: self.misfits + of.standby_misfits,
+            standby_rereads: self.standby_rereads + of.standby_misfits,
         }
     }
 }

@@ -68,7 +68,7 @@ impl InstanceNetwork {
         if per_mille == 0 {
             return None;
         }
-        let code = fencing(kind).filter(|_| world.random.chance(per_mille))?;
+        let code = fencing_error_code(kind).filter(|_| world.random.chance(per_mille))?;
         Some(("refused: as if replaced", code))
     }
 }
@@ -124,7 +124,7 @@ fn retriable_error(world: &mut World, kind: RequestKind) -> i32 {
 }
 
 /// Returns the code that a fenced or expired client would receive, such as UNKNOWN_MEMBER_ID or PRODUCER_FENCED.
-fn fencing(kind: RequestKind) -> Option<i32> {
+fn fencing_error_code(kind: RequestKind) -> Option<i32> {
     match kind {
         RequestKind::Heartbeat => Some(25),
         RequestKind::CommitOffsets => Some(113),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::world::{SharedWorld, lock};
-use crate::runtime::pace::Pace;
+use crate::runtime::coarse_clock::CoarseClock;
 
 /// The clock of the stream threads of one incarnation of an instance.
 pub(super) struct SlowFunctions {
@@ -13,13 +13,13 @@ pub(super) struct SlowFunctions {
     pub(super) started_us: u64,
 }
 
-impl Pace for SlowFunctions {
+impl CoarseClock for SlowFunctions {
     fn now(&self) -> Duration {
         let world = lock(&self.world);
         Duration::from_micros((world.now_us + world.blocked_us).saturating_sub(self.started_us))
     }
 
-    fn look(&self, _seen: &mut u64) -> Option<Duration> {
+    fn now_if_ticked(&self, _seen: &mut u64) -> Option<Duration> {
         let mut world = lock(&self.world);
         let cost_us = world.cost_of_a_record(self.instance);
         if cost_us == 0 {

@@ -17,7 +17,7 @@ use super::{
         schedule::{Consequence, FaultKind, inject_fault, kinds},
     },
     feed::Feed,
-    instance::{Counts, EPOCH_MS, Instance, Stepped},
+    instance::{Counts, EPOCH_MS, Instance, StepOutcome},
     network::refused,
     observation::Observation,
     random::Random,
@@ -474,15 +474,15 @@ impl<'a> Simulation<'a> {
             instance.keep_busy(part, now + blocked);
         }
         let error = match stepped {
-            Ok(Stepped::Continued) => None,
-            Ok(Stepped::Stopped) => {
+            Ok(StepOutcome::Continued) => None,
+            Ok(StepOutcome::Stopped) => {
                 world.note(&name, "stopped", String::new);
                 if self.restarting {
                     instance.start_at_us = now + world.random.spread(10 * MS, 5 * SECOND);
                 }
                 None
             }
-            Ok(Stepped::Failed(error)) | Err(error) => Some(error),
+            Ok(StepOutcome::Failed(error)) | Err(error) => Some(error),
         };
         if let Some(error) = error {
             // Scripts and deployments run long enough for an outage to outlast `startup_timeout`.
@@ -561,7 +561,7 @@ impl<'a> Simulation<'a> {
             ("record dropped", total(|c| c.dropped)),
             ("copy of a task's state taken over", total(|c| c.takeovers)),
         ];
-        let misfits = total(|c| c.misfits);
+        let misfits = total(|c| c.standby_rereads);
         let mut world = lock(&self.world);
         for (what, count) in totals {
             *world.happened.entry(what).or_default() += count;

@@ -37,14 +37,14 @@ pub(super) struct AdapterTask<C, R> {
 }
 
 /// The executor's end of an [`AdapterTask`].
-pub(super) struct Port<C, R> {
+pub(super) struct AdapterChannel<C, R> {
     commands: UnboundedReceiver<C>,
     replies: Sender<Outcome<R>>,
     waker: Arc<dyn Waker>,
     executor: Arc<dyn Spawn>,
 }
 
-impl<C, R> Port<C, R> {
+impl<C, R> AdapterChannel<C, R> {
     pub(super) fn reply(&self, reply: R) {
         self.replies.send(Ok(reply)).ok();
         self.waker.wake();
@@ -55,10 +55,10 @@ impl<C: Send + 'static, R: Send + 'static> AdapterTask<C, R> {
     pub(super) fn spawn<F: Future<Output = Outcome> + Send + 'static>(
         executor: &Arc<dyn Spawn>,
         waker: &Arc<dyn Waker>,
-        body: impl FnOnce(Port<C, R>) -> F,
+        body: impl FnOnce(AdapterChannel<C, R>) -> F,
     ) -> Self {
         let ((commands, received), (sender, replies)) = (unbounded(), channel());
-        let port = Port {
+        let port = AdapterChannel {
             commands: received,
             replies: sender.clone(),
             waker: waker.clone(),
@@ -131,7 +131,7 @@ pub(super) enum FromReader {
 }
 
 pub(super) async fn read(
-    mut port: Port<ToReader, FromReader>,
+    mut port: AdapterChannel<ToReader, FromReader>,
     source: Arc<dyn Source>,
     split: String,
     position: Option<Vec<u8>>,
@@ -166,7 +166,7 @@ pub(super) enum FromWriter {
 }
 
 pub(super) async fn write(
-    mut port: Port<Vec<SinkRecord>, FromWriter>,
+    mut port: AdapterChannel<Vec<SinkRecord>, FromWriter>,
     sink: Arc<dyn Sink>,
     (partition, has_published): (SinkPartition, bool),
 ) -> Outcome {

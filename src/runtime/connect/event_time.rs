@@ -19,27 +19,27 @@ const BATCH_RECORDS: usize = 1_000;
 const BATCHES_PER_STEP: usize = 20;
 const BACKOFF: Duration = Duration::from_millis(500);
 
-pub(super) struct TimeFollower {
+pub(super) struct WatermarkTracker {
     plan: Arc<SourcePlan>,
     positions: TopicPartition,
     /// When to assign the positions partition to the consumer. `None` once it is assigned.
     assign_at: Option<Duration>,
     /// The watermarks, in the order of `plan.splits`.
-    splits: Vec<SplitTime>,
+    splits: Vec<SplitWatermark>,
 }
 
-struct SplitTime {
+struct SplitWatermark {
     key: String,
-    complete_to: i64,
-    /// When `complete_to` last increased.
+    watermark_ms: i64,
+    /// When `watermark_ms` last increased.
     since: Option<Duration>,
 }
 
-impl TimeFollower {
+impl WatermarkTracker {
     pub(super) fn new(plan: &Arc<SourcePlan>, application_id: &str) -> Self {
-        let split = |name: &String| SplitTime {
+        let split = |name: &String| SplitWatermark {
             key: plan.key(name),
-            complete_to: -1,
+            watermark_ms: -1,
             since: None,
         };
         Self {
@@ -58,8 +58,8 @@ impl TimeFollower {
             Err(Failure::Fatal(error)) => return Err(error),
             Err(Failure::Pending(error) | Failure::Retriable(error)) => {
                 const MESSAGE: &str = "the positions topic cannot be read, so event time waits; retrying";
-                if let Some(left_out) = log_throttle::left_out(MESSAGE) {
-                    tracing::warn!(%error, left_out, "{MESSAGE}");
+                if let Some(suppressed) = log_throttle::left_out(MESSAGE) {
+                    tracing::warn!(%error, suppressed, "{MESSAGE}");
                 }
                 cx.consumer()?.unassign(&self.positions);
                 self.assign_at = Some(now + BACKOFF);
@@ -67,11 +67,11 @@ impl TimeFollower {
             }
         };
         let all = self.splits.iter_mut().zip(&self.plan.splits);
-        if let Some((slowest, name)) = all.min_by_key(|(split, _)| split.complete_to) {
-            self.plan.set_complete_to(slowest.complete_to);
+        if let Some((slowest, name)) = all.min_by_key(|(split, _)| split.watermark_ms) {
+            self.plan.set_watermark(slowest.watermark_ms);
             let key = StatusKey::new(Role::Source, &self.plan.endpoint.name, name);
             let since = *slowest.since.get_or_insert(now);
-            let statuses = &cx.b.metrics.registry.connectors;
+            let statuses = &cx.blueprint.metrics.registry.connectors;
             statuses.set_slowest(SlowestSplit { key, since });
         }
         Ok(has_more)
@@ -93,11 +93,11 @@ impl TimeFollower {
             };
             for record in (0..batch.len()).map(|n| batch.get(n)) {
                 let split = self.splits.iter_mut().find(|s| record.key == Some(s.key.as_bytes()));
-                let time = || Position::decode(record.value?)?.complete_to;
+                let time = || Position::decode(record.value?)?.watermark_ms;
                 if let Some(split) = split
-                    && let Some(time) = time().filter(|time| *time > split.complete_to)
+                    && let Some(time) = time().filter(|time| *time > split.watermark_ms)
                 {
-                    (split.complete_to, split.since) = (time, Some(now));
+                    (split.watermark_ms, split.since) = (time, Some(now));
                 }
             }
         }

@@ -71,7 +71,7 @@ impl BatchIds {
 
 /// The numbers of the oldest acknowledged and inherited batches that have expired.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Expired(usize, usize);
+pub(super) struct ExpiredBatchCounts(usize, usize);
 
 /// The message IDs of a split. They change only with a commit, so they match the positions topic.
 #[derive(Default)]
@@ -136,12 +136,12 @@ impl StoredIds {
 
     /// Returns the batches that can be deleted when the read that started at `began` is committed. After a long
     /// downtime, an inherited message may still be in the backlog, so age alone does not expire it.
-    pub(super) fn expired(&self, began: Now, caught_up: bool) -> Expired {
+    pub(super) fn expired(&self, began: Now, caught_up: bool) -> ExpiredBatchCounts {
         let is_drained = caught_up && began.elapsed >= self.opened_at.saturating_add(self.window);
         let is_old =
             |batch: &&BatchIds| is_drained && began.wall_ms.saturating_sub(batch.written_ms) > INHERITED_RETENTION_MS;
         let acknowledged = self.acknowledged.iter().take_while(|(at, _)| *at < began.elapsed);
-        Expired(
+        ExpiredBatchCounts(
             acknowledged
                 .take(MAX_EXPIRED.min(self.acknowledged.len().saturating_sub(UNCONFIRMED_BATCHES)))
                 .count(),
@@ -149,12 +149,12 @@ impl StoredIds {
         )
     }
 
-    pub(super) fn batches(&self, expired: Expired) -> impl Iterator<Item = &BatchIds> {
+    pub(super) fn batches(&self, expired: ExpiredBatchCounts) -> impl Iterator<Item = &BatchIds> {
         let acknowledged = self.acknowledged.iter().take(expired.0).map(|(_, batch)| batch);
         acknowledged.chain(self.inherited.iter().take(expired.1))
     }
 
-    pub(super) fn remove(&mut self, expired: Expired) {
+    pub(super) fn remove(&mut self, expired: ExpiredBatchCounts) {
         let acknowledged = self.acknowledged.drain(..expired.0).map(|(_, batch)| batch);
         for batch in acknowledged.chain(self.inherited.drain(..expired.1)) {
             for id in batch.ids {

@@ -64,7 +64,7 @@ impl LagLimit {
                 u64::try_from(end - done).unwrap_or(0)
             };
             let lag = self.partitions.iter().zip(bounds).map(lag_of).sum();
-            let is_ordered = cx.b.topology.event_time().ordering_slack().is_some();
+            let is_ordered = cx.blueprint.topology.event_time().ordering_slack().is_some();
             match self.lag.filter(|(known, _)| *known == lag) {
                 Some((_, since)) if !is_ordered || now < since + ORDERED_STALL => {}
                 stalled => (self.lag, self.allows_one_read) = (Some((lag, now)), stalled.is_some()),

@@ -25,8 +25,8 @@ use std::sync::{
 };
 
 pub(crate) use caught_up::CatchUp;
-pub(crate) use runner::Runner;
-pub(crate) use setup::{Declared, Setup};
+pub(crate) use runner::ConnectorRunner;
+pub(crate) use setup::{ConnectorSetup, DeclaredConnectors};
 
 use crate::{
     connect::{Sink, SourceOptions},
@@ -44,12 +44,12 @@ pub(crate) struct Connectors {
 impl Connectors {
     /// Returns the event time up to which the sources of a topic have filled it, or -1 while that is unknown. Returns
     /// `None` if no source limits the topic's event time. Callers must look up the end offsets afterwards.
-    pub(crate) fn complete_to(&self, topic: &str) -> Option<i64> {
+    pub(crate) fn watermark_ms(&self, topic: &str) -> Option<i64> {
         let sources = self
             .sources
             .iter()
-            .filter(|s| s.holds_time && s.endpoint.topic == topic);
-        let lowest = sources.map(|source| source.complete_to.load(SeqCst)).min();
+            .filter(|s| s.limits_event_time && s.endpoint.topic == topic);
+        let lowest = sources.map(|source| source.watermark_ms.load(SeqCst)).min();
         lowest.filter(|_| !is_injected("SourceTimeIgnored"))
     }
 
@@ -59,7 +59,7 @@ impl Connectors {
             return wall_ms;
         };
         let delay_ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
-        let limits = task.partitions().filter_map(|input| self.complete_to(&input.topic));
+        let limits = task.partitions().filter_map(|input| self.watermark_ms(&input.topic));
         limits.map(|time| time.saturating_add(delay_ms)).fold(wall_ms, i64::min)
     }
 }
@@ -80,14 +80,14 @@ pub(crate) struct SourcePlan {
     /// The split names, in the same order on every instance.
     pub(crate) splits: Vec<String>,
     /// Whether the source limits event time: the topology reads its topic, and lets time advance without records.
-    holds_time: bool,
-    /// The lowest committed watermark of the splits, if `holds_time` is set.
-    complete_to: AtomicI64,
+    limits_event_time: bool,
+    /// The lowest committed watermark of the splits, if `limits_event_time` is set.
+    watermark_ms: AtomicI64,
 }
 
 impl SourcePlan {
-    fn set_complete_to(&self, time: i64) {
-        self.complete_to.store(time, SeqCst);
+    fn set_watermark(&self, time: i64) {
+        self.watermark_ms.store(time, SeqCst);
     }
 
     /// Returns the key of a split in the positions topic. It cannot collide with the key of a warm-start history, which

@@ -36,7 +36,7 @@ pub(super) struct Route {
     pub(super) origin: Vec<(&'static str, String)>,
     pub(super) now_ms: i64,
     /// Chooses the partition of records without a key.
-    pub(super) rotation: u64,
+    pub(super) keyless_partition_seed: u64,
     /// Overrides the partition in `topic`.
     pub(super) partition: Option<i32>,
 }
@@ -56,17 +56,17 @@ struct Item {
     record: SourceRecord,
     /// Why the record cannot be sent in its current form.
     problem: Option<String>,
-    is_alone: bool,
-    omissions: u8,
+    is_sent_alone: bool,
+    omission_level: u8,
 }
 
 impl Item {
     /// Applies the next fallback to a record that has a problem. Fails if none is left.
-    fn divert(&mut self, route: &Route) -> Result<()> {
+    fn apply_fallback(&mut self, route: &Route) -> Result<()> {
         let Some(problem) = &self.problem else { return Ok(()) };
         let record = &mut self.record;
         let header = |name: String, value: &str| (name, Some(value.as_bytes().to_vec()));
-        match (self.target, self.omissions) {
+        match (self.target, self.omission_level) {
             (Target::Topic, _) if route.dead_letters.is_some() => {
                 if let Some(repeated) = log_throttle::left_out(&format!("dead letters of {}", route.topic)) {
                     tracing::warn!(
@@ -89,12 +89,12 @@ impl Item {
                     .advised("set SourceOptions::dead_letter_topic, or remove the message if its system has it"));
             }
             (Target::DeadLetters, 0) => {
-                (record.value, self.omissions) = (None, 1);
+                (record.value, self.omission_level) = (None, 1);
                 record.headers.push(header(OMITTED.to_owned(), "value"));
             }
             (Target::DeadLetters, 1) => {
                 // A compacted topic needs a key.
-                (record.key, self.omissions) = (Some(Vec::new()), 2);
+                (record.key, self.omission_level) = (Some(Vec::new()), 2);
                 record.headers.retain(|(name, _)| name.starts_with(ERROR_PREFIX));
                 record
                     .headers
@@ -142,8 +142,8 @@ impl Outbox {
             target,
             record,
             problem,
-            is_alone: false,
-            omissions: 0,
+            is_sent_alone: false,
+            omission_level: 0,
         });
     }
 
@@ -156,11 +156,11 @@ impl Outbox {
         let route = &self.route;
         if self.sent == 0 {
             // Divert invalid records before anything is sent, so that a failure leaves no transaction open.
-            let diverted = self.items.iter_mut().try_for_each(|item| item.divert(route));
+            let diverted = self.items.iter_mut().try_for_each(|item| item.apply_fallback(route));
             diverted.map_err(Failure::Fatal)?;
         }
         while let Some(item) = self.items.get_mut(self.sent) {
-            if (item.is_alone || self.follows_lone_item) && matches!(producer.poll_flush()?, Step::Pending) {
+            if (item.is_sent_alone || self.follows_lone_item) && matches!(producer.poll_flush()?, Step::Pending) {
                 return Err(pending("the brokers do not acknowledge records"));
             }
             let (topic, partitions) = match self.handles.get(&item.target) {
@@ -175,10 +175,10 @@ impl Outbox {
                 (Target::Positions, ..) => 0,
                 (Target::Topic, Some(partition), _) => partition,
                 (.., Some(key)) => partition_of(key, partitions),
-                (.., None) => (route.rotation % partitions as u64) as i32,
+                (.., None) => (route.keyless_partition_seed % partitions as u64) as i32,
             };
             match item.record.send(producer, topic) {
-                Ok(Sent::Queued) => (self.sent, self.follows_lone_item) = (self.sent + 1, item.is_alone),
+                Ok(Sent::Queued) => (self.sent, self.follows_lone_item) = (self.sent + 1, item.is_sent_alone),
                 Ok(Sent::Full) => {
                     producer.serve()?;
                     return Err(pending("the brokers accept no more records"));
@@ -186,7 +186,7 @@ impl Outbox {
                 Err(error) if error.class == ErrorClass::Refused => {
                     item.problem = Some(error.message);
                     // The next producer aborts the transaction before this error is final.
-                    let diverted = item.divert(route).inspect_err(|_| self.has_refused = true);
+                    let diverted = item.apply_fallback(route).inspect_err(|_| self.has_refused = true);
                     diverted.map_err(Failure::Retriable)?;
                 }
                 Err(error) => return Err(error.into()),
@@ -205,8 +205,8 @@ impl Outbox {
             let record = &item.record;
             let print = RecordPrint::of(record.key.as_deref(), record.value.as_deref(), Some(record.timestamp));
             if let Some(refused) = by_print.get(&(self.route.name(item.target), print)) {
-                item.problem = (refused.certain || item.is_alone).then(|| refused.message.clone());
-                (item.is_alone, is_cause) = (true, true);
+                item.problem = (refused.certain || item.is_sent_alone).then(|| refused.message.clone());
+                (item.is_sent_alone, is_cause) = (true, true);
             }
         }
         (self.sent, self.follows_lone_item) = (0, false);

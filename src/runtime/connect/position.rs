@@ -13,7 +13,7 @@ pub(crate) struct Position {
     /// Counts the commits of all owners.
     pub(crate) sequence: u64,
     /// Every message with a timestamp up to this one is in the topic, within the allowed disorder. It never decreases.
-    pub(crate) complete_to: Option<i64>,
+    pub(crate) watermark_ms: Option<i64>,
     /// Every message that the split had at this time on the owner's wall clock is in the topic.
     pub(crate) caught_up_ms: Option<i64>,
     /// The adapter's position.
@@ -25,7 +25,7 @@ impl Position {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.extend(self.sequence.to_be_bytes());
-        for time in [self.complete_to, self.caught_up_ms] {
+        for time in [self.watermark_ms, self.caught_up_ms] {
             bytes.extend(time.unwrap_or(-1).to_be_bytes());
         }
         bytes.push(self.resume.is_some().into());
@@ -35,20 +35,20 @@ impl Position {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         let (sequence, rest) = bytes.strip_prefix(&[VERSION])?.split_first_chunk()?;
-        let (complete_to, rest) = rest.split_first_chunk()?;
+        let (watermark_ms, rest) = rest.split_first_chunk()?;
         let (caught_up_ms, rest) = rest.split_first_chunk()?;
         let (has_resume, rest) = rest.split_first()?;
         let time = |bytes: &[u8; 8]| Some(i64::from_be_bytes(*bytes)).filter(|time| *time >= 0);
         Some(Self {
             sequence: u64::from_be_bytes(*sequence),
-            complete_to: time(complete_to),
+            watermark_ms: time(watermark_ms),
             caught_up_ms: time(caught_up_ms),
             resume: (*has_resume != 0).then(|| rest.to_vec()),
         })
     }
 }
 
-pub(super) fn readable<T>(decoded: Option<T>) -> Attempt<T> {
+pub(super) fn require_decoded<T>(decoded: Option<T>) -> Attempt<T> {
     decoded.ok_or_else(|| {
         let error = Error::new(
             ErrorKind::TopologyChanged,

@@ -34,7 +34,7 @@ impl Rejection {
         record: SinkRecord,
         error: ConnectError,
     ) -> Self {
-        let (handlers, headers, offset) = (&cx.b.config.handlers, Headers::new(), record.offset);
+        let (handlers, headers, offset) = (&cx.blueprint.config.handlers, Headers::new(), record.offset);
         (record.headers.iter()).for_each(|(name, value)| headers.add(name, value.as_deref()));
         let context = ErrorContext {
             task_id: &task_name(turn.task),
@@ -65,7 +65,7 @@ impl Rejection {
                     ("sink", sink.name.clone()),
                 ],
                 now_ms: turn.now.wall_ms,
-                rotation: offset.cast_unsigned(),
+                keyless_partition_seed: offset.cast_unsigned(),
                 partition: None,
             });
             let record = SourceRecord {
@@ -92,8 +92,8 @@ impl Rejection {
             let mut producer = match self.producer.take().or_else(|| cx.idle_producer.take()) {
                 Some(producer) => producer,
                 None => {
-                    let config = ProducerConfig::new(&cx.client_id, None, cx.b.config.transaction_timeout);
-                    cx.b.cluster.producer(&config, cx.waker.clone())?
+                    let config = ProducerConfig::new(&cx.client_id, None, cx.blueprint.config.transaction_timeout);
+                    cx.blueprint.cluster.producer(&config, cx.waker.clone())?
                 }
             };
             let flushed = outbox

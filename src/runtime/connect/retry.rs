@@ -47,7 +47,7 @@ pub(super) fn report(status: &StatusEntry, error: &Error) {
     }
 }
 
-pub(super) fn of_adapter(error: ConnectError, kind: ErrorKind) -> Error {
+pub(super) fn adapter_error(error: ConnectError, kind: ErrorKind) -> Error {
     Error::new(kind, error.to_string())
         .advised("correct the adapter's settings or its system, then start again")
         .caused_by(error)
@@ -56,7 +56,7 @@ pub(super) fn of_adapter(error: ConnectError, kind: ErrorKind) -> Error {
 /// Classifies an adapter's error as retriable or fatal, and wraps it in an `Error` of the given `kind`.
 pub(super) fn adapter_failure(error: ConnectError, kind: ErrorKind) -> Failure {
     match error.kind() {
-        ConnectErrorKind::Unavailable => Failure::Retriable(of_adapter(error, kind)),
-        ConnectErrorKind::Rejected | ConnectErrorKind::Fatal => Failure::Fatal(of_adapter(error, kind)),
+        ConnectErrorKind::Unavailable => Failure::Retriable(adapter_error(error, kind)),
+        ConnectErrorKind::Rejected | ConnectErrorKind::Fatal => Failure::Fatal(adapter_error(error, kind)),
     }
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Endpoint, SinkPlan, SourcePlan, event_time::TimeFollower, sink::SinkWorker, source::SourceWorker};
+use super::{Endpoint, SinkPlan, SourcePlan, event_time::WatermarkTracker, sink::SinkWorker, source::SourceWorker};
 use crate::{
     clock::Now,
     cluster::{
@@ -50,7 +50,7 @@ pub(super) struct Turn {
 
 /// The clients that the workers share.
 pub(super) struct Context {
-    pub(super) b: Arc<Blueprint>,
+    pub(super) blueprint: Arc<Blueprint>,
     pub(super) client_id: String,
     pub(super) waker: Arc<dyn Waker>,
     pub(super) admin: Box<dyn Admin>,
@@ -76,7 +76,7 @@ impl Context {
             Some(consumer) => consumer,
             None => {
                 let config = ConsumerConfig::new(self.client_id.clone(), Isolation::ReadCommitted);
-                self.b.consumer(&config, self.waker.clone())?
+                self.blueprint.consumer(&config, self.waker.clone())?
             }
         };
         Ok(self.consumer.insert(consumer).as_mut())
@@ -100,22 +100,22 @@ impl Plan {
 struct Slot {
     worker: Box<dyn Worker>,
     task: TaskId,
-    stop_by: Option<Duration>,
+    stop_deadline: Option<Duration>,
 }
 
-pub(crate) struct Runner {
+pub(crate) struct ConnectorRunner {
     plan: Plan,
     cx: Context,
     slots: BTreeMap<usize, Slot>,
     /// Tracks the source's watermark. It runs on every instance, because all tasks depend on it.
-    time: Option<TimeFollower>,
+    watermarks: Option<WatermarkTracker>,
     /// The numbers of parts and of tasks.
     counts: Option<(usize, usize)>,
     refresh_at: Duration,
-    tick_at: Duration,
+    assignment_check_at: Duration,
 }
 
-impl Runner {
+impl ConnectorRunner {
     /// Returns a runner for each source and sink, with its waker.
     pub(crate) fn all<W: Waker + Default + 'static>(
         b: &Arc<Blueprint>,
@@ -132,7 +132,7 @@ impl Runner {
                 Plan::Sink(sink) => &sink.group,
             };
             let cx = Context {
-                b: b.clone(),
+                blueprint: b.clone(),
                 waker: waker.clone(),
                 admin: b.cluster.admin(&client_id)?,
                 group: b.cluster.group(&client_id, group, waker.clone())?,
@@ -141,18 +141,18 @@ impl Runner {
                 consumer: None,
                 idle_producer: None,
             };
-            let time = match &plan {
-                Plan::Source(source) if source.holds_time => Some(TimeFollower::new(source, application_id)),
+            let watermarks = match &plan {
+                Plan::Source(source) if source.limits_event_time => Some(WatermarkTracker::new(source, application_id)),
                 _ => None,
             };
             let runner = Self {
                 plan,
-                time,
+                watermarks,
                 cx,
                 slots: BTreeMap::new(),
                 counts: None,
                 refresh_at: Duration::ZERO,
-                tick_at: Duration::ZERO,
+                assignment_check_at: Duration::ZERO,
             };
             Ok((runner, waker))
         };
@@ -173,13 +173,13 @@ impl Runner {
     }
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
-        let b = &self.cx.b;
+        let b = &self.cx.blueprint;
         let is_closing = b.stop.requested() || matches!(b.state.state(), State::PendingShutdown | State::PendingError);
-        if b.stop.kill() || is_closing && self.slots.is_empty() {
+        if b.stop.is_kill_requested() || is_closing && self.slots.is_empty() {
             return Ok(Next::Stopped);
         }
-        if is_closing || now.elapsed >= self.tick_at {
-            self.tick_at = now.elapsed + ASSIGNMENT_CHECK_INTERVAL;
+        if is_closing || now.elapsed >= self.assignment_check_at {
+            self.assignment_check_at = now.elapsed + ASSIGNMENT_CHECK_INTERVAL;
             let owned = if is_closing { BTreeMap::new() } else { self.owned(now)? };
             self.apply_assignment(&owned, now);
         }
@@ -191,9 +191,9 @@ impl Runner {
         {
             return Err(error.into());
         }
-        let (mut wake_at, mut errors) = (self.tick_at, Vec::new());
-        if let Some(time) = &mut self.time
-            && time.step(cx, now.elapsed)?
+        let (mut wake_at, mut errors) = (self.assignment_check_at, Vec::new());
+        if let Some(watermarks) = &mut self.watermarks
+            && watermarks.step(cx, now.elapsed)?
         {
             wake_at = now.elapsed;
         }
@@ -201,12 +201,12 @@ impl Runner {
             let turn = Turn {
                 now,
                 task: slot.task,
-                is_stopping: slot.stop_by.is_some(),
+                is_stopping: slot.stop_deadline.is_some(),
             };
             match slot.worker.step(cx, turn) {
                 Err(error) => errors.push(error),
                 Ok(Next::Stopped) => {}
-                Ok(_) if slot.stop_by.is_some_and(|at| now.elapsed >= at) => {
+                Ok(_) if slot.stop_deadline.is_some_and(|at| now.elapsed >= at) => {
                     tracing::warn!(
                         thread = cx.client_id,
                         "stopped with a batch in flight; the next owner may repeat it"
@@ -236,7 +236,13 @@ impl Runner {
     /// Returns the parts that belong to this instance, with their tasks.
     fn owned(&mut self, now: Now) -> Result<BTreeMap<usize, TaskId>> {
         let subtopology = self.plan.endpoint().1.subtopology;
-        let active: BTreeSet<i32> = self.cx.b.places.assignment().partitions(subtopology, false).collect();
+        let active: BTreeSet<i32> = self
+            .cx
+            .blueprint
+            .owners
+            .assignment()
+            .partitions(subtopology, false)
+            .collect();
         if active.is_empty() {
             return Ok(BTreeMap::new());
         }
@@ -262,7 +268,7 @@ impl Runner {
     }
 
     fn look_up_counts(&mut self) -> cluster::Result<Option<(usize, usize)>> {
-        let (b, endpoint) = (&self.cx.b, self.plan.endpoint().1);
+        let (b, endpoint) = (&self.cx.blueprint, self.plan.endpoint().1);
         let own = b
             .topology
             .subtopologies()
@@ -289,8 +295,8 @@ impl Runner {
     fn apply_assignment(&mut self, owned: &BTreeMap<usize, TaskId>, now: Now) {
         for (part, slot) in &mut self.slots {
             match owned.get(part) {
-                Some(task) => (slot.task, slot.stop_by) = (*task, None),
-                None => slot.stop_by = slot.stop_by.or(Some(now.elapsed + STOP_TIMEOUT)),
+                Some(task) => (slot.task, slot.stop_deadline) = (*task, None),
+                None => slot.stop_deadline = slot.stop_deadline.or(Some(now.elapsed + STOP_TIMEOUT)),
             }
         }
         for (&part, &task) in owned {
@@ -300,7 +306,7 @@ impl Runner {
                     Plan::Sink(sink) => Box::new(SinkWorker::new(&self.cx, sink, part as i32, now)),
                 },
                 task,
-                stop_by: None,
+                stop_deadline: None,
             });
         }
     }
@@ -308,12 +314,12 @@ impl Runner {
     /// Stops the instance. A failed worker is never replaced, because the same message would be redelivered and fail
     /// again.
     fn fail(&self, error: Error) {
-        let (b, (role, endpoint)) = (&self.cx.b, self.plan.endpoint());
+        let (b, (role, endpoint)) = (&self.cx.blueprint, self.plan.endpoint());
         let what = format!("the {role} {} ({}) has failed", endpoint.name, endpoint.description);
         let error = error.after(&what).that_ends();
         tracing::error!(%error, "stopping the instance");
         if (b.on_error)(&error) == UncaughtAction::ShutdownApplication {
-            b.stop.request_of_all();
+            b.stop.request_application_shutdown();
         }
         b.state.fail(error);
         b.stop.request();

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::{
     Connectors, Endpoint, SinkPlan, SourcePlan,
     adapter::{AdapterTask, Outcome},
-    retry::of_adapter,
+    retry::adapter_error,
 };
 use crate::{
     clock::Now,
@@ -30,20 +30,20 @@ const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The sources and sinks of a builder, with their topics.
 #[derive(Clone, Default)]
-pub(crate) struct Declared {
+pub(crate) struct DeclaredConnectors {
     pub(crate) sources: Vec<(String, SourceOptions)>,
     pub(crate) sinks: Vec<(String, SinkOptions)>,
 }
 
 /// The start-up checks of sources and sinks. Each step returns `None` when it is done, or the backoff before the next
 /// call.
-pub(crate) struct Setup {
+pub(crate) struct ConnectorSetup {
     config: StreamsConfig,
     is_ordered: bool,
     sources: Vec<SourcePlan>,
     sinks: Vec<SinkPlan>,
     /// The number of adapters that have been checked, sources first.
-    checked: usize,
+    checked_count: usize,
     call: Option<AdapterTask<(), Vec<String>>>,
     last_error: Option<ConnectError>,
     /// When the current check began.
@@ -51,10 +51,10 @@ pub(crate) struct Setup {
     has_topics: bool,
 }
 
-impl Setup {
+impl ConnectorSetup {
     /// Checks the declarations against the topology.
     pub(crate) fn new(
-        declared: Declared,
+        declared: DeclaredConnectors,
         topology: &Topology,
         config: &StreamsConfig,
         executor: &Arc<dyn Spawn>,
@@ -78,8 +78,8 @@ impl Setup {
         for (topic, options) in declared.sources {
             validate_source(topology, config, &topic, &options)?;
             sources.push(SourcePlan {
-                holds_time: holds_time(topology, &topic),
-                complete_to: (-1).into(),
+                limits_event_time: limits_event_time(topology, &topic),
+                watermark_ms: (-1).into(),
                 endpoint: endpoint("source", topic, options.name.clone(), options.adapter.describe())?,
                 options,
                 splits: Vec::new(),
@@ -99,7 +99,7 @@ impl Setup {
             is_ordered: topology.event_time().ordering_slack().is_some(),
             sources,
             sinks,
-            checked: 0,
+            checked_count: 0,
             call: None,
             last_error: None,
             since: None,
@@ -122,26 +122,26 @@ impl Setup {
             };
             self.call = None;
             let is_transient = |error: &ConnectError| error.kind() == ConnectErrorKind::Unavailable;
-            match (self.sources.get_mut(self.checked), outcome) {
-                (Some(source), Ok(splits)) => source.splits = sorted(splits, &what)?,
+            match (self.sources.get_mut(self.checked_count), outcome) {
+                (Some(source), Ok(splits)) => source.splits = sort_splits(splits, &what)?,
                 (Some(_), Err(error)) if is_transient(&error) && !is_late => {
                     self.last_error = Some(error);
                     return Ok(Some(BACKOFF));
                 }
-                (Some(_), Err(error)) => return Err(not_started(error, &format!("the source {what}"))),
+                (Some(_), Err(error)) => return Err(startup_error(error, &format!("the source {what}"))),
                 (None, Ok(_)) => {}
                 (None, Err(error)) if is_transient(&error) => {
                     tracing::warn!(sink = what, %error, "a sink is unavailable, so its settings are unchecked");
                 }
-                (None, Err(error)) => return Err(not_started(error, &format!("the sink {what}"))),
+                (None, Err(error)) => return Err(startup_error(error, &format!("the sink {what}"))),
             }
-            (self.checked, self.since, self.last_error) = (self.checked + 1, None, None);
+            (self.checked_count, self.since, self.last_error) = (self.checked_count + 1, None, None);
         }
         Ok(None)
     }
 
     fn unchecked(&self) -> Option<&Endpoint> {
-        self.endpoints().nth(self.checked)
+        self.endpoints().nth(self.checked_count)
     }
 
     fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
@@ -151,8 +151,8 @@ impl Setup {
 
     fn poll_call(&mut self) -> Outcome<Option<Vec<String>>> {
         if let Some(endpoint) = self.unchecked().filter(|_| self.call.is_none()) {
-            let source = self.sources.get(self.checked).map(|s| s.options.adapter.clone());
-            let sink = self.checked.checked_sub(self.sources.len());
+            let source = self.sources.get(self.checked_count).map(|s| s.options.adapter.clone());
+            let sink = self.checked_count.checked_sub(self.sources.len());
             let sink = sink.and_then(|n| self.sinks.get(n)).map(|s| s.adapter.clone());
             let waker: Arc<dyn Waker> = Arc::new(ThreadWaker::default());
             self.call = Some(AdapterTask::spawn(&endpoint.executor, &waker, |port| async move {
@@ -220,7 +220,7 @@ impl Setup {
                     "add partitions, or remove partition_per_split()",
                 )));
             }
-        } else if self.is_ordered && source.holds_time && splits > 1 {
+        } else if self.is_ordered && source.limits_event_time && splits > 1 {
             tracing::warn!(
                 source = name,
                 splits,
@@ -249,7 +249,7 @@ fn contains_topic(topics: &[TopicRef], topic: &str) -> bool {
         .any(|t| matches!(t, TopicRef::External(name) if **name == *topic))
 }
 
-fn holds_time(topology: &Topology, topic: &str) -> bool {
+fn limits_event_time(topology: &Topology, topic: &str) -> bool {
     let (time, mut parts) = (topology.event_time(), topology.subtopologies().iter());
     let is_read = parts.any(|s| contains_topic(&s.sources, topic) || s.sources.iter().any(TopicRef::is_pattern));
     is_read && (time.ordering_slack().is_some() || time.idle_delay().is_some())
@@ -311,7 +311,7 @@ fn validate_source(topology: &Topology, config: &StreamsConfig, topic: &str, opt
 }
 
 /// Orders numbered splits by their number, so that a new one does not move the others.
-fn sorted(mut splits: Vec<String>, source: &str) -> Result<Vec<String>> {
+fn sort_splits(mut splits: Vec<String>, source: &str) -> Result<Vec<String>> {
     splits.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
     splits.dedup();
     if splits.is_empty() || splits.iter().any(|split| split.contains('\0')) {
@@ -321,6 +321,6 @@ fn sorted(mut splits: Vec<String>, source: &str) -> Result<Vec<String>> {
     Ok(splits)
 }
 
-fn not_started(error: ConnectError, what: &str) -> Error {
-    of_adapter(error, ErrorKind::Configuration).after(&format!("{what} cannot start"))
+fn startup_error(error: ConnectError, what: &str) -> Error {
+    adapter_error(error, ErrorKind::Configuration).after(&format!("{what} cannot start"))
 }

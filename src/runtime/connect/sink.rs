@@ -55,7 +55,7 @@ struct Pipeline {
     writer: Writer,
     is_writing: bool,
     /// The remaining parts of a rejected batch, which is bisected to find the bad record. The last one is written next.
-    parts: Vec<Vec<SinkRecord>>,
+    bisected_batches: Vec<Vec<SinkRecord>>,
     rejection: Option<Rejection>,
     /// The next batch, with its size in bytes.
     next: (Vec<SinkRecord>, usize),
@@ -80,7 +80,7 @@ impl SinkWorker {
     pub(super) fn new(cx: &Context, plan: &Arc<SinkPlan>, partition: i32, now: Now) -> Self {
         let endpoint = &plan.endpoint;
         let key = StatusKey::new(Role::Sink, &endpoint.name, partition);
-        let statuses = &cx.b.metrics.registry.connectors;
+        let statuses = &cx.blueprint.metrics.registry.connectors;
         Self {
             plan: plan.clone(),
             partition: TopicPartition::new(endpoint.topic.as_str(), partition),
@@ -167,7 +167,7 @@ impl SinkWorker {
         self.stage = Stage::Publishing(Box::new(Pipeline {
             writer,
             is_writing: false,
-            parts: Vec::new(),
+            bisected_batches: Vec::new(),
             rejection: None,
             next: Default::default(),
             position: offset.next,
@@ -193,7 +193,7 @@ impl SinkWorker {
                 pipeline.is_writing = false;
                 if records.len() > 1 {
                     let second = records.split_off(records.len() / 2);
-                    pipeline.parts.extend([second, records]);
+                    pipeline.bisected_batches.extend([second, records]);
                 } else {
                     let handle =
                         |record| Rejection::handle(cx, turn, &self.plan.endpoint, &self.partition, record, error);
@@ -212,7 +212,7 @@ impl SinkWorker {
         }
         let end = pipeline.fetch(cx, &self.partition)?;
         if !pipeline.is_writing {
-            let records = (pipeline.parts.pop()).unwrap_or_else(|| std::mem::take(&mut pipeline.next).0);
+            let records = (pipeline.bisected_batches.pop()).unwrap_or_else(|| std::mem::take(&mut pipeline.next).0);
             pipeline.is_writing = !records.is_empty();
             if !pipeline.is_writing || is_injected("SinkOffsetBeforeWrite") {
                 offset.next = pipeline.position;

@@ -12,10 +12,10 @@ use super::{
     ids::{BatchIds, StoredIds, key_prefix},
     lag::LagLimit,
     messages::TimeLimits,
-    position::{Position, readable},
+    position::{Position, require_decoded},
     retry::{Retry, adapter_failure, report},
     runner::{Context, Turn, Worker},
-    transaction::{Read, Split, Stored, Transaction},
+    transaction::{CommittedSplit, Split, Transaction, UncommittedBatch},
 };
 use crate::{
     clock::{Now, before},
@@ -63,11 +63,11 @@ struct Reader {
     /// See [`BatchIds::reader`].
     id: u64,
     /// When the read in flight was requested.
-    reading: Option<Now>,
+    read_requested_at: Option<Now>,
     /// The batch after the one that is being committed.
-    next: Option<Read>,
+    next: Option<UncommittedBatch>,
     read_at: Duration,
-    acknowledging: usize,
+    pending_acks: usize,
 }
 
 pub(super) struct SourceWorker {
@@ -76,7 +76,7 @@ pub(super) struct SourceWorker {
     writer: Option<SourceWriter>,
     /// Present while the split is being claimed. The writer must not be used until that has finished.
     claim: Option<Claim>,
-    stored: Option<Stored>,
+    stored: Option<CommittedSplit>,
     /// A reader is opened only while there is no transaction, so any transaction belongs to the current reader.
     reader: Option<Reader>,
     transaction: Option<Transaction>,
@@ -94,12 +94,12 @@ impl SourceWorker {
     pub(super) fn new(cx: &Context, plan: &Arc<SourcePlan>, index: usize, now: Now) -> Self {
         let (endpoint, name) = (&plan.endpoint, plan.splits[index].clone());
         let key = StatusKey::new(Role::Source, &endpoint.name, name.clone());
-        let statuses = &cx.b.metrics.registry.connectors;
+        let statuses = &cx.blueprint.metrics.registry.connectors;
         Self {
             status: statuses.register(key, &endpoint.description, now.elapsed),
             split: Split {
                 plan: plan.clone(),
-                application_id: cx.b.config.application_id.clone(),
+                application_id: cx.blueprint.config.application_id.clone(),
                 key: plan.key(&name),
                 name,
                 partition: plan.options.partition_per_split.then_some(index as i32),
@@ -123,14 +123,14 @@ impl SourceWorker {
         while let Some(reply) = (reader.task.poll()).map_err(|error| adapter_failure(error, ErrorKind::Processing))? {
             match reply {
                 FromReader::Read(batch) => {
-                    let began = reader.reading.take().unwrap_or(now);
+                    let began = reader.read_requested_at.take().unwrap_or(now);
                     if batch.messages.is_empty() {
                         reader.read_at = began.elapsed + SHORT_WAIT;
                     } else {
                         fail_point("source-read");
                         reader.read_at = now.elapsed + if batch.caught_up { linger } else { Duration::ZERO };
                     }
-                    reader.next = Some(Read {
+                    reader.next = Some(UncommittedBatch {
                         batch,
                         began,
                         reader: reader.id,
@@ -138,7 +138,7 @@ impl SourceWorker {
                 }
                 FromReader::Acknowledged => {
                     fail_point("source-acknowledged");
-                    (reader.acknowledging, self.retry.failures) = (reader.acknowledging - 1, 0);
+                    (reader.pending_acks, self.retry.failures) = (reader.pending_acks - 1, 0);
                     self.stored.iter_mut().for_each(|s| s.ids.acknowledge(now.elapsed));
                 }
             }
@@ -163,12 +163,12 @@ impl SourceWorker {
     }
 
     fn claim(&mut self, cx: &mut Context, turn: Turn) -> Attempt {
-        let (b, split) = (&cx.b, &mut self.split);
+        let (b, split) = (&cx.blueprint, &mut self.split);
         if self.writer.is_none() {
             // Heartbeats have wall-clock times, and that clock may have been set back since.
             let is_confirmed = |at| {
                 let since_ms = before(turn.now.wall_ms, turn.now.elapsed.saturating_sub(at));
-                b.places.assignment().is_active_since(turn.task, since_ms)
+                b.owners.assignment().is_active_since(turn.task, since_ms)
             };
             if turn.now.elapsed < self.retry.at
                 || !self.ownership_doubted_at.is_none_or(is_confirmed)
@@ -204,13 +204,13 @@ impl SourceWorker {
         let last = positions
             .last
             .as_ref()
-            .map(|(_, bytes)| readable(Position::decode(bytes)));
+            .map(|(_, bytes)| require_decoded(Position::decode(bytes)));
         let position = last.transpose()?.unwrap_or_else(|| {
             tracing::info!(split = split.key, "a source starts without a stored position");
             Position::default()
         });
         self.status
-            .update(|status| status.complete_to_ms = position.complete_to);
+            .update(|status| status.complete_to_ms = position.watermark_ms);
         // If nothing was committed meanwhile, the batches that were already read are still the next ones.
         if self.stored.as_ref().is_none_or(|stored| stored.position != position) {
             let mut all = StoredIds::new(match split.plan.options.adapter.recovery() {
@@ -218,9 +218,9 @@ impl SourceWorker {
                 Recovery::Position => Duration::ZERO,
             });
             for (sequence, value) in std::mem::take(ids) {
-                all.insert(readable(BatchIds::decode(&sequence, &value))?);
+                all.insert(require_decoded(BatchIds::decode(&sequence, &value))?);
             }
-            (self.stored, self.reader, self.transaction) = (Some(Stored { position, ids: all }), None, None);
+            (self.stored, self.reader, self.transaction) = (Some(CommittedSplit { position, ids: all }), None, None);
         }
         (self.claim, self.ownership_doubted_at, self.pending_since) = (None, None, None);
         Ok(())
@@ -246,8 +246,13 @@ impl SourceWorker {
         } else if is_injected("AcknowledgedBeforeCommit") {
             reader.acknowledge();
         }
-        let holds_time = self.split.plan.holds_time;
-        self.idle_commit_at = now.elapsed + if holds_time { EVENT_TIME_INTERVAL } else { IDLE_INTERVAL };
+        let limits_event_time = self.split.plan.limits_event_time;
+        self.idle_commit_at = now.elapsed
+            + if limits_event_time {
+                EVENT_TIME_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            };
         self.transaction = Some(Transaction::new(&self.split, stored, read, now.wall_ms)?);
         Ok(())
     }
@@ -257,7 +262,8 @@ impl SourceWorker {
             return;
         };
         self.pending_since = None;
-        self.status.advance(now.elapsed, |status| transaction.count(status));
+        self.status
+            .advance(now.elapsed, |status| transaction.update_status(status));
         if transaction.messages > 0 && !is_injected("AcknowledgedBeforeCommit") {
             fail_point("source-committed");
             self.reader.iter_mut().for_each(Reader::acknowledge);
@@ -268,7 +274,7 @@ impl SourceWorker {
     /// Handles a failure of [`write`](Self::write). Returns how long to wait.
     fn recover(&mut self, cx: &Context, failure: Failure, now: Now) -> Result<Duration> {
         // After this timeout the coordinator has aborted the transaction, and a new owner may need the messages.
-        let timeout = cx.b.config.transaction_timeout + TIMEOUT_MARGIN;
+        let timeout = cx.blueprint.config.transaction_timeout + TIMEOUT_MARGIN;
         let (error, is_fatal) = match failure {
             Failure::Unfinished(wait) => {
                 self.pending_since = None;
@@ -316,7 +322,11 @@ impl SourceWorker {
             Some(lag) => lag.is_exceeded(cx, now.elapsed)?,
             None => false,
         };
-        let Some(reader) = self.reader.as_mut().filter(|r| r.reading.is_none() && r.next.is_none()) else {
+        let Some(reader) = self
+            .reader
+            .as_mut()
+            .filter(|r| r.read_requested_at.is_none() && r.next.is_none())
+        else {
             return Ok(later);
         };
         if is_paused {
@@ -331,7 +341,7 @@ impl SourceWorker {
         reader
             .task
             .send(ToReader::Read(Limit::new(BATCH_MESSAGES, BATCH_BYTES, wait)));
-        reader.reading = Some(now);
+        reader.read_requested_at = Some(now);
         self.lag.iter_mut().for_each(LagLimit::note_read);
         Ok(later)
     }
@@ -348,16 +358,16 @@ impl Reader {
         Self {
             task: AdapterTask::spawn(&split.plan.endpoint.executor, &cx.waker, body),
             id: position.sequence,
-            reading: None,
+            read_requested_at: None,
             next: None,
             read_at: Duration::ZERO,
-            acknowledging: 0,
+            pending_acks: 0,
         }
     }
 
     fn acknowledge(&mut self) {
         self.task.send(ToReader::Acknowledge);
-        self.acknowledging += 1;
+        self.pending_acks += 1;
     }
 }
 
@@ -365,7 +375,7 @@ impl Worker for SourceWorker {
     fn step(&mut self, cx: &mut Context, turn: Turn) -> Result<Next> {
         let now = turn.now;
         let in_split = |error: Error, split: &Split| error.after(&format!("split {}", split.name));
-        match self.receive(cx.b.config.effective_commit_interval().min(LINGER), now) {
+        match self.receive(cx.blueprint.config.effective_commit_interval().min(LINGER), now) {
             Ok(()) | Err(Failure::Unfinished(_)) => {}
             Err(Failure::Fatal(error)) => return Err(in_split(error, &self.split)),
             // A commit in flight continues. Its messages are recognized when they are delivered again.
@@ -383,7 +393,7 @@ impl Worker for SourceWorker {
         }
         let is_committing = self.transaction.is_some() && self.writer.is_some();
         Ok(
-            match is_committing || self.reader.as_ref().is_some_and(|r| r.acknowledging > 0) {
+            match is_committing || self.reader.as_ref().is_some_and(|r| r.pending_acks > 0) {
                 true => Next::WaitUntil(now.elapsed + wait),
                 false => Next::Stopped,
             },

@@ -6,7 +6,7 @@ use rustc_hash::FxHashSet;
 
 use super::{
     SourcePlan,
-    ids::{BatchIds, Expired, StoredIds, digest},
+    ids::{BatchIds, ExpiredBatchCounts, StoredIds, digest},
     messages::{TimeLimits, convert},
     outbox::{Outbox, Route, Target},
     position::Position,
@@ -25,13 +25,13 @@ use crate::{
 
 /// The committed state of a split in the positions topic.
 #[derive(Default)]
-pub(super) struct Stored {
+pub(super) struct CommittedSplit {
     pub(super) position: Position,
     pub(super) ids: StoredIds,
 }
 
 /// A batch that has not been committed.
-pub(super) struct Read {
+pub(super) struct UncommittedBatch {
     pub(super) batch: Batch,
     pub(super) began: Now,
     /// See [`BatchIds::reader`].
@@ -53,7 +53,7 @@ pub(super) struct Transaction {
     pub(super) outbox: Outbox,
     position: Position,
     ids: Option<BatchIds>,
-    expired: Expired,
+    expired: ExpiredBatchCounts,
     /// The number of messages in the batch, including duplicates and invalid ones.
     pub(super) messages: u64,
     backlog: Option<u64>,
@@ -64,8 +64,8 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(split: &Split, stored: &Stored, read: Read, now_ms: i64) -> Attempt<Self> {
-        let (options, Read { batch, began, reader }) = (&split.plan.options, read);
+    pub(super) fn new(split: &Split, stored: &CommittedSplit, read: UncommittedBatch, now_ms: i64) -> Attempt<Self> {
+        let (options, UncommittedBatch { batch, began, reader }) = (&split.plan.options, read);
         let (sequence, messages) = (stored.position.sequence + 1, batch.messages.len() as u64);
         let redelivers = options.adapter.recovery() != Recovery::Position;
         if !redelivers && messages > 0 && batch.position.is_none() {
@@ -117,10 +117,10 @@ impl Transaction {
             outbox.push(Target::Positions, record, None);
         }
         // The next message may have the same timestamp as the latest.
-        let complete_to = latest.map(|time| before(time - 1, options.max_disorder));
+        let watermark_ms = latest.map(|time| before(time - 1, options.max_disorder));
         let position = Position {
             sequence,
-            complete_to: complete_to.filter(|time| *time >= 0).max(stored.position.complete_to),
+            watermark_ms: watermark_ms.filter(|time| *time >= 0).max(stored.position.watermark_ms),
             caught_up_ms: (batch.caught_up.then_some(began.wall_ms)).or(stored.position.caught_up_ms),
             resume: batch.position.or_else(|| stored.position.resume.clone()),
         };
@@ -147,11 +147,11 @@ impl Transaction {
         writer.commit(&VecDeque::new(), &self.position.encode())
     }
 
-    pub(super) fn count(&self, status: &mut Status) {
+    pub(super) fn update_status(&self, status: &mut Status) {
         let (records, rejected) = (self.outbox.count(Target::Topic), self.outbox.count(Target::DeadLetters));
         status.records += records;
         status.rejected += rejected;
-        status.complete_to_ms = self.position.complete_to;
+        status.complete_to_ms = self.position.watermark_ms;
         status.duplicates += self.messages - records - rejected;
         status.lag = self.backlog;
         if self.caught_up {
@@ -159,7 +159,7 @@ impl Transaction {
         }
     }
 
-    pub(super) fn apply(self, stored: &mut Stored) {
+    pub(super) fn apply(self, stored: &mut CommittedSplit) {
         stored.position = self.position;
         stored.ids.remove(self.expired);
         self.ids.into_iter().for_each(|ids| stored.ids.insert(ids));
@@ -174,7 +174,7 @@ impl Split {
             positions: HistoryPlan::positions_topic(&self.application_id),
             origin: vec![("exception", "Source".to_owned()), ("source", self.key.clone())],
             now_ms,
-            rotation: sequence,
+            keyless_partition_seed: sequence,
             partition: self.partition,
         }
     }

@@ -15,7 +15,7 @@ use super::{
     compatibility::{FINGERPRINT_TAG, is_rejection, membership_error},
     leader::{FromLeader, LeaderHandle, ToLeader, or_fatal},
     millis,
-    status::{Outage, StatusMonitor},
+    status::{CoordinatorOutage, StatusMonitor},
     takeover::duplicate_name,
     wait_until,
 };
@@ -38,7 +38,7 @@ use crate::{
     },
     runtime::{
         Next,
-        link::{Joining, ToControl, ToThread},
+        link::{ThreadLink, ToControl, ToThread},
         positions::Positions,
         state_machine::StateMachine,
     },
@@ -94,27 +94,27 @@ pub(crate) struct ClassicControl {
     topics: Vec<String>,
     commands: Receiver<ToControl>,
     leader: LeaderHandle,
-    leading: bool,
+    was_leader: bool,
     members: Vec<Member>,
-    outage: Outage,
+    outage: CoordinatorOutage,
 }
 
 struct Member {
-    joining: Joining,
+    link: ThreadLink,
     membership: ClassicMembership,
     client: Box<dyn ClassicMember>,
     /// The input partitions of the member's past, current and pending tasks.
     inputs: BTreeMap<TaskId, Vec<TopicPartition>>,
     running: Vec<TaskId>,
     /// The source of [`Subscription::unique`].
-    joins: i8,
+    join_count: i8,
     /// The last join, until it succeeds. A retry with the same bytes causes no extra rebalance.
     last_join: Option<(i32, TaskLists, Vec<u8>)>,
     /// Whether all members of this generation have the same fingerprint.
-    uniform: bool,
+    has_uniform_fingerprint: bool,
     /// An assignment that is being verified, and the result once it is known.
     unverified: Option<Instructions>,
-    verdict: Option<Result<(), ClusterError>>,
+    verification: Option<Result<(), ClusterError>>,
     /// The number of consecutive assignments that were rejected.
     rejections: u32,
     address_checked: bool,
@@ -133,9 +133,9 @@ impl ClassicControl {
             parts,
             commands,
             leader,
-            leading: false,
+            was_leader: false,
             members: Vec::new(),
-            outage: Outage::default(),
+            outage: CoordinatorOutage::default(),
         }
     }
 
@@ -150,7 +150,7 @@ impl ClassicControl {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        if !self.parts.positions.is_surveyed() && now.elapsed < STATE_SCAN_TIMEOUT {
+        if !self.parts.positions.is_state_scan_done() && now.elapsed < STATE_SCAN_TIMEOUT {
             return Next::WaitUntil(now.elapsed + Duration::from_millis(5));
         }
         while let Ok(event) = self.leader.responses.try_recv() {
@@ -158,7 +158,7 @@ impl ClassicControl {
         }
         let mut wake_ms = i64::MAX;
         for index in 0..self.members.len() {
-            self.serve(index, now);
+            self.step_member(index, now);
             if let Some(member) = self.members.get(index) {
                 wake_ms = wake_ms.min(member.membership.next_wake_ms());
             }
@@ -167,22 +167,22 @@ impl ClassicControl {
         self.parts
             .owners
             .update_members(self.members.iter().map(|m| MemberStatus {
-                member: m.joining.member,
+                member: m.link.member,
                 tasks: m.membership.target(),
                 settled: m.membership.is_settled(),
                 heartbeats: m.heartbeats,
             }));
         let leads = self.members.iter().any(|m| m.membership.is_leader());
-        if self.leading && !leads {
+        if self.was_leader && !leads {
             self.leader.send(ToLeader::StopWatching);
         }
-        self.leading = leads;
+        self.was_leader = leads;
         wait_until(wake_ms, now)
     }
 
     fn command(&mut self, command: ToControl, now: Now) {
         match command {
-            ToControl::Join(joining) => self.join(*joining),
+            ToControl::Join(link) => self.join(*link),
             ToControl::Acknowledge { member, owned } => {
                 let with_state = owned
                     .active
@@ -211,7 +211,7 @@ impl ClassicControl {
         }
     }
 
-    fn join(&mut self, joining: Joining) {
+    fn join(&mut self, link: ThreadLink) {
         let ClassicParts {
             cluster,
             client_id,
@@ -224,27 +224,27 @@ impl ClassicControl {
         let client = match client {
             Ok(client) => client,
             Err(error) => {
-                joining.notify(ToThread::Failed(error.into()));
-                return joining.notify(ToThread::Left);
+                link.notify(ToThread::Failed(error.into()));
+                return link.notify(ToThread::Left);
             }
         };
         let membership = ClassicMembership::new(ClassicConfig {
             group_id: group_id.clone(),
-            instance_id: joining.config.member_id.clone(),
+            instance_id: link.config.member_id.clone(),
             session_timeout_ms: i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX),
             beat_interval_ms: millis(HEARTBEAT_INTERVAL.min(*session_timeout / 10)),
         });
         self.members.push(Member {
-            joining,
+            link,
             membership,
             client,
             inputs: BTreeMap::new(),
             running: Vec::new(),
-            joins: 0,
+            join_count: 0,
             last_join: None,
-            uniform: false,
+            has_uniform_fingerprint: false,
             unverified: None,
-            verdict: None,
+            verification: None,
             rejections: 0,
             address_checked: false,
             monitor: StatusMonitor::default(),
@@ -255,7 +255,7 @@ impl ClassicControl {
     }
 
     fn member(&mut self, key: u64) -> Option<&mut Member> {
-        self.members.iter_mut().find(|m| m.joining.member == key)
+        self.members.iter_mut().find(|m| m.link.member == key)
     }
 
     fn on_leader_response(&mut self, event: FromLeader, now: Now) {
@@ -280,7 +280,7 @@ impl ClassicControl {
             }
             FromLeader::Verified { member, result } => {
                 if let Some(m) = self.member(member) {
-                    m.verdict = Some(result);
+                    m.verification = Some(result);
                 }
             }
             FromLeader::TopicsChanged { member } => {
@@ -293,7 +293,7 @@ impl ClassicControl {
     }
 
     /// Passes any response to a member's state machine, and performs the resulting actions.
-    fn serve(&mut self, index: usize, now: Now) {
+    fn step_member(&mut self, index: usize, now: Now) {
         let Self {
             parts,
             topics,
@@ -306,30 +306,30 @@ impl ClassicControl {
         let response = member.client.poll();
         let response = response.map(|response| member.monitor.retry_server_error(response, now.elapsed));
         if let Some(response) = &response {
-            outage.note(&parts.state, response.as_ref().err(), now.elapsed);
+            outage.record_result(&parts.state, response.as_ref().err(), now.elapsed);
         }
         let response = match response {
             Some(response) => response
-                .map(|response| member.read(response, parts, leader, now))
+                .map(|response| member.convert_response(response, parts, leader, now))
                 .transpose(),
-            None => member.verified(&parts.owners, now),
+            None => member.take_verified_response(&parts.owners, now),
         };
         let actions = member.membership.step(millis(now.elapsed), response);
         let membership = &member.membership;
-        member.joining.publish(membership.identity(), membership.is_settled());
+        member.link.publish(membership.identity(), membership.is_settled());
         for action in actions {
             match action {
                 ClassicAction::Join { identity, owned } => match member.join(identity, &owned, parts, topics) {
                     Ok(request) => member.client.send(ClassicRequest::Join(request)),
                     Err(error) => {
-                        member.joining.notify(ToThread::Failed(error.into()));
+                        member.link.notify(ToThread::Failed(error.into()));
                         member.end(parts);
                     }
                 },
                 ClassicAction::Sync(request) => {
                     if membership_leads_without_plan(&member.membership, &request.assignments) {
                         leader.send(ToLeader::Watch {
-                            member: member.joining.member,
+                            member: member.link.member,
                         });
                     }
                     member.heartbeats.sent_ms = now.wall_ms;
@@ -341,19 +341,19 @@ impl ClassicControl {
                 }
                 ClassicAction::Leave(identity) => member.leave(identity),
                 ClassicAction::Plan(group) => leader.send(ToLeader::Plan {
-                    member: member.joining.member,
+                    member: member.link.member,
                     generation: group.generation,
                     members: group.members,
                 }),
-                ClassicAction::Revoke(lists) => member.joining.notify(ToThread::Revoke(lists)),
-                ClassicAction::Assign(lists) => member.joining.notify(ToThread::Assign(lists)),
-                ClassicAction::Lost => member.joining.notify(ToThread::Lost),
+                ClassicAction::Revoke(lists) => member.link.notify(ToThread::Revoke(lists)),
+                ClassicAction::Assign(lists) => member.link.notify(ToThread::Assign(lists)),
+                ClassicAction::Lost => member.link.notify(ToThread::Lost),
                 ClassicAction::Fatal(error) => member.fail(error, parts),
                 ClassicAction::Left => member.end(parts),
             }
         }
         if let Some(error) = member.monitor.take_expired(now.elapsed, parts.missing_topic_timeout) {
-            member.joining.notify(ToThread::Failed(error));
+            member.link.notify(ToThread::Failed(error));
         }
         if member.shutdown_deadline.is_some_and(|at| at <= now.elapsed) {
             member.shutdown_deadline = None;
@@ -390,7 +390,7 @@ impl Member {
         Ok(JoinGroup {
             identity,
             session_timeout_ms: i32::try_from(parts.session_timeout.as_millis()).unwrap_or(i32::MAX),
-            rebalance_timeout_ms: self.joining.config.rebalance_timeout_ms,
+            rebalance_timeout_ms: self.link.config.rebalance_timeout_ms,
             protocols,
         })
     }
@@ -403,8 +403,8 @@ impl Member {
         parts: &ClassicParts,
         topics: &[String],
     ) -> Result<Vec<u8>, ClusterError> {
-        self.joins = self.joins.wrapping_add(1);
-        let config = &self.joining.config;
+        self.join_count = self.join_count.wrapping_add(1);
+        let config = &self.link.config;
         let reads = owned.active.iter().filter_map(|task| self.inputs.get(task));
         let mut tags = config.client_tags.clone();
         tags.push((FINGERPRINT_TAG.to_owned(), parts.fingerprint.clone()));
@@ -414,8 +414,8 @@ impl Member {
             generation: identity.generation,
             process_id: process_uuid(&config.process_id),
             endpoint: config.user_endpoint.clone(),
-            positions: parts.positions.reported_by(self.joining.member),
-            unique: self.joins,
+            positions: parts.positions.reported_by(self.link.member),
+            unique: self.join_count,
             shutdown: self.shutdown_deadline.is_some(),
             tags,
         };
@@ -429,7 +429,7 @@ impl Member {
     }
 
     /// Converts a response. Returns `None` for an assignment that must be verified first.
-    fn read(
+    fn convert_response(
         &mut self,
         response: ClassicResponse,
         parts: &ClassicParts,
@@ -440,20 +440,20 @@ impl Member {
         Some(match response {
             ClassicResponse::Joined(group) => {
                 self.last_join = None;
-                self.uniform = group.protocol == parts.preferred_protocol();
+                self.has_uniform_fingerprint = group.protocol == parts.preferred_protocol();
                 Response::Joined(group)
             }
             ClassicResponse::Named(member_id) => Response::Named(member_id),
             ClassicResponse::Synced(bytes) => match decode(&bytes) {
-                Some(instructions) if !self.uniform => {
+                Some(instructions) if !self.has_uniform_fingerprint => {
                     leader.send(ToLeader::Verify {
-                        member: self.joining.member,
+                        member: self.link.member,
                         instructions: Box::new(instructions.clone()),
                     });
                     self.unverified = Some(instructions);
                     return None;
                 }
-                instructions => Response::Synced(instructions.map(|i| self.assigned(i, &parts.owners, now))),
+                instructions => Response::Synced(instructions.map(|i| self.apply_assignment(i, &parts.owners, now))),
             },
             ClassicResponse::Beaten => Response::Beaten,
             ClassicResponse::Left => Response::Left,
@@ -463,11 +463,15 @@ impl Member {
     }
 
     /// Returns the response to the last sync, once its assignment has been verified.
-    fn verified(&mut self, owners: &PartitionOwners, now: Now) -> Option<Result<Response, ClusterError>> {
-        let verdict = self.verdict.take()?;
+    fn take_verified_response(&mut self, owners: &PartitionOwners, now: Now) -> Option<Result<Response, ClusterError>> {
+        let verification = self.verification.take()?;
         let instructions = self.unverified.take()?;
-        let Err(error) = verdict else {
-            return Some(Ok(Response::Synced(Some(self.assigned(instructions, owners, now)))));
+        let Err(error) = verification else {
+            return Some(Ok(Response::Synced(Some(self.apply_assignment(
+                instructions,
+                owners,
+                now,
+            )))));
         };
         if is_rejection(&error) && self.rejections < MAX_REJOINS {
             self.rejections += 1;
@@ -480,12 +484,12 @@ impl Member {
         Some(Ok(Response::Synced(None)))
     }
 
-    fn assigned(&mut self, instructions: Instructions, owners: &PartitionOwners, now: Now) -> Assigned {
+    fn apply_assignment(&mut self, instructions: Instructions, owners: &PartitionOwners, now: Now) -> Assigned {
         self.rejections = 0;
         self.handle_status(&instructions, now);
         self.revoke_changed_tasks(&instructions);
         // A static member inherits its predecessor's assignment, with the old address. Only a rebalance announces the new one.
-        if let Some((host, port)) = &self.joining.config.user_endpoint
+        if let Some((host, port)) = &self.link.config.user_endpoint
             && !std::mem::replace(&mut self.address_checked, true)
             && !instructions
                 .endpoints
@@ -494,14 +498,14 @@ impl Member {
         {
             self.membership.join_again();
         }
-        owners.learn(instructions.endpoints);
+        owners.set_endpoints(instructions.endpoints);
         let tasks = TaskLists {
             active: instructions.active.iter().map(|(task, _)| *task).collect(),
             standby: instructions.standby.iter().map(|(task, _)| *task).collect(),
             warmup: Vec::new(),
         };
         self.inputs.extend(instructions.active);
-        self.joining.shared.set_inputs(&self.inputs);
+        self.link.shared.set_inputs(&self.inputs);
         let by_our_clock =
             |wall_ms: i64| millis(now.elapsed).saturating_add(wall_ms.saturating_sub(now.wall_ms).max(0));
         Assigned {
@@ -519,7 +523,7 @@ impl Member {
         let changed = instructions.active.iter().filter(has_changed);
         let active: Vec<TaskId> = changed.map(|(task, _)| *task).collect();
         if !active.is_empty() {
-            self.joining.notify(ToThread::Revoke(TaskLists::of_active(active)));
+            self.link.notify(ToThread::Revoke(TaskLists::of_active(active)));
         }
     }
 
@@ -549,11 +553,11 @@ impl Member {
         };
         let stop = self
             .monitor
-            .on_status(&self.joining.config.member_id, &status, now.elapsed);
+            .on_status(&self.link.config.member_id, &status, now.elapsed);
         if stop && self.shutdown_deadline.take().is_some() {
             self.membership.leave();
         } else if stop {
-            self.joining.notify(ToThread::ShutdownRequested);
+            self.link.notify(ToThread::ShutdownRequested);
         }
     }
 
@@ -564,18 +568,18 @@ impl Member {
                 let error = duplicate_name(&parts.group_id, name);
                 tracing::error!(%error, "stopping this instance");
                 parts.state.fail(error);
-                self.joining.notify(ToThread::ShutdownRequested);
+                self.link.notify(ToThread::ShutdownRequested);
             }
             _ => self
-                .joining
+                .link
                 .notify(ToThread::Failed(membership_error(error, &parts.group_id))),
         }
         self.end(parts);
     }
 
     fn end(&mut self, parts: &ClassicParts) {
-        parts.positions.set_active(self.joining.member, Vec::new());
-        self.joining.notify(ToThread::Left);
+        parts.positions.set_active(self.link.member, Vec::new());
+        self.link.notify(ToThread::Left);
         self.finished = true;
     }
 }

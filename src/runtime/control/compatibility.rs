@@ -28,9 +28,10 @@ use crate::{
 pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
 /// The group status of a member that gets no tasks because of its topology. It cannot collide with the brokers' codes,
 /// which are small. Earlier releases only log it.
-const EXCLUDED: i8 = 100;
-const DIFFERS: &str = "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
-const UNVERIFIED: &str =
+const STATUS_EXCLUDED: i8 = 100;
+const TOPOLOGY_DIFFERS: &str =
+    "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
+const UNVERIFIED_RELEASE: &str =
     "it runs an earlier release of Millstream, which neither reports its topology nor checks its tasks";
 
 /// The topics of each sub-topology in this version.
@@ -88,11 +89,11 @@ impl Compatibility {
     }
 
     /// Returns the sub-topology that reads a topic.
-    fn reader(&self, topic: &str) -> Option<u32> {
+    fn subtopology_of(&self, topic: &str) -> Option<u32> {
         let by_name = self.sources.iter().find(|(_, names)| names.contains(topic));
         by_name
             .map(|(id, _)| *id)
-            .or_else(|| Some(self.patterns.reader(topic)?.0))
+            .or_else(|| Some(self.patterns.matching_source(topic)?.0))
     }
 
     /// Decides, on the leader, which members get tasks.
@@ -114,10 +115,10 @@ impl Compatibility {
                 admission.admitted.push(member.clone());
                 continue;
             };
-            other_runs |= owns && reason == DIFFERS;
+            other_runs |= owns && reason == TOPOLOGY_DIFFERS;
             let instructions = Instructions {
                 status: Some((
-                    EXCLUDED,
+                    STATUS_EXCLUDED,
                     format!("the leader assigns no tasks to this member: {reason}"),
                 )),
                 join_again_ms: owns.then_some(0),
@@ -127,28 +128,31 @@ impl Compatibility {
             admission.withheld.extend(subscription.owned);
         }
         if other_runs && !this_runs {
-            return Err(rejection(DIFFERS));
+            return Err(rejection(TOPOLOGY_DIFFERS));
         }
         Ok(admission)
     }
 
     fn exclusion_reason(&self, member: &JoinedMember, subscription: &Subscription) -> Option<&'static str> {
         if let Some((_, fingerprint)) = subscription.tags.iter().find(|(tag, _)| tag == FINGERPRINT_TAG) {
-            return (*fingerprint != self.fingerprint).then_some(DIFFERS);
+            return (*fingerprint != self.fingerprint).then_some(TOPOLOGY_DIFFERS);
         }
         let named = || self.sources.values().flatten();
-        let reads_more = subscription.topics.iter().any(|topic| self.reader(topic).is_none());
+        let reads_more = subscription
+            .topics
+            .iter()
+            .any(|topic| self.subtopology_of(topic).is_none());
         // With a pattern, Kafka Streams subscribes only to the topics that exist.
         let reads_less = self.patterns.is_empty() && named().any(|topic| !subscription.topics.contains(topic));
         if reads_more || reads_less {
-            return Some(DIFFERS);
+            return Some(TOPOLOGY_DIFFERS);
         }
         // Kafka Streams reads exactly the assigned partitions, and fails if they do not fit the task. An earlier release of
         // Millstream derives them from the task number. It is recognised by its instance ID, `<process ID>-<thread>`.
         let process = member.instance_id.as_deref().and_then(|id| id.rsplit_once('-'));
         let derives_partitions = process.is_some_and(|(id, _)| process_uuid(id) == subscription.process_id);
         let unambiguous = self.sources.len() == 1 && named().count() <= 1;
-        (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED)
+        (derives_partitions && !unambiguous && !self.verified.contains(&member.member_id)).then_some(UNVERIFIED_RELEASE)
     }
 
     /// Checks a member's assignment, and any known assignments of the `group`, against this topology. `counts` has the
@@ -159,7 +163,7 @@ impl Compatibility {
         group: &[(String, Instructions)],
         counts: &BTreeMap<String, i32>,
     ) -> Result<(), ClusterError> {
-        if let Some((EXCLUDED, reason)) = &own.status {
+        if let Some((STATUS_EXCLUDED, reason)) = &own.status {
             return Err(rejection(reason));
         }
         let all = std::iter::once(own).chain(group.iter().map(|(_, instructions)| instructions));
@@ -167,7 +171,10 @@ impl Compatibility {
         let assigned: BTreeSet<&str> = tasks.iter().flat_map(|(_, inputs)| inputs).map(|p| &*p.topic).collect();
         for (task, inputs) in &tasks {
             let name = task_name(*task);
-            if let Some(foreign) = inputs.iter().find(|p| self.reader(&p.topic) != Some(task.subtopology)) {
+            if let Some(foreign) = inputs
+                .iter()
+                .find(|p| self.subtopology_of(&p.topic) != Some(task.subtopology))
+            {
                 let topic = &foreign.topic;
                 return Err(rejection(&format!(
                     "task {name} reads the topic {topic} in the group, but not in this version"
@@ -205,7 +212,7 @@ impl Compatibility {
 
 impl Admission {
     /// Adds the excluded members to a plan. Tasks whose partitions they still own wait for the next generation.
-    pub(super) fn complete(self, plan: &mut BTreeMap<String, Instructions>) {
+    pub(super) fn add_excluded_members(self, plan: &mut BTreeMap<String, Instructions>) {
         for instructions in plan.values_mut() {
             instructions
                 .active

@@ -123,7 +123,7 @@ pub(crate) struct LeaderParts {
     pub(crate) interval: Duration,
 }
 
-struct Planning {
+struct PendingAssignment {
     member: u64,
     generation: i32,
     members: Vec<JoinedMember>,
@@ -132,29 +132,29 @@ struct Planning {
 }
 
 /// The topic metadata that the current assignment is based on.
-struct Watching {
+struct TopicWatch {
     member: u64,
     /// `None` if the assignment was inherited from before a restart.
-    counts: Option<Counts>,
+    counts: Option<PartitionCounts>,
     check_at: Duration,
     interval: Duration,
     /// When to rebalance even if the topics are unchanged.
     rebalance_at: Option<Duration>,
 }
 
-type Counts = BTreeMap<String, i32>;
+type PartitionCounts = BTreeMap<String, i32>;
 
 pub(crate) struct GroupLeader {
     parts: LeaderParts,
     requests: Receiver<ToLeader>,
     responses: Sender<FromLeader>,
     control: Arc<dyn Waker>,
-    planning: Option<Planning>,
-    watching: Option<Watching>,
+    planning: Option<PendingAssignment>,
+    watching: Option<TopicWatch>,
 }
 
 /// The result of a successful attempt to assign the tasks.
-enum Attempt {
+enum AssignmentOutcome {
     Done {
         assignments: Assignments,
         inputs: Vec<String>,
@@ -193,7 +193,7 @@ impl GroupLeader {
                     members,
                 }) => {
                     self.watching = None;
-                    self.planning = Some(Planning {
+                    self.planning = Some(PendingAssignment {
                         member,
                         generation,
                         members,
@@ -263,24 +263,24 @@ impl GroupLeader {
         decoded.collect::<Result<_, _>>().map(Some)
     }
 
-    fn plan(&mut self, mut planning: Planning, now: Now) {
+    fn plan(&mut self, mut planning: PendingAssignment, now: Now) {
         let mut inputs = Vec::new();
         let plan = match self.attempt(&planning, now) {
-            Ok(Attempt::Done {
+            Ok(AssignmentOutcome::Done {
                 assignments,
                 inputs: found,
             }) => {
                 inputs = found;
                 Ok(assignments)
             }
-            Ok(Attempt::Again) => {
+            Ok(AssignmentOutcome::Again) => {
                 planning.retry_at = now.elapsed;
                 self.planning = Some(planning);
                 return;
             }
             Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.deadline => {
-                if let Some(left_out) = crate::log_throttle::left_out(&format!("assignment: {error}")) {
-                    tracing::warn!(%error, left_out, "the group leader cannot assign tasks; retrying");
+                if let Some(suppressed) = crate::log_throttle::left_out(&format!("assignment: {error}")) {
+                    tracing::warn!(%error, suppressed, "the group leader cannot assign tasks; retrying");
                 }
                 planning.retry_at = now.elapsed + BACKOFF;
                 self.planning = Some(planning);
@@ -296,7 +296,7 @@ impl GroupLeader {
         });
     }
 
-    fn attempt(&mut self, planning: &Planning, now: Now) -> Result<Attempt, ClusterError> {
+    fn attempt(&mut self, planning: &PendingAssignment, now: Now) -> Result<AssignmentOutcome, ClusterError> {
         // Admission comes first, because a rejected version must not create its topics.
         let admission = self.parts.compatibility.admit(&planning.members)?;
         let (topology, counts) = self.fetch_metadata()?;
@@ -304,7 +304,7 @@ impl GroupLeader {
         let status = match &layout.status {
             None => None,
             Some((MISSING_INTERNAL_TOPICS, _)) => match self.create(&layout.missing)? {
-                None => return Ok(Attempt::Again),
+                None => return Ok(AssignmentOutcome::Again),
                 rejected => rejected,
             },
             wrong => wrong.clone(),
@@ -319,14 +319,14 @@ impl GroupLeader {
             watching.check_at = now.elapsed + DEGRADED_INTERVAL;
             watching.rebalance_at = (code == MISSING_INTERNAL_TOPICS).then_some(now.elapsed + CREATE_RETRY_INTERVAL);
         }
-        Ok(Attempt::Done {
+        Ok(AssignmentOutcome::Done {
             assignments,
             inputs: all_inputs(&topology),
         })
     }
 
     /// Returns the topology with its patterns resolved, and the partition counts of its topics.
-    fn fetch_metadata(&mut self) -> Result<(Arc<TopologyDescription>, Counts), ClusterError> {
+    fn fetch_metadata(&mut self) -> Result<(Arc<TopologyDescription>, PartitionCounts), ClusterError> {
         let LeaderParts {
             admin,
             description,
@@ -335,7 +335,7 @@ impl GroupLeader {
         } = &mut self.parts;
         let topology = match patterns.is_empty() {
             true => description.clone(),
-            false => Arc::new(patterns.applied(description, &admin.topics(REQUEST_TIMEOUT)?)),
+            false => Arc::new(patterns.with_matching_topics(description, &admin.topics(REQUEST_TIMEOUT)?)),
         };
         let topics: Vec<String> = topology.topic_names().into_iter().map(str::to_owned).collect();
         let counts = admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
@@ -381,7 +381,7 @@ impl GroupLeader {
         admission: Admission,
         topology: &TopologyDescription,
         layout: &Layout,
-        counts: &Counts,
+        counts: &PartitionCounts,
         now: Now,
     ) -> Result<Assignments, ClusterError> {
         let mut tasks = task_facts(topology, layout, counts);
@@ -394,7 +394,7 @@ impl GroupLeader {
         }
         self.fetch_end_offsets(&mut tasks);
         let mut plan = plan(&admission.admitted, &tasks, &self.parts.settings, now.wall_ms);
-        admission.complete(&mut plan.instructions);
+        admission.add_excluded_members(&mut plan.instructions);
         for (member, error) in &plan.unreadable {
             tracing::warn!(member, %error, "a subscription in the group cannot be read; its member gets no tasks");
         }
@@ -447,8 +447,8 @@ impl GroupLeader {
             .collect()
     }
 
-    fn watch(&mut self, member: u64, counts: Option<Counts>, now: Now) {
-        self.watching = Some(Watching {
+    fn watch(&mut self, member: u64, counts: Option<PartitionCounts>, now: Now) {
+        self.watching = Some(TopicWatch {
             member,
             counts,
             check_at: now.elapsed + self.parts.interval,
@@ -458,7 +458,7 @@ impl GroupLeader {
     }
 
     /// Returns whether every input partition is assigned. One that was added while the leader restarted has no owner.
-    fn all_inputs_are_assigned(&mut self, inputs: &[String], counts: &Counts) -> Result<bool, ClusterError> {
+    fn all_inputs_are_assigned(&mut self, inputs: &[String], counts: &PartitionCounts) -> Result<bool, ClusterError> {
         let Some(assignments) = self.assignments()? else {
             return Ok(true);
         };
@@ -542,7 +542,11 @@ pub(super) fn or_fatal(bytes: Result<Vec<u8>, PayloadError>) -> Result<Vec<u8>, 
 }
 
 /// Returns the input and changelog partitions of each task.
-fn task_facts(topology: &TopologyDescription, layout: &Layout, counts: &Counts) -> BTreeMap<TaskId, TaskFacts> {
+fn task_facts(
+    topology: &TopologyDescription,
+    layout: &Layout,
+    counts: &PartitionCounts,
+) -> BTreeMap<TaskId, TaskFacts> {
     let part_of = |topics: &mut dyn Iterator<Item = &str>, task: &TaskId| -> Vec<TopicPartition> {
         let count = |name: &str| counts.get(name).copied().unwrap_or(0);
         let with = topics.filter(|name| task.partition < count(name));

@@ -17,7 +17,7 @@ pub(crate) use arrangements::arrangements;
 pub(crate) use classic::{ClassicControl, ClassicParts};
 pub(crate) use compatibility::Compatibility;
 pub(crate) use leader::{GroupLeader, LeaderHandle, LeaderParts};
-pub(crate) use streams::{StreamsControl, Topologies};
+pub(crate) use streams::{JoinTopologies, StreamsControl};
 
 use super::Next;
 use crate::clock::Now;

@@ -84,7 +84,7 @@ impl StatusMonitor {
                         false => error,
                     }
                 };
-                grown_input(&s.detail).unwrap_or_else(plain)
+                partitions_added_error(&s.detail).unwrap_or_else(plain)
             });
         }
         let creating = status.iter().any(|s| s.code == StatusCode::MissingInternalTopics);
@@ -116,13 +116,13 @@ fn cannot_be_created(detail: &str) -> bool {
 
 /// A period in which the group coordinator returned only retriable errors.
 #[derive(Default)]
-pub(super) struct Outage {
+pub(super) struct CoordinatorOutage {
     since: Option<Duration>,
 }
 
-impl Outage {
+impl CoordinatorOutage {
     /// Records the result of a request. An outage is logged periodically, and kept for callers that time out waiting.
-    pub(super) fn note(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
+    pub(super) fn record_result(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
         let error = error.filter(|e| matches!(e.class, ErrorClass::Retry | ErrorClass::Unknown));
         state.set_coordinator_error(error.map(|e| e.message.clone()));
         let Some(error) = error else {
@@ -131,9 +131,9 @@ impl Outage {
         };
         let since = *self.since.get_or_insert(now);
         if now >= since + OUTAGE_WARNING_DELAY
-            && let Some(left_out) = log_throttle::left_out(&error.message)
+            && let Some(suppressed) = log_throttle::left_out(&error.message)
         {
-            tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");
+            tracing::warn!(%error, suppressed, "no usable response from the group coordinator; retrying");
         }
     }
 }
@@ -156,7 +156,7 @@ fn pending_after(
 const CHANGELOG: &str = "-changelog";
 
 /// Converts the status "Existing topic NAME has different number of partitions: expected N, found M" into an error.
-fn grown_input(detail: &str) -> Option<Error> {
+fn partitions_added_error(detail: &str) -> Option<Error> {
     let (_, rest) = detail.split_once("Existing topic ")?;
     let (topic, rest) = rest.split_once(" has different number of partitions: expected ")?;
     let (expected, rest) = rest.split_once(", found ")?;
@@ -226,13 +226,13 @@ mod tests {
     #[test]
     fn partition_mismatch_status_suggests_a_remedy() {
         let detail = "Existing topic app-counts-changelog has different number of partitions: expected 4, found 3";
-        let error = grown_input(detail).unwrap();
+        let error = partitions_added_error(detail).unwrap();
         assert_eq!(error.kind(), ErrorKind::PartitionsAdded);
         assert!(
             error.message().contains("partitions(3)") && error.message().contains("asks for 4"),
             "{error}"
         );
         let joined = "Following topics do not have the same number of partitions: [{a=1, b=2}]";
-        assert!(grown_input(joined).is_none());
+        assert!(partitions_added_error(joined).is_none());
     }
 }

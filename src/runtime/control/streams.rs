@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     millis,
-    status::{Outage, StatusMonitor},
+    status::{CoordinatorOutage, StatusMonitor},
     takeover::Takeover,
     wait_until,
 };
@@ -28,13 +28,13 @@ use crate::{
     runtime::{
         Next,
         deployment::{is_other_topology, join_error},
-        link::{Joining, ToControl, ToThread},
+        link::{ThreadLink, ToControl, ToThread},
         state_machine::StateMachine,
     },
 };
 
 struct Member {
-    joining: Joining,
+    link: ThreadLink,
     membership: Membership,
     /// The heartbeat or describe request in flight.
     in_flight: Option<RequestId>,
@@ -42,7 +42,7 @@ struct Member {
     describing: bool,
     monitor: StatusMonitor,
     heartbeats: Heartbeats,
-    /// The index of the description in [`Topologies::arrangements`] with which the member joined.
+    /// The index of the description in [`JoinTopologies::arrangements`] with which the member joined.
     arrangement: usize,
     /// The number of consecutive arrangements that the group has rejected.
     rejections: usize,
@@ -50,7 +50,7 @@ struct Member {
 }
 
 /// The topology descriptions with which members try to join.
-pub(crate) struct Topologies {
+pub(crate) struct JoinTopologies {
     /// Equivalent descriptions that differ in order.
     pub(crate) arrangements: Vec<Arc<TopologyDescription>>,
     /// Whether existing partition counts are declared explicitly, because the input has grown.
@@ -63,12 +63,12 @@ pub(crate) struct StreamsControl {
     commands: Receiver<ToControl>,
     members: Vec<Member>,
     missing_topic_timeout: Duration,
-    topologies: Topologies,
+    topologies: JoinTopologies,
     /// The arrangement that the group last accepted.
     accepted: usize,
     state: Arc<StateMachine>,
     owners: Arc<PartitionOwners>,
-    outage: Outage,
+    outage: CoordinatorOutage,
     takeover: Option<Takeover>,
 }
 
@@ -77,7 +77,7 @@ impl StreamsControl {
         group: Box<dyn GroupClient>,
         commands: Receiver<ToControl>,
         missing_topic_timeout: Duration,
-        topologies: Topologies,
+        topologies: JoinTopologies,
         state: Arc<StateMachine>,
         owners: Arc<PartitionOwners>,
         takeover: Option<Takeover>,
@@ -91,7 +91,7 @@ impl StreamsControl {
             accepted: 0,
             state,
             owners,
-            outage: Outage::default(),
+            outage: CoordinatorOutage::default(),
             takeover,
         }
     }
@@ -108,7 +108,8 @@ impl StreamsControl {
             let Some(index) = self.members.iter().position(|m| m.in_flight == Some(id)) else {
                 continue;
             };
-            self.outage.note(&self.state, result.as_ref().err(), now.elapsed);
+            self.outage
+                .record_result(&self.state, result.as_ref().err(), now.elapsed);
             if let Some(member) = self.members.get_mut(index) {
                 member.in_flight = None;
                 let was_member = member.membership.identity().is_some();
@@ -125,7 +126,7 @@ impl StreamsControl {
             }
         }
         if let Some(endpoints) = self.group.take_endpoints() {
-            self.owners.learn(endpoints);
+            self.owners.set_endpoints(endpoints);
         }
         if let Some(takeover) = self.takeover.as_mut().filter(|_| !self.members.is_empty()) {
             takeover.step(self.group.as_mut(), now.elapsed);
@@ -140,13 +141,13 @@ impl StreamsControl {
                 member.on_fatal(&self.topologies, error);
             }
             if let Some(error) = member.monitor.take_expired(now.elapsed, self.missing_topic_timeout) {
-                member.joining.notify(ToThread::Failed(error));
+                member.link.notify(ToThread::Failed(error));
             }
             wake_ms = wake_ms.min(member.membership.next_wake_ms());
         }
         self.members.retain(|m| !m.finished);
         self.owners.update_members(self.members.iter().map(|m| MemberStatus {
-            member: m.joining.member,
+            member: m.link.member,
             tasks: m.membership.target(),
             settled: m.membership.is_settled(),
             heartbeats: m.heartbeats,
@@ -156,10 +157,10 @@ impl StreamsControl {
 
     fn command(&mut self, command: ToControl) {
         match command {
-            ToControl::Join(joining) => {
+            ToControl::Join(link) => {
                 let mut member = Member {
-                    membership: Membership::new(joining.config.clone()),
-                    joining: *joining,
+                    membership: Membership::new(link.config.clone()),
+                    link: *link,
                     in_flight: None,
                     describing: false,
                     monitor: StatusMonitor::default(),
@@ -192,7 +193,7 @@ impl StreamsControl {
     }
 
     fn member(&mut self, key: u64) -> Option<&mut Member> {
-        self.members.iter_mut().find(|m| m.joining.member == key)
+        self.members.iter_mut().find(|m| m.link.member == key)
     }
 }
 
@@ -220,15 +221,15 @@ fn unexpected_response() -> ClusterError {
 
 impl Member {
     /// Restarts the membership with the current arrangement of the topology.
-    fn join_with(&mut self, topologies: &Topologies) {
+    fn join_with(&mut self, topologies: &JoinTopologies) {
         if let Some(topology) = topologies.arrangements.get(self.arrangement) {
-            self.joining.config.topology = topology.clone();
-            self.membership = Membership::new(self.joining.config.clone());
+            self.link.config.topology = topology.clone();
+            self.membership = Membership::new(self.link.config.clone());
         }
     }
 
     /// Handles a fatal error. After a topology mismatch, tries the remaining arrangements first.
-    fn on_fatal(&mut self, topologies: &Topologies, error: ClusterError) {
+    fn on_fatal(&mut self, topologies: &JoinTopologies, error: ClusterError) {
         let count = topologies.arrangements.len();
         if is_other_topology(&error) && self.rejections + 1 < count {
             self.rejections += 1;
@@ -237,8 +238,8 @@ impl Member {
             return;
         }
         let error = join_error(error, topologies.input_has_grown);
-        self.joining.notify(ToThread::Failed(error));
-        self.joining.notify(ToThread::Left);
+        self.link.notify(ToThread::Failed(error));
+        self.link.notify(ToThread::Left);
         self.finished = true;
     }
 
@@ -270,7 +271,7 @@ impl Member {
     ) -> Option<ClusterError> {
         let mut fatal = None;
         let actions = self.membership.step(millis(now.elapsed), result);
-        self.joining
+        self.link
             .publish(self.membership.identity(), self.membership.is_settled());
         for action in actions {
             match action {
@@ -279,24 +280,24 @@ impl Member {
                     self.in_flight = Some(group.send(GroupRequest::Heartbeat(request)));
                 }
                 Action::Describe => {
-                    let member_id = self.joining.config.member_id.clone();
+                    let member_id = self.link.config.member_id.clone();
                     self.in_flight = Some(group.send(GroupRequest::DescribeMember { member_id }));
                     self.describing = true;
                 }
-                Action::Revoke(lists) => self.joining.notify(ToThread::Revoke(lists)),
-                Action::Assign(lists) => self.joining.notify(ToThread::Assign(lists)),
-                Action::Lost => self.joining.notify(ToThread::Lost),
+                Action::Revoke(lists) => self.link.notify(ToThread::Revoke(lists)),
+                Action::Assign(lists) => self.link.notify(ToThread::Assign(lists)),
+                Action::Lost => self.link.notify(ToThread::Lost),
                 Action::Status(status) => {
                     if self
                         .monitor
-                        .on_status(&self.joining.config.member_id, &status, now.elapsed)
+                        .on_status(&self.link.config.member_id, &status, now.elapsed)
                     {
-                        self.joining.notify(ToThread::ShutdownRequested);
+                        self.link.notify(ToThread::ShutdownRequested);
                     }
                 }
                 Action::Fatal(error) => fatal = Some(error),
                 Action::Left => {
-                    self.joining.notify(ToThread::Left);
+                    self.link.notify(ToThread::Left);
                     self.finished = true;
                 }
             }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Attempt, Operator};
+use super::{Attempt, ClusterAdmin};
 use crate::{
     cluster::OffsetToCommit,
     config::StreamsConfig,
@@ -25,7 +25,7 @@ pub(in crate::runtime) fn backfill_error(obstacle: ProcessError) -> Error {
         .advised("apply this remedy, or start the previous version again")
 }
 
-pub(super) struct DryRun<'a> {
+pub(super) struct BackfillDryRun<'a> {
     pub(super) topology: &'a Topology,
     pub(super) config: &'a StreamsConfig,
     pub(super) offsets: &'a [OffsetToCommit],
@@ -33,24 +33,25 @@ pub(super) struct DryRun<'a> {
     pub(super) rows: &'a BTreeMap<String, usize>,
 }
 
-impl DryRun<'_> {
-    pub(super) fn obstacle(&self, operator: &mut Operator<'_>, part: &Subtopology) -> Attempt<Option<Error>> {
-        let (id, mut tasks, mut replayed) = (&self.config.application_id, self.tasks(part), Vec::new());
+impl BackfillDryRun<'_> {
+    pub(super) fn obstacle(&self, admin: &mut ClusterAdmin<'_>, subtopology: &Subtopology) -> Attempt<Option<Error>> {
+        let (id, mut tasks, mut replayed) = (&self.config.application_id, self.tasks(subtopology), Vec::new());
         if tasks.is_empty() {
             return Ok(None);
         }
-        for store in part.stores.iter().filter(|store| is_restored(store)) {
+        for store in subtopology.stores.iter().filter(|store| is_restored(store)) {
             let name = &store.spec.name;
             let changelog = store.changelog.as_ref().map(|topic| topic.full_name(id));
             if let Some(topic) = changelog.filter(|topic| self.rows.get(topic) != Some(&0)) {
-                for (partition, (first, end)) in operator.bounds(&topic)? {
+                for (partition, (first, end)) in admin.bounds(&topic)? {
                     if let Some(task) = tasks.get_mut(&partition.partition).filter(|_| end > first) {
                         task.filled.insert(name.clone());
                     }
                 }
             }
             let topic = self.topology.source_table_topic(name);
-            if let Some(source) = topic.and_then(|topic| part.sources.iter().position(|s| *s.full_name(id) == **topic))
+            if let Some(source) =
+                topic.and_then(|topic| subtopology.sources.iter().position(|s| *s.full_name(id) == **topic))
             {
                 replayed.push(name.clone());
                 for task in tasks.values_mut().filter(|task| task.source_times[source] >= 0) {
@@ -61,13 +62,13 @@ impl DryRun<'_> {
         let tasks = Vec::from_iter(tasks.into_values());
         let obstacle = self
             .topology
-            .backfill_obstacle(part, &tasks, &replayed, self.config.exactly_once());
+            .backfill_obstacle(subtopology, &tasks, &replayed, self.config.exactly_once());
         Ok(obstacle.map(backfill_error))
     }
 
     /// Returns the tasks that have processed input, by partition.
-    fn tasks(&self, part: &Subtopology) -> BTreeMap<i32, CommittedTask> {
-        let sources = part
+    fn tasks(&self, subtopology: &Subtopology) -> BTreeMap<i32, CommittedTask> {
+        let sources = subtopology
             .sources
             .iter()
             .map(|topic| topic.full_name(&self.config.application_id));
@@ -80,7 +81,7 @@ impl DryRun<'_> {
                 .entry(offset.partition.partition)
                 .or_insert_with(|| CommittedTask {
                     entries: Vec::new(),
-                    source_times: vec![-1; part.sources.len()],
+                    source_times: vec![-1; subtopology.sources.len()],
                     filled: BTreeSet::new(),
                 });
             let metadata = CommittedMetadata::decode(&offset.metadata);

@@ -8,7 +8,8 @@
 //! The check also detects state without a group, whose input would be processed twice.
 
 use super::{
-    Attempt, Deployment, FORBIDDEN, Failure, Operator, REQUEST_TIMEOUT, Stage, operator::backup_group, retention,
+    AUTHORIZATION_ERRORS, Attempt, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage,
+    cluster_admin::backup_group, retention,
 };
 use crate::{
     cluster::{
@@ -20,41 +21,41 @@ use crate::{
 };
 
 impl Deployment {
-    pub(super) fn prepare_group(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    pub(super) fn prepare_group(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         if self.config.group.is_classic() {
-            self.handle_missing_group(operator)?;
+            self.handle_missing_group(admin)?;
             if let Stage::PrepareGroup(Some(record)) = &self.stage {
-                retention::extend(operator.admin, &self.description, &record.altered);
+                retention::extend(admin.topics, &self.description, &record.changed_changelogs);
             }
             return Ok(());
         }
-        self.configure(operator)?;
-        let Some(found) = operator.groups.describe(&self.config.application_id, REQUEST_TIMEOUT)? else {
-            return self.handle_missing_group(operator);
+        self.configure(admin)?;
+        let Some(found) = admin.groups.describe(&self.config.application_id, REQUEST_TIMEOUT)? else {
+            return self.handle_missing_group(admin);
         };
         let is_reviewed = self.group.as_ref() == Some(&found) && found.members == 0;
         match self.changes_since(found) {
-            Some(changes) if is_reviewed => self.recreate_group(operator, &changes),
+            Some(changes) if is_reviewed => self.recreate_group(admin, &changes),
             Some(_) => {
                 self.stage = Stage::Inspect;
                 Err(self.concurrent_change())
             }
             // A deployment was interrupted. If a member that had lost its session recreated the group, only the backup
             // has the offsets.
-            None if !self.backup(operator)?.is_empty() => self.restore_backup(operator),
+            None if !self.backup_offsets(admin)?.is_empty() => self.restore_backup(admin),
             None => Ok(()),
         }
     }
 
     /// Applies the group's configuration on the brokers. Without permission, the existing configuration is used.
-    fn configure(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn configure(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let configs = self.config.group.of_streams_group();
         if std::mem::replace(&mut self.configured, true) || configs.is_empty() {
             return Ok(());
         }
         let group = &self.config.application_id;
-        match operator.groups.set_configs(group, &configs, REQUEST_TIMEOUT) {
-            Err(error) if FORBIDDEN.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
+        match admin.groups.set_configs(group, &configs, REQUEST_TIMEOUT) {
+            Err(error) if AUTHORIZATION_ERRORS.contains(&error.code) || error.code == UNSUPPORTED_VERSION => {
                 tracing::warn!(group, ?configs, %error, "could not configure the group; ask the cluster administrator");
                 Ok(())
             }
@@ -72,7 +73,7 @@ impl Deployment {
         }
     }
 
-    fn recreate_group(&self, operator: &mut Operator<'_>, changes: &Changes) -> Attempt {
+    fn recreate_group(&self, admin: &mut ClusterAdmin<'_>, changes: &Changes) -> Attempt {
         let group = &self.config.application_id;
         tracing::info!(
             group,
@@ -81,45 +82,43 @@ impl Deployment {
         );
         for (topic, settings) in &changes.settings {
             // The group applies settings only when it creates a topic.
-            if let Err(error) = operator.admin.set_topic_configs(topic, settings, REQUEST_TIMEOUT) {
+            if let Err(error) = admin.topics.set_topic_configs(topic, settings, REQUEST_TIMEOUT) {
                 tracing::warn!(topic, ?settings, %error, "could not change the settings of an internal topic; change them with kafka-configs");
             }
         }
-        let offsets = operator.committed(group)?;
+        let offsets = admin.committed(group)?;
         if !offsets.is_empty() {
-            operator
-                .groups
-                .commit(&self.backup_group(), &offsets, REQUEST_TIMEOUT)?;
+            admin.groups.commit(&self.backup_group(), &offsets, REQUEST_TIMEOUT)?;
         }
         // Another instance may have recreated the group and resumed processing in the meantime.
-        let again = operator.committed(group)?;
-        let same = operator.groups.describe(group, REQUEST_TIMEOUT)?;
+        let again = admin.committed(group)?;
+        let same = admin.groups.describe(group, REQUEST_TIMEOUT)?;
         let still = same.is_some_and(|group| self.changes_since(group).is_some());
         if again != offsets || !still {
             return Err(self.concurrent_change());
         }
-        operator.groups.delete(group, REQUEST_TIMEOUT)?;
-        self.restore_backup(operator)
+        admin.groups.delete(group, REQUEST_TIMEOUT)?;
+        self.restore_backup(admin)
     }
 
     /// Commits the backed-up offsets that the group lacks, then deletes the backup.
-    fn restore_backup(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn restore_backup(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let group = &self.config.application_id;
-        let backup = self.backup(operator)?;
+        let backup = self.backup_offsets(admin)?;
         let missing = |present: &[OffsetToCommit]| -> Vec<OffsetToCommit> {
             let absent = backup
                 .iter()
                 .filter(|o| !present.iter().any(|p| p.partition == o.partition));
             absent.cloned().collect()
         };
-        let offsets = missing(&operator.committed(group)?);
+        let offsets = missing(&admin.committed(group)?);
         if !offsets.is_empty() {
-            operator.groups.commit(group, &offsets, REQUEST_TIMEOUT)?;
-            if !missing(&operator.committed(group)?).is_empty() {
+            admin.groups.commit(group, &offsets, REQUEST_TIMEOUT)?;
+            if !missing(&admin.committed(group)?).is_empty() {
                 return Err(self.concurrent_change());
             }
         }
-        operator.groups.delete(&self.backup_group(), REQUEST_TIMEOUT)?;
+        admin.groups.delete(&self.backup_group(), REQUEST_TIMEOUT)?;
         tracing::info!(
             group,
             partitions = backup.len(),
@@ -129,29 +128,29 @@ impl Deployment {
     }
 
     /// Handles a first start, or a group that was deleted by an interrupted deployment or an administrator.
-    fn handle_missing_group(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn handle_missing_group(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let group = &self.config.application_id;
-        if !self.backup(operator)?.is_empty() {
-            return self.restore_backup(operator);
+        if !self.backup_offsets(admin)?.is_empty() {
+            return self.restore_backup(admin);
         }
         let subtopologies = self.description.subtopologies.iter();
         let changelogs = subtopologies.flat_map(|s| s.state_changelog_topics.iter().map(|topic| topic.name.clone()));
         let changelogs: Vec<String> = changelogs.collect();
-        let with_rows = operator.with_records(&changelogs)?;
+        let with_rows = admin.non_empty_topics(&changelogs)?;
         if changelogs.is_empty() {
             return Ok(());
         }
-        match operator.committed(group) {
+        match admin.committed(group) {
             Ok(offsets) if offsets.is_empty() => {}
             Err(error) if error.code != UNSTABLE_OFFSET_COMMIT => return Err(error.into()),
             // An open transaction also shows that the group is in use. Each task checks its own offsets when it opens.
             _ => return Ok(()),
         }
         if with_rows.is_empty() {
-            return self.commit_start_offset(operator);
+            return self.commit_start_offset(admin);
         }
         // Check again, because another instance may have created the group and written state in the meantime.
-        if !self.config.group.is_classic() && operator.groups.describe(group, REQUEST_TIMEOUT)?.is_some() {
+        if !self.config.group.is_classic() && admin.groups.describe(group, REQUEST_TIMEOUT)?.is_some() {
             return Err(self.concurrent_change());
         }
         let message = format!(
@@ -164,13 +163,13 @@ impl Deployment {
 
     /// Commits the start offset of one partition. Brokers delete a group without members and offsets within minutes, so
     /// an application that failed before its first commit would otherwise seem to have lost its offsets.
-    fn commit_start_offset(&self, operator: &mut Operator<'_>) -> Attempt {
+    fn commit_start_offset(&self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let Some(source) = &self.source else { return Ok(()) };
-        let Some((partition, (first, _))) = operator.bounds(source)?.into_iter().next() else {
+        let Some((partition, (first, _))) = admin.bounds(source)?.into_iter().next() else {
             return Ok(());
         };
         let offset = OffsetToCommit::new(partition, first, "");
-        let committed = operator
+        let committed = admin
             .groups
             .commit(&self.config.application_id, &[offset], REQUEST_TIMEOUT);
         match committed {
@@ -184,7 +183,7 @@ impl Deployment {
         backup_group(&self.config.application_id)
     }
 
-    fn backup(&self, operator: &mut Operator<'_>) -> Attempt<Vec<OffsetToCommit>> {
-        Ok(operator.backup(&self.config.application_id)?)
+    fn backup_offsets(&self, admin: &mut ClusterAdmin<'_>) -> Attempt<Vec<OffsetToCommit>> {
+        Ok(admin.backup_offsets(&self.config.application_id)?)
     }
 }

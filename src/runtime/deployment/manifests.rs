@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-use super::{Attempt, BACKOFF, FORBIDDEN, Failure, Operator, POLL, REQUEST_TIMEOUT, scan::Scan};
+use super::{AUTHORIZATION_ERRORS, Attempt, BACKOFF, ClusterAdmin, Failure, POLL, REQUEST_TIMEOUT, scan::Scan};
 use crate::{
     cluster::{
         self, Admin, Cluster, ErrorClass, Producer, ProducerConfig, ProducerRecord, Sent, Step, TopicInfo,
@@ -21,7 +21,7 @@ use crate::{
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(in crate::runtime) enum Stored {
+pub(in crate::runtime) enum StoredManifest {
     Manifest(Manifest),
     Nothing,
     /// The principal may not read the topic.
@@ -38,12 +38,15 @@ impl ManifestReader {
     pub(in crate::runtime) fn read(
         &mut self,
         cluster: &dyn Cluster,
-        operator: &mut Operator<'_>,
+        admin: &mut ClusterAdmin<'_>,
         id: &str,
-    ) -> Attempt<Stored> {
-        match self.poll(cluster, operator, id) {
-            Ok(()) => Ok(self.current.take().map_or(Stored::Nothing, Stored::Manifest)),
-            Err(Failure::Fatal(error)) if is_forbidden(&error) => Ok(Stored::Forbidden),
+    ) -> Attempt<StoredManifest> {
+        match self.poll(cluster, admin, id) {
+            Ok(()) => Ok(self
+                .current
+                .take()
+                .map_or(StoredManifest::Nothing, StoredManifest::Manifest)),
+            Err(Failure::Fatal(error)) if is_forbidden(&error) => Ok(StoredManifest::Forbidden),
             Err(failure) => {
                 if matches!(failure, Failure::Retriable(_)) {
                     *self = Self::default();
@@ -53,12 +56,12 @@ impl ManifestReader {
         }
     }
 
-    fn poll(&mut self, cluster: &dyn Cluster, operator: &mut Operator<'_>, id: &str) -> Attempt {
+    fn poll(&mut self, cluster: &dyn Cluster, admin: &mut ClusterAdmin<'_>, id: &str) -> Attempt {
         let topic = manifest::topic(id);
         let scan = match &mut self.scan {
             Some(scan) => scan,
             none => {
-                let bounds = operator.bounds(&topic)?.into_iter().take(1);
+                let bounds = admin.bounds(&topic)?.into_iter().take(1);
                 let ranges = bounds.map(|(partition, (first, end))| (partition, first..end));
                 none.insert(Scan::new(cluster, id, ranges.collect())?)
             }
@@ -92,16 +95,16 @@ impl ManifestReader {
 
 fn is_forbidden(error: &Error) -> bool {
     let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<cluster::ClusterError>());
-    cause.is_some_and(|cause| FORBIDDEN.contains(&cause.code))
+    cause.is_some_and(|cause| AUTHORIZATION_ERRORS.contains(&cause.code))
 }
 
 /// A manifest that must be written before any task runs.
 #[derive(Clone)]
-pub(crate) struct Unrecorded {
+pub(crate) struct UnrecordedManifest {
     pub(super) manifest: Manifest,
     /// Whether the application has already run without a manifest. Its upgrade must not fail here, so the writer gives
     /// up after [`WRITE_TIMEOUT`].
-    pub(super) is_adopted: bool,
+    pub(super) has_run_before: bool,
 }
 
 /// Appends a manifest. It retries during an outage, and warns if the cluster rejects the write permanently.
@@ -126,7 +129,10 @@ impl ManifestWriter {
     pub(crate) fn new(
         cluster: &Arc<dyn Cluster>,
         config: &Arc<StreamsConfig>,
-        Unrecorded { manifest, is_adopted }: &Unrecorded,
+        UnrecordedManifest {
+            manifest,
+            has_run_before,
+        }: &UnrecordedManifest,
         nonce: i64,
     ) -> Self {
         let value = manifest.encode();
@@ -141,7 +147,7 @@ impl ManifestWriter {
             is_sent: false,
             began: None,
             obstacle: "no acknowledgement".to_owned(),
-            is_optional: *is_adopted,
+            is_optional: *has_run_before,
             is_overdue: false,
             is_written: false,
         }
@@ -219,7 +225,8 @@ impl ManifestWriter {
 }
 
 fn is_temporary(error: &cluster::ClusterError) -> bool {
-    let is_final = matches!(error.class, ErrorClass::Fatal | ErrorClass::Refused) || FORBIDDEN.contains(&error.code);
+    let is_final =
+        matches!(error.class, ErrorClass::Fatal | ErrorClass::Refused) || AUTHORIZATION_ERRORS.contains(&error.code);
     // The metadata of a new topic takes time to reach all brokers.
     error.is_unknown_topic() || !is_final
 }

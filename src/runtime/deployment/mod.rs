@@ -2,9 +2,9 @@
 //! records its manifest. Nothing is written before the review has passed.
 
 mod backfills;
+mod cluster_admin;
 mod group;
 mod manifests;
-mod operator;
 mod partitioning;
 mod retention;
 mod returning;
@@ -16,9 +16,9 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 pub(super) use backfills::backfill_error;
-pub(super) use manifests::{ManifestReader, Stored, create_topic};
-pub(crate) use manifests::{ManifestWriter, Unrecorded};
-pub(crate) use operator::Operator;
+pub(crate) use cluster_admin::ClusterAdmin;
+pub(super) use manifests::{ManifestReader, StoredManifest, create_topic};
+pub(crate) use manifests::{ManifestWriter, UnrecordedManifest};
 use review::Review;
 pub(super) use review::has_processed;
 pub(super) use scan::{Scan, retry_if_missing};
@@ -45,8 +45,8 @@ const BACKOFF: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(5);
 /// The time that a version may take between recording its manifest and joining the group.
 const JOIN_GRACE_PERIOD: Duration = Duration::from_secs(3);
-const NEVER: &str = "topology_changes is set to Never";
-const FORBIDDEN: [i32; 3] = [
+const CHANGES_DISABLED: &str = "topology_changes is set to Never";
+const AUTHORIZATION_ERRORS: [i32; 3] = [
     TOPIC_AUTHORIZATION_FAILED,
     GROUP_AUTHORIZATION_FAILED,
     CLUSTER_AUTHORIZATION_FAILED,
@@ -84,7 +84,7 @@ enum Stage {
     /// the rejection may belong to faster instances of this same version.
     Reject(ManifestReader, u64, Error),
     /// Prepares the group. Holds the manifest to record, if there is a new one.
-    PrepareGroup(Option<Record>),
+    PrepareGroup(Option<ReviewedManifest>),
     Write(ManifestWriter),
     /// Checks whether another version has recorded its manifest first.
     Confirm(ManifestReader),
@@ -92,14 +92,14 @@ enum Stage {
 }
 
 /// A manifest that has passed its review.
-struct Record {
-    unrecorded: Unrecorded,
+struct ReviewedManifest {
+    unrecorded: UnrecordedManifest,
     /// Whether to record the manifest only once the instance has a task. The leader of a classic group may still reject
     /// this instance, and the running version must then be able to restart.
     awaits_tasks: bool,
     /// The changelogs of the stores that have changed.
-    altered: Vec<String>,
-    corrections: Vec<returning::Correction>,
+    changed_changelogs: Vec<String>,
+    corrections: Vec<returning::MetadataCorrection>,
 }
 
 /// Prepares the group and the manifest for this topology.
@@ -111,11 +111,11 @@ pub(crate) struct Deployment {
     stage: Stage,
     /// The streams group at the last inspection.
     group: Option<GroupDescription>,
-    /// Whether the partition counts of the keyed operators' topics have been checked.
-    partitioning_checked: bool,
+    /// Whether the topics of each keyed operator have been checked for co-partitioning.
+    copartitioning_checked: bool,
     /// Whether start-up has waited for another version that may be starting concurrently to join the group.
-    has_waited: bool,
-    unrecorded: Option<Unrecorded>,
+    has_waited_for_join: bool,
+    unrecorded: Option<UnrecordedManifest>,
     /// The `reads_compact_offsets` flag of the stored manifest.
     reads_compact_offsets: bool,
     /// The description of the topology.
@@ -130,7 +130,7 @@ pub(crate) struct Deployment {
     /// Whether the group's configuration has been applied.
     configured: bool,
     /// Whether members with another topology were found in the group.
-    pub(super) met_previous_version: bool,
+    pub(super) found_previous_version: bool,
 }
 
 impl Deployment {
@@ -144,8 +144,8 @@ impl Deployment {
             manifest: topology.manifest_of(&config.application_id),
             stage: Stage::Inspect,
             group: None,
-            partitioning_checked: false,
-            has_waited: false,
+            copartitioning_checked: false,
+            has_waited_for_join: false,
             unrecorded: None,
             reads_compact_offsets: false,
             config: config.clone(),
@@ -153,7 +153,7 @@ impl Deployment {
             began: None,
             repeats_since: None,
             configured: false,
-            met_previous_version: false,
+            found_previous_version: false,
         }
     }
 
@@ -163,7 +163,7 @@ impl Deployment {
     }
 
     /// Returns the manifest that the instance must record once the group has given it a task.
-    pub(crate) fn unrecorded(&self) -> Option<Unrecorded> {
+    pub(crate) fn unrecorded(&self) -> Option<UnrecordedManifest> {
         self.unrecorded.clone()
     }
 
@@ -174,11 +174,11 @@ impl Deployment {
     }
 
     /// Returns `None` once the application may join its group, or else the backoff before the next step.
-    pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
+    pub(crate) fn step(&mut self, mut admin: ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
         while !self.description.subtopologies.is_empty() && !matches!(self.stage, Stage::Done) {
             let mut began = *self.began.get_or_insert(now.elapsed);
             let was_inspecting = matches!(self.stage, Stage::Inspect);
-            let outcome = self.attempt(&mut operator, now);
+            let outcome = self.attempt(&mut admin, now);
             if !was_inspecting && matches!((&outcome, &self.stage), (Err(Failure::Retriable(_)), Stage::Inspect)) {
                 began = *self.repeats_since.get_or_insert(now.elapsed);
             }
@@ -198,17 +198,17 @@ impl Deployment {
     }
 
     /// Runs the current stage, and returns the next one.
-    fn attempt(&mut self, operator: &mut Operator<'_>, now: Now) -> Attempt<Stage> {
+    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt<Stage> {
         let (cluster, config) = (self.cluster.clone(), self.config.clone());
         match &mut self.stage {
-            Stage::Inspect => self.inspect(operator).map(|()| Stage::Read(ManifestReader::default())),
+            Stage::Inspect => self.inspect(admin).map(|()| Stage::Read(ManifestReader::default())),
             Stage::Read(reader) => {
-                let stored = reader.read(&*cluster, operator, &config.application_id)?;
-                self.reads_compact_offsets = matches!(&stored, Stored::Manifest(m) if m.reads_compact_offsets);
+                let stored = reader.read(&*cluster, admin, &config.application_id)?;
+                self.reads_compact_offsets = matches!(&stored, StoredManifest::Manifest(m) if m.reads_compact_offsets);
                 Ok(Stage::Review(Box::new(Review::new(self, stored))))
             }
             Stage::Review(review) => {
-                let record = match review.run(operator) {
+                let record = match review.run(admin) {
                     Err(Failure::Fatal(error)) if error.kind() == ErrorKind::TopologyChanged => {
                         return Ok(Stage::Reject(ManifestReader::default(), review.generation(), error));
                     }
@@ -217,26 +217,24 @@ impl Deployment {
                     }
                     record => record?,
                 };
-                if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited, true) {
+                if review.assumes_no_other_version && !std::mem::replace(&mut self.has_waited_for_join, true) {
                     self.stage = Stage::Inspect;
                     return Err(Failure::Unfinished(JOIN_GRACE_PERIOD));
                 }
                 Ok(Stage::PrepareGroup(record))
             }
-            Stage::Reject(reader, generation, error) => {
-                match reader.read(&*cluster, operator, &config.application_id)? {
-                    Stored::Manifest(current) if current.generation != *generation => Ok(Stage::Inspect),
-                    _ => Err(Failure::Fatal(error.clone())),
-                }
-            }
+            Stage::Reject(reader, generation, error) => match reader.read(&*cluster, admin, &config.application_id)? {
+                StoredManifest::Manifest(current) if current.generation != *generation => Ok(Stage::Inspect),
+                _ => Err(Failure::Fatal(error.clone())),
+            },
             Stage::PrepareGroup(_) => {
-                self.prepare_group(operator)?;
-                self.correct_offsets(operator)?;
+                self.prepare_group(admin)?;
+                self.correct_offsets(admin)?;
                 Ok(self.after_preparation(now))
             }
             Stage::Write(writer) => {
                 let is_first = self.unrecorded.as_ref().is_some_and(|own| own.manifest.generation == 1);
-                let next = match writer.step(operator.admin, now.elapsed) {
+                let next = match writer.step(admin.topics, now.elapsed) {
                     // As with any other internal topic that cannot be created yet, the instance starts and its tasks wait.
                     Some(_) if is_first && writer.is_overdue => return Ok(Stage::Done),
                     Some(pause) if is_first => return Err(Failure::Unfinished(pause)),
@@ -248,12 +246,12 @@ impl Deployment {
                 self.unrecorded = None;
                 Ok(next)
             }
-            Stage::Confirm(reader) => match reader.read(&*cluster, operator, &config.application_id)? {
-                Stored::Manifest(first) if !first.agrees_with(&self.manifest) => {
-                    (self.stage, self.has_waited) = (Stage::Inspect, false);
+            Stage::Confirm(reader) => match reader.read(&*cluster, admin, &config.application_id)? {
+                StoredManifest::Manifest(first) if !first.agrees_with(&self.manifest) => {
+                    (self.stage, self.has_waited_for_join) = (Stage::Inspect, false);
                     Err(self.concurrent_change())
                 }
-                Stored::Manifest(first) => {
+                StoredManifest::Manifest(first) => {
                     self.reads_compact_offsets = first.reads_compact_offsets;
                     Ok(Stage::Done)
                 }
@@ -279,14 +277,14 @@ impl Deployment {
         }
     }
 
-    fn inspect(&mut self, operator: &mut Operator<'_>) -> Attempt {
-        self.fetch_partition_counts(operator)?;
+    fn inspect(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+        self.fetch_partition_counts(admin)?;
         let group = &self.config.application_id;
-        if !self.partitioning_checked {
-            partitioning::check(&self.topology, group, &self.description, operator)?;
-            self.partitioning_checked = true;
+        if !self.copartitioning_checked {
+            partitioning::check_copartitioned(&self.topology, group, &self.description, admin)?;
+            self.copartitioning_checked = true;
         }
-        self.group = match operator.groups.describe(group, REQUEST_TIMEOUT) {
+        self.group = match admin.groups.describe(group, REQUEST_TIMEOUT) {
             Err(error) if error.code == UNSUPPORTED_VERSION && self.config.group.is_classic() => None,
             // The join will fail with the same error, and explain it better.
             Err(error) if error.code == UNSUPPORTED_VERSION => {
@@ -316,13 +314,13 @@ impl Deployment {
             return Err(self.await_previous_version(self.topology_error(&why, &changes)));
         }
         match self.config.topology_changes {
-            TopologyChanges::Never => Err(Failure::Fatal(self.topology_error(NEVER, &changes))),
+            TopologyChanges::Never => Err(Failure::Fatal(self.topology_error(CHANGES_DISABLED, &changes))),
             _ => Ok(()),
         }
     }
 
     fn await_previous_version(&mut self, error: Error) -> Failure {
-        if !std::mem::replace(&mut self.met_previous_version, true) {
+        if !std::mem::replace(&mut self.found_previous_version, true) {
             tracing::warn!("waiting up to {:?}: {}", self.config.startup_timeout, error.message());
         }
         self.stage = Stage::Inspect;
@@ -339,11 +337,11 @@ impl Deployment {
         changes(&old, &self.description)
     }
 
-    fn fetch_partition_counts(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn fetch_partition_counts(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let mut description = (*self.declared).clone();
         let names = description.subtopologies.iter().flat_map(inputs);
         let names: Vec<String> = names.map(str::to_owned).collect();
-        let counts = operator.admin.partition_counts(&names, REQUEST_TIMEOUT)?;
+        let counts = admin.topics.partition_counts(&names, REQUEST_TIMEOUT)?;
         let count = |name: &str| counts.iter().find(|(n, _)| n == name).map(|(_, count)| *count);
         declare_existing(&mut description, count);
         self.description = Arc::new(description);
@@ -352,7 +350,7 @@ impl Deployment {
 
     /// Returns an error that lists the changes, and the reason why the group is not recreated.
     fn topology_error(&self, why: &str, changes: &Changes) -> Error {
-        let list = review::listed(changes.sentences.iter());
+        let list = review::format_list(changes.sentences.iter());
         let group = &self.config.application_id;
         let message = format!("the topology differs from the one the group {group} was created with ({list}): {why}");
         Error::new(ErrorKind::TopologyChanged, message)

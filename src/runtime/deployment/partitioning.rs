@@ -1,8 +1,8 @@
-//! Checks that the topics of each keyed operator have equal partition counts.
+//! Checks that the topics of each keyed operator are co-partitioned.
 
 use std::collections::BTreeMap;
 
-use super::{Attempt, Failure, Operator, REQUEST_TIMEOUT};
+use super::{Attempt, ClusterAdmin, Failure, REQUEST_TIMEOUT};
 use crate::{
     cluster::{
         TopologyDescription,
@@ -14,11 +14,11 @@ use crate::{
 
 /// Fails if the partition counts differ. An operator that already has state only causes a warning, because its results
 /// are correct if the topics have no key in common.
-pub(super) fn check(
+pub(super) fn check_copartitioned(
     topology: &Topology,
     application_id: &str,
     description: &TopologyDescription,
-    operator: &mut Operator<'_>,
+    admin: &mut ClusterAdmin<'_>,
 ) -> Attempt {
     if topology.keyed_inputs().is_empty() {
         return Ok(());
@@ -26,12 +26,12 @@ pub(super) fn check(
     let declared = description
         .subtopologies
         .iter()
-        .flat_map(|part| &part.repartition_source_topics);
+        .flat_map(|subtopology| &subtopology.repartition_source_topics);
     let declared = declared.filter(|topic| topic.partitions > 0);
     let mut counts: BTreeMap<_, _> = declared.map(|topic| (topic.name.clone(), topic.partitions)).collect();
     counts.extend(
-        operator
-            .admin
+        admin
+            .topics
             .partition_counts(&all_inputs(description), REQUEST_TIMEOUT)?,
     );
     derive(description, &mut counts);
@@ -53,7 +53,7 @@ pub(super) fn check(
         );
         let changelog = keyed.changelog.iter().cloned().map(TopicRef::Internal);
         let changelog: Vec<_> = changelog.map(|topic| topic.full_name(application_id)).collect();
-        if keyed.is_required && operator.with_records(&changelog)?.is_empty() {
+        if keyed.is_required && admin.non_empty_topics(&changelog)?.is_empty() {
             return Err(Failure::Fatal(Error::new(ErrorKind::IncorrectlyPartitioned, message)));
         }
         tracing::warn!("{message}");

@@ -12,14 +12,14 @@ pub(super) fn extend(admin: &mut dyn Admin, description: &TopologyDescription, c
     let topics = description.subtopologies.iter().flat_map(|s| &s.state_changelog_topics);
     for topic in topics.filter(|topic| changelogs.contains(&topic.name)) {
         for setting in topic.configs.iter().filter(|(name, _)| SETTINGS.contains(&&**name)) {
-            if let Err(error) = raise(admin, topic, setting) {
+            if let Err(error) = raise_setting(admin, topic, setting) {
                 tracing::warn!(topic = topic.name, ?setting, %error, "could not extend the retention of a changelog; change it with kafka-configs");
             }
         }
     }
 }
 
-fn raise(admin: &mut dyn Admin, topic: &TopicInfo, setting: &(String, String)) -> Result<()> {
+fn raise_setting(admin: &mut dyn Admin, topic: &TopicInfo, setting: &(String, String)) -> Result<()> {
     // A negative value is unlimited.
     let ms = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
     let current = admin.topic_setting(std::slice::from_ref(&topic.name), &setting.0, REQUEST_TIMEOUT)?;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Attempt, Deployment, Failure, Operator, REQUEST_TIMEOUT, Stage};
+use super::{Attempt, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, Stage};
 use crate::{
     cluster::OffsetToCommit,
     dsl::{engine::Topology, topology::manifest::Manifest},
@@ -14,17 +14,17 @@ use crate::{
 };
 
 /// A committed offset, and the metadata to commit it with.
-pub(super) type Correction = (OffsetToCommit, String);
+pub(super) type MetadataCorrection = (OffsetToCommit, String);
 
 /// Returns the offsets whose metadata must be corrected. `offsets` must have been read before this call, so that a
 /// missing changelog proves that no task of this version wrote them.
 pub(super) fn corrections(
-    operator: &mut Operator<'_>,
+    admin: &mut ClusterAdmin<'_>,
     topology: &Topology,
     (old, new): (&Manifest, &Manifest),
     offsets: &[OffsetToCommit],
     is_alone: bool,
-) -> Attempt<Vec<Correction>> {
+) -> Attempt<Vec<MetadataCorrection>> {
     let added = new.stores.iter().filter(|(name, _)| !old.stores.contains_key(*name));
     let logged = added
         .clone()
@@ -32,7 +32,7 @@ pub(super) fn corrections(
     let topics = Vec::from_iter(logged.clone().map(|(_, topic)| topic.to_owned()));
     let existing = match topics.is_empty() {
         true => Vec::new(),
-        false => operator.admin.partition_counts(&topics, REQUEST_TIMEOUT)?,
+        false => admin.topics.partition_counts(&topics, REQUEST_TIMEOUT)?,
     };
     let discarded = Vec::from_iter(logged.filter(|(_, topic)| existing.iter().all(|(name, _)| name != topic)));
     let (stores, mut returning) = (
@@ -58,7 +58,7 @@ pub(super) fn corrections(
 impl Deployment {
     /// Commits the corrections. This runs before the new manifest is written, so that the next start repeats it after a
     /// crash.
-    pub(super) fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    pub(super) fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let corrections = match &self.stage {
             Stage::PrepareGroup(Some(record)) if !record.corrections.is_empty() => record.corrections.clone(),
             _ => return Ok(()),
@@ -67,8 +67,8 @@ impl Deployment {
             &self.config.application_id,
             std::mem::replace(&mut self.stage, Stage::Inspect),
         );
-        let current = operator.committed(group)?;
-        let is_current = |(offset, _): &Correction| {
+        let current = admin.committed(group)?;
+        let is_current = |(offset, _): &MetadataCorrection| {
             let found = current.binary_search_by(|other| other.partition.cmp(&offset.partition));
             found.is_ok_and(|index| current[index] == *offset)
         };
@@ -79,7 +79,7 @@ impl Deployment {
             .into_iter()
             .map(|(offset, metadata)| OffsetToCommit { metadata, ..offset });
         // The broker rejects this commit while the group has members.
-        operator
+        admin
             .groups
             .commit(group, &Vec::from_iter(offsets), REQUEST_TIMEOUT)
             .map_err(|error| {

@@ -7,10 +7,10 @@ use std::{
 };
 
 use super::{
-    Attempt, Deployment, Failure, NEVER, Operator, REQUEST_TIMEOUT, Record,
-    backfills::DryRun,
-    manifests::{Stored, Unrecorded},
-    returning::{Correction, corrections},
+    Attempt, CHANGES_DISABLED, ClusterAdmin, Deployment, Failure, REQUEST_TIMEOUT, ReviewedManifest,
+    backfills::BackfillDryRun,
+    manifests::{StoredManifest, UnrecordedManifest},
+    returning::{MetadataCorrection, corrections},
     scan::{Ranges, Scan},
 };
 use crate::{
@@ -43,39 +43,39 @@ pub(super) struct Review {
     cluster: Arc<dyn Cluster>,
     topology: Topology,
     description: Arc<TopologyDescription>,
-    stored: Stored,
+    stored: StoredManifest,
     /// The stored manifest, completed from the streams group.
     old: Manifest,
     new: Manifest,
     changes: Vec<Change>,
-    /// The cached result of `find_unrollable`: a change that rules out a rolling upgrade.
-    unrollable: Option<Change>,
+    /// The cached result of `find_non_rolling_change`: a change that rules out a rolling upgrade.
+    non_rolling_change: Option<Change>,
     /// The changes below this index have been examined.
-    examined: usize,
+    examined_count: usize,
     rejections: Vec<(String, String)>,
     /// The number of group members. It is known from the start in a streams group, and otherwise fetched on demand.
     members: Option<usize>,
     offsets: Option<Vec<OffsetToCommit>>,
     /// The corrections of the offset metadata. Once they are computed, they are also applied to `offsets`.
-    corrections: Option<Vec<Correction>>,
+    corrections: Option<Vec<MetadataCorrection>>,
     /// The scan for the current change, and hashes of the rows that it has found.
     scan: Option<(Scan, HashSet<u64>)>,
     /// The sub-topologies below this index can be back-filled.
-    planned: usize,
+    next_backfill_check: usize,
     /// The number of rows in the changelogs of `suppress` that have been scanned.
-    buffered: BTreeMap<String, usize>,
+    suppress_row_counts: BTreeMap<String, usize>,
     /// Whether a change was accepted only because the store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
 }
 
 impl Review {
-    pub(super) fn new(deployment: &Deployment, stored: Stored) -> Self {
+    pub(super) fn new(deployment: &Deployment, stored: StoredManifest) -> Self {
         let (config, group) = (&deployment.config, deployment.group.as_ref());
         let mut old = match &stored {
-            Stored::Manifest(manifest) => manifest.clone(),
+            StoredManifest::Manifest(manifest) => manifest.clone(),
             _ => Manifest::default(),
         };
-        include_group(&mut old, group, &config.application_id);
+        complete_from_group(&mut old, group, &config.application_id);
         let mut review = Self {
             config: config.clone(),
             cluster: deployment.cluster.clone(),
@@ -85,18 +85,18 @@ impl Review {
             changes: compare(&old, &deployment.manifest),
             old,
             new: deployment.manifest.clone(),
-            unrollable: None,
-            examined: 0,
+            non_rolling_change: None,
+            examined_count: 0,
             rejections: Vec::new(),
             members: (!config.group.is_classic()).then(|| group.map_or(0, |group| group.members)),
             offsets: None,
             corrections: None,
             scan: None,
-            planned: 0,
-            buffered: BTreeMap::new(),
+            next_backfill_check: 0,
+            suppress_row_counts: BTreeMap::new(),
             assumes_no_other_version: false,
         };
-        review.unrollable = review.find_unrollable().cloned();
+        review.non_rolling_change = review.find_non_rolling_change().cloned();
         review
     }
 
@@ -106,33 +106,33 @@ impl Review {
     }
 
     /// Returns the manifest to record, unless it is stored already or cannot be.
-    pub(super) fn run(&mut self, operator: &mut Operator<'_>) -> Attempt<Option<Record>> {
+    pub(super) fn run(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<Option<ReviewedManifest>> {
         let policy = self.config.topology_changes;
         let has_other_topics = self.old.internal_topics() != self.new.internal_topics();
-        if policy == TopologyChanges::Never && has_other_topics && matches!(self.stored, Stored::Manifest(_)) {
-            let all = listed(self.changes.iter().map(|change| &change.what));
+        if policy == TopologyChanges::Never && has_other_topics && matches!(self.stored, StoredManifest::Manifest(_)) {
+            let all = format_list(self.changes.iter().map(|change| &change.what));
             return Err(Failure::Fatal(Error::new(
                 ErrorKind::TopologyChanged,
-                format!("{NEVER}: {all}"),
+                format!("{CHANGES_DISABLED}: {all}"),
             )));
         }
         // Members are counted first, because one that leaves during the review may have written more.
-        let overlap = match self.unrollable.clone() {
-            Some(change) if self.members(operator)? > 0 => Some(change),
+        let overlap = match self.non_rolling_change.clone() {
+            Some(change) if self.members(admin)? > 0 => Some(change),
             _ => None,
         };
-        self.check_removed_history(operator)?;
-        while let Some(change) = self.changes.get(self.examined).cloned() {
+        self.check_removed_history(admin)?;
+        while let Some(change) = self.changes.get(self.examined_count).cloned() {
             if let Verdict::Rejected { risk, loss, remedy } = &change.verdict {
                 let found = match policy {
                     TopologyChanges::Always => None,
-                    _ => self.find(operator, &change.name, *risk)?,
+                    _ => self.describe_data_at_risk(admin, &change.name, *risk)?,
                 };
                 let sentence = |found| format!("{}: {loss} ({found}). Remedy: {remedy}", change.what);
                 self.rejections
                     .extend(found.map(|found| (change.name.clone(), sentence(found))));
             }
-            self.examined += 1;
+            self.examined_count += 1;
         }
         if let Some((name, _)) = self.rejections.first() {
             let message = format!(
@@ -159,18 +159,20 @@ impl Review {
                 error.advised("stop all its instances, then start this version"),
             ));
         }
-        self.correct_offsets(operator)?;
+        self.correct_offsets(admin)?;
         if policy != TopologyChanges::Always && !self.changes.is_empty() {
-            self.check_backfills(operator)?;
+            self.check_backfills(admin)?;
         }
-        let record = self.record(operator, has_other_topics)?;
+        let record = self.manifest_to_record(admin, has_other_topics)?;
         self.log_changes(has_other_topics);
         Ok(record)
     }
 
     /// Returns a change that is safe only if the previous version writes nothing more, and takes no task back.
-    fn find_unrollable(&self) -> Option<&Change> {
-        if self.config.topology_changes == TopologyChanges::Always || !matches!(self.stored, Stored::Manifest(_)) {
+    fn find_non_rolling_change(&self) -> Option<&Change> {
+        if self.config.topology_changes == TopologyChanges::Always
+            || !matches!(self.stored, StoredManifest::Manifest(_))
+        {
             return None;
         }
         let mut rollback = compare(&self.new, &self.old);
@@ -184,7 +186,7 @@ impl Review {
             ) && self.old.stores.contains_key(&change.name)
         });
         self.changes.iter().find(|change| match change.verdict {
-            // `find_history` checks for running members itself.
+            // `describe_history_conflict` checks for running members itself.
             Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
             _ => rollback.iter().any(|back| back.name == change.name),
         })
@@ -193,7 +195,7 @@ impl Review {
     fn log_changes(&self, has_other_topics: bool) {
         // Without a manifest, most differences are only details that the group does not know.
         let is_informative =
-            matches!(self.stored, Stored::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
+            matches!(self.stored, StoredManifest::Manifest(_)) || (has_other_topics && self.old != Manifest::default());
         for change in self.changes.iter().filter(|_| is_informative) {
             match (&change.verdict, self.config.topology_changes) {
                 (Verdict::Rejected { .. }, TopologyChanges::Always) => {
@@ -205,13 +207,13 @@ impl Review {
         }
     }
 
-    fn correct_offsets(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn correct_offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let adds_stores = self.new.stores.keys().any(|name| !self.old.stores.contains_key(name));
-        if self.corrections.is_some() || !adds_stores || !matches!(self.stored, Stored::Manifest(_)) {
+        if self.corrections.is_some() || !adds_stores || !matches!(self.stored, StoredManifest::Manifest(_)) {
             return Ok(());
         }
-        let (is_alone, mut offsets) = (self.members(operator)? == 0, self.offsets(operator)?.to_vec());
-        let found = corrections(operator, &self.topology, (&self.old, &self.new), &offsets, is_alone)?;
+        let (is_alone, mut offsets) = (self.members(admin)? == 0, self.offsets(admin)?.to_vec());
+        let found = corrections(admin, &self.topology, (&self.old, &self.new), &offsets, is_alone)?;
         for (offset, metadata) in &found {
             if let Ok(index) = offsets.binary_search_by(|other| other.partition.cmp(&offset.partition)) {
                 offsets[index].metadata.clone_from(metadata);
@@ -221,26 +223,26 @@ impl Review {
         Ok(())
     }
 
-    fn check_backfills(&mut self, operator: &mut Operator<'_>) -> Attempt {
-        self.offsets(operator)?;
+    fn check_backfills(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
+        self.offsets(admin)?;
         let topology = self.topology.clone();
-        while let Some(part) = topology.subtopologies().get(self.planned) {
-            let buffers = part
+        while let Some(subtopology) = topology.subtopologies().get(self.next_backfill_check) {
+            let buffers = subtopology
                 .stores
                 .iter()
                 .filter(|store| matches!(store.spec.kind, StoreKind::Suppress));
             let mut buffers =
                 buffers.filter_map(|store| Some(store.changelog.as_ref()?.full_name(&self.config.application_id)));
-            let unscanned = buffers.find(|topic| !self.buffered.contains_key(topic));
+            let unscanned = buffers.find(|topic| !self.suppress_row_counts.contains_key(topic));
             if self.scan.is_none() {
-                let dry_run = DryRun {
+                let dry_run = BackfillDryRun {
                     topology: &topology,
                     config: &self.config,
                     offsets: self.offsets.as_deref().unwrap_or_default(),
-                    rows: &self.buffered,
+                    rows: &self.suppress_row_counts,
                 };
-                let Some(error) = dry_run.obstacle(operator, part)? else {
-                    self.planned += 1;
+                let Some(error) = dry_run.obstacle(admin, subtopology)? else {
+                    self.next_backfill_check += 1;
                     continue;
                 };
                 if unscanned.is_none() {
@@ -249,15 +251,15 @@ impl Review {
             }
             // The obstacle may be a buffer that has emitted all its rows.
             if let Some(topic) = unscanned {
-                let rows = self.rows(operator, &topic, None)?;
-                self.buffered.insert(topic, rows);
+                let rows = self.count_rows(admin, &topic, None)?;
+                self.suppress_row_counts.insert(topic, rows);
             }
         }
         Ok(())
     }
 
     /// Rejects the removal of a history during a warm start, which only the previous version can complete.
-    fn check_removed_history(&mut self, operator: &mut Operator<'_>) -> Attempt {
+    fn check_removed_history(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt {
         let removed = self
             .old
             .history
@@ -270,7 +272,7 @@ impl Review {
             return Ok(());
         };
         let history = HistoryPlan::prefix(&self.config.application_id) + &topic;
-        let (inputs, offsets) = (all_inputs(&self.description), self.offsets(operator)?);
+        let (inputs, offsets) = (all_inputs(&self.description), self.offsets(admin)?);
         let mut own = offsets
             .iter()
             .filter(|o| inputs.iter().any(|input| *input == *o.partition.topic));
@@ -289,11 +291,16 @@ impl Review {
     }
 
     /// Describes what a new history or cut-over of a source topic would contradict.
-    fn find_history(&mut self, operator: &mut Operator<'_>, source: &str, risk: Risk) -> Attempt<Option<String>> {
+    fn describe_history_conflict(
+        &mut self,
+        admin: &mut ClusterAdmin<'_>,
+        source: &str,
+        risk: Risk,
+    ) -> Attempt<Option<String>> {
         let topic = HistoryPlan::prefix(&self.config.application_id) + source;
-        let is_loaded = operator.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
-        let is_known = matches!(self.stored, Stored::Manifest(_));
-        let offsets = self.offsets(operator)?;
+        let is_loaded = admin.bounds(&topic)?.iter().any(|(_, (_, end))| *end > 0);
+        let is_known = matches!(self.stored, StoredManifest::Manifest(_));
+        let offsets = self.offsets(admin)?;
         // The history is already in use: its removal was rolled back, or the manifest is missing. The loader compares
         // the cut-over.
         if risk == Risk::ProcessedInput && offsets.iter().any(|o| *o.partition.topic == topic) {
@@ -304,20 +311,24 @@ impl Review {
         } else if risk == Risk::LoadedHistory && is_loaded {
             Some(format!("{topic} is not empty"))
         } else {
-            (is_known && self.members(operator)? > 0).then(|| "the other version is running".to_owned())
+            (is_known && self.members(admin)? > 0).then(|| "the other version is running".to_owned())
         })
     }
 
-    fn record(&mut self, operator: &mut Operator<'_>, has_other_topics: bool) -> Attempt<Option<Record>> {
+    fn manifest_to_record(
+        &mut self,
+        admin: &mut ClusterAdmin<'_>,
+        has_other_topics: bool,
+    ) -> Attempt<Option<ReviewedManifest>> {
         let is_stateless =
             self.new.internal_topics().is_empty() && self.new.stores.is_empty() && self.new.history.is_empty();
         let may_be_rejected = match &self.stored {
-            Stored::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
+            StoredManifest::Manifest(stored) if stored.agrees_with(&self.new) => return Ok(None),
             // Otherwise the next instance of this version would wait for this one to leave.
-            Stored::Manifest(_) => has_other_topics && self.unrollable.is_none(),
+            StoredManifest::Manifest(_) => has_other_topics && self.non_rolling_change.is_none(),
             _ if is_stateless && self.old.stores.is_empty() => return Ok(None),
-            Stored::Nothing => self.members(operator)? > 0,
-            Stored::Forbidden => {
+            StoredManifest::Nothing => self.members(admin)? > 0,
+            StoredManifest::Forbidden => {
                 let topic = manifest::topic(&self.config.application_id);
                 tracing::warn!(
                     topic,
@@ -329,11 +340,11 @@ impl Review {
         };
         let mut manifest = self.new.clone();
         manifest.generation = self.old.generation.saturating_add(1);
-        manifest.reads_compact_offsets = self.old.reads_compact_offsets || self.may_start_compacting(operator)?;
+        manifest.reads_compact_offsets = self.old.reads_compact_offsets || self.may_start_compacting(admin)?;
         manifest.retired = self.old.retired.clone();
         for (name, store) in self.old.stores.clone() {
             if store.changelog.is_some() && !self.new.stores.contains_key(&name) {
-                let offsets = self.position(operator, &store)?;
+                let offsets = self.input_offset_sum(admin, &store)?;
                 manifest.retired.insert(name, Retired { store, offsets });
             }
         }
@@ -341,63 +352,76 @@ impl Review {
         let is_logged = |name: &String| self.new.stores.get(name).is_some_and(|store| store.changelog.is_some());
         let mut retired = BTreeMap::new();
         for (name, entry) in manifest.retired.into_iter().filter(|(name, _)| !is_logged(name)) {
-            if has_rows(operator, &entry.store)? {
+            if has_rows(admin, &entry.store)? {
                 retired.insert(name, entry);
             }
         }
         manifest.retired = retired;
         let awaits_tasks = may_be_rejected && self.config.group.is_classic();
-        let altered = self
+        let changed_changelogs = self
             .changes
             .iter()
             .filter_map(|change| self.old.stores.get(&change.name));
-        let altered = altered.filter_map(Store::changelog_topic).cloned().collect();
-        let is_adopted = self.generation() == 0 && has_processed(self.offsets(operator)?);
-        Ok(Some(Record {
-            unrecorded: Unrecorded { manifest, is_adopted },
+        let changed_changelogs = changed_changelogs.filter_map(Store::changelog_topic).cloned().collect();
+        let has_run_before = self.generation() == 0 && has_processed(self.offsets(admin)?);
+        Ok(Some(ReviewedManifest {
+            unrecorded: UnrecordedManifest {
+                manifest,
+                has_run_before,
+            },
             awaits_tasks,
-            altered,
+            changed_changelogs,
             corrections: self.corrections.clone().unwrap_or_default(),
         }))
     }
 
     /// Returns whether compact offset metadata may be enabled. An earlier release cannot read it, and may be a member
     /// of the group, or return in a rollback of the deployment that records the first manifest.
-    fn may_start_compacting(&mut self, operator: &mut Operator<'_>) -> Attempt<bool> {
-        let (is_alone, has_manifest) = (self.members(operator)? == 0, self.generation() > 0);
-        let offsets = self.offsets(operator)?;
+    fn may_start_compacting(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<bool> {
+        let (is_alone, has_manifest) = (self.members(admin)? == 0, self.generation() > 0);
+        let offsets = self.offsets(admin)?;
         let has_started = offsets.iter().any(|o| CommittedMetadata::is_compact(&o.metadata));
         Ok(has_started || (is_alone && (has_manifest || offsets.is_empty())))
     }
 
     /// Describes the data at risk, if there is any.
-    fn find(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
+    fn describe_data_at_risk(
+        &mut self,
+        admin: &mut ClusterAdmin<'_>,
+        name: &str,
+        risk: Risk,
+    ) -> Attempt<Option<String>> {
         if risk == Risk::UnreadRecords {
             return Ok(describe_count(
-                self.unread_records(operator, &[name.to_owned()])?,
+                self.unread_records(admin, &[name.to_owned()])?,
                 "or more records",
             ));
         }
         if risk == Risk::RecordsInFlight {
-            if self.members(operator)? > 0 {
+            if self.members(admin)? > 0 {
                 return Ok(Some("the other version is running".to_owned()));
             }
             let topics = Vec::from_iter(self.old.repartition_topics.iter().cloned());
             return Ok(describe_count(
-                self.unread_records(operator, &topics)?,
+                self.unread_records(admin, &topics)?,
                 "or more records are unprocessed",
             ));
         }
         if matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory) {
-            return self.find_history(operator, name, risk);
+            return self.describe_history_conflict(admin, name, risk);
         }
         if risk == Risk::UnstoredRows {
-            return self.find_unstored_rows(operator, name);
+            return self.describe_unstored_rows(admin, name);
         }
-        self.find_in_store(operator, name, risk)
+        self.describe_rows_at_risk(admin, name, risk)
     }
 
-    fn find_in_store(&mut self, operator: &mut Operator<'_>, name: &str, risk: Risk) -> Attempt<Option<String>> {
+    fn describe_rows_at_risk(
+        &mut self,
+        admin: &mut ClusterAdmin<'_>,
+        name: &str,
+        risk: Risk,
+    ) -> Attempt<Option<String>> {
         let retired = self.old.retired.get(name).cloned();
         let Some(store) = self
             .old
@@ -413,29 +437,31 @@ impl Review {
         };
         // A store that has missed no input can return, but the tasks upstream have forgotten its back-fill.
         if let Some(retired) = retired.filter(|_| matches!(risk, Risk::Rows | Risk::PendingRows))
-            && retired.offsets == self.position(operator, &store)?
+            && retired.offsets == self.input_offset_sum(admin, &store)?
         {
-            let repeats = self.topology.aggregates_table(name) && has_rows(operator, &store)?;
+            let repeats = self.topology.aggregates_table(name) && has_rows(admin, &store)?;
             return Ok(repeats.then(|| {
                 "it has missed no input, but a back-fill would count the rows of its table again".to_owned()
             }));
         }
         let not_empty = || Some(format!("{topic} is not empty"));
         Ok(match risk {
-            Risk::Rows | Risk::Conflict if has_rows(operator, &store)? => not_empty(),
-            Risk::Conflict if self.members(operator)? > 0 => Some("the other version is running".to_owned()),
+            Risk::Rows | Risk::Conflict if has_rows(admin, &store)? => not_empty(),
+            Risk::Conflict if self.members(admin)? > 0 => Some("the other version is running".to_owned()),
             Risk::Conflict => {
                 self.assumes_no_other_version = true;
                 None
             }
-            Risk::HeldRecords if held_records(self.offsets(operator)?) == 0 => None,
-            Risk::PendingRows | Risk::HeldRecords => describe_count(self.rows(operator, topic, None)?, "are pending"),
-            Risk::OpenWindows if self.has_open_windows(operator, &store)? && has_rows(operator, &store)? => {
+            Risk::HeldRecords if held_records(self.offsets(admin)?) == 0 => None,
+            Risk::PendingRows | Risk::HeldRecords => {
+                describe_count(self.count_rows(admin, topic, None)?, "are pending")
+            }
+            Risk::OpenWindows if self.has_open_windows(admin, &store)? && has_rows(admin, &store)? => {
                 Some("its tasks have open windows".to_owned())
             }
             Risk::MisplacedKeys => {
-                let partitions = self.input_partitions(operator, name)?;
-                let count = self.rows(operator, topic, Some((name, partitions)))?;
+                let partitions = self.input_partitions(admin, name)?;
+                let count = self.count_rows(admin, topic, Some((name, partitions)))?;
                 describe_count(
                     count,
                     &format!("sampled rows of {topic} belong to another of {partitions} partitions"),
@@ -451,21 +477,21 @@ impl Review {
         })
     }
 
-    fn find_unstored_rows(&mut self, operator: &mut Operator<'_>, name: &str) -> Attempt<Option<String>> {
+    fn describe_unstored_rows(&mut self, admin: &mut ClusterAdmin<'_>, name: &str) -> Attempt<Option<String>> {
         let store = self.new.stores.get(name).cloned();
         // Without a current manifest, the store may only seem new.
-        let Some(store) = store.filter(|_| matches!(self.stored, Stored::Manifest(_))) else {
+        let Some(store) = store.filter(|_| matches!(self.stored, StoredManifest::Manifest(_))) else {
             return Ok(None);
         };
-        let own = Vec::from_iter(of_topics(self.offsets(operator)?, &store.converted_inputs).cloned());
-        Ok((has_processed(&own) && !has_rows(operator, &store)?).then(|| "its input has been processed".to_owned()))
+        let own = Vec::from_iter(offsets_of_topics(self.offsets(admin)?, &store.converted_inputs).cloned());
+        Ok((has_processed(&own) && !has_rows(admin, &store)?).then(|| "its input has been processed".to_owned()))
     }
 
-    fn members(&mut self, operator: &mut Operator<'_>) -> Attempt<usize> {
+    fn members(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<usize> {
         if let Some(members) = self.members {
             return Ok(members);
         }
-        let group = match operator.groups.members(&self.config.application_id, REQUEST_TIMEOUT) {
+        let group = match admin.groups.members(&self.config.application_id, REQUEST_TIMEOUT) {
             Err(error) if error.code == UNSUPPORTED_VERSION => None,
             group => group?,
         };
@@ -473,10 +499,10 @@ impl Review {
     }
 
     /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
-    fn offsets(&mut self, operator: &mut Operator<'_>) -> Attempt<&[OffsetToCommit]> {
+    fn offsets(&mut self, admin: &mut ClusterAdmin<'_>) -> Attempt<&[OffsetToCommit]> {
         if self.offsets.is_none() {
             let id = &self.config.application_id;
-            let all = operator.backup(id)?.into_iter().chain(operator.committed(id)?);
+            let all = admin.backup_offsets(id)?.into_iter().chain(admin.committed(id)?);
             let newest: BTreeMap<_, _> = all.map(|offset| (offset.partition.clone(), offset)).collect();
             self.offsets = Some(newest.into_values().collect());
         }
@@ -484,21 +510,21 @@ impl Review {
     }
 
     /// Returns a number that changes when input of the store is processed.
-    fn position(&mut self, operator: &mut Operator<'_>, store: &Store) -> Attempt<i64> {
-        let own = of_topics(self.offsets(operator)?, &store.sources);
+    fn input_offset_sum(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<i64> {
+        let own = offsets_of_topics(self.offsets(admin)?, &store.sources);
         Ok(own.fold(0, |sum, offset| sum.wrapping_add(offset.offset)))
     }
 
-    fn has_open_windows(&mut self, operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {
-        let own = of_topics(self.offsets(operator)?, &store.task_inputs);
+    fn has_open_windows(&mut self, admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<bool> {
+        let own = offsets_of_topics(self.offsets(admin)?, &store.task_inputs);
         let mut pending = own.filter_map(|offset| Pending::of_offset(&offset.metadata));
         Ok(pending.any(|pending| pending.is_due || pending.open_stage != u32::MAX))
     }
 
     /// Returns the partition count that the new input of a store has, or will be created with.
-    fn input_partitions(&self, operator: &mut Operator<'_>, store: &str) -> Attempt<i32> {
+    fn input_partitions(&self, admin: &mut ClusterAdmin<'_>, store: &str) -> Attempt<i32> {
         let inputs = all_inputs(&self.description);
-        let mut counts = BTreeMap::from_iter(operator.admin.partition_counts(&inputs, REQUEST_TIMEOUT)?);
+        let mut counts = BTreeMap::from_iter(admin.topics.partition_counts(&inputs, REQUEST_TIMEOUT)?);
         let declared = self
             .description
             .subtopologies
@@ -516,20 +542,25 @@ impl Review {
             return Ok(*count);
         }
         let changelog = Vec::from_iter(self.old.stores.get(store).and_then(Store::changelog_topic).cloned());
-        let counts = operator.admin.partition_counts(&changelog, REQUEST_TIMEOUT)?;
+        let counts = admin.topics.partition_counts(&changelog, REQUEST_TIMEOUT)?;
         Ok(counts.first().map_or(1, |(_, count)| *count))
     }
 
     /// Counts the rows of a changelog. If `misplaced` gives a store and a partition count, counts only the rows in a
     /// sample that would belong to another partition.
-    fn rows(&mut self, operator: &mut Operator<'_>, topic: &str, misplaced: Option<(&str, i32)>) -> Attempt<usize> {
+    fn count_rows(
+        &mut self,
+        admin: &mut ClusterAdmin<'_>,
+        topic: &str,
+        misplaced: Option<(&str, i32)>,
+    ) -> Attempt<usize> {
         let topology = self.topology.clone();
         let start = |first: i64, end: i64| misplaced.map_or(first, |_| first.max(end - SAMPLE_RECORDS));
-        let ranges = |operator: &mut Operator<'_>| {
-            let bounds = operator.bounds(topic)?.into_iter();
+        let ranges = |admin: &mut ClusterAdmin<'_>| {
+            let bounds = admin.bounds(topic)?.into_iter();
             Ok(bounds.map(|(p, (first, end))| (p, start(first, end)..end)).collect())
         };
-        self.count(operator, ranges, |found, partition, record| {
+        self.scan_and_count(admin, ranges, |found, partition, record| {
             let key = record.key.unwrap_or_default();
             let counts = misplaced.is_none_or(|(store, partitions)| {
                 let key = topology.record_key(store, key);
@@ -545,10 +576,10 @@ impl Review {
 
     /// Counts the unprocessed records of `topics`. Ordering markers, aborted records and transaction markers are
     /// excluded.
-    fn unread_records(&mut self, operator: &mut Operator<'_>, topics: &[String]) -> Attempt<usize> {
-        let offsets = self.offsets(operator)?.to_vec();
-        let ranges = |operator: &mut Operator<'_>| {
-            let bounds: Result<Vec<_>, _> = topics.iter().map(|topic| operator.bounds(topic)).collect();
+    fn unread_records(&mut self, admin: &mut ClusterAdmin<'_>, topics: &[String]) -> Attempt<usize> {
+        let offsets = self.offsets(admin)?.to_vec();
+        let ranges = |admin: &mut ClusterAdmin<'_>| {
+            let bounds: Result<Vec<_>, _> = topics.iter().map(|topic| admin.bounds(topic)).collect();
             let unread = bounds?.into_iter().flatten().map(|(partition, (first, end))| {
                 let committed = offsets.iter().find(|offset| offset.partition == partition);
                 let start = committed.map_or(first, |o| processed_below(o.offset, &o.metadata).max(first));
@@ -556,7 +587,7 @@ impl Review {
             });
             Ok(unread.collect())
         };
-        self.count(operator, ranges, |found, partition, record| {
+        self.scan_and_count(admin, ranges, |found, partition, record| {
             if !is_marker(record.value) {
                 found.insert(hash((partition, record.offset)));
             }
@@ -565,16 +596,16 @@ impl Review {
     }
 
     /// Starts or continues the scan for the current change, and returns the size of the set that `visit` has built.
-    fn count(
+    fn scan_and_count(
         &mut self,
-        operator: &mut Operator<'_>,
-        ranges: impl FnOnce(&mut Operator<'_>) -> Attempt<Ranges>,
+        admin: &mut ClusterAdmin<'_>,
+        ranges: impl FnOnce(&mut ClusterAdmin<'_>) -> Attempt<Ranges>,
         mut visit: impl FnMut(&mut HashSet<u64>, i32, RawRecord<'_>) -> bool,
     ) -> Attempt<usize> {
         let (mut scan, mut found) = match self.scan.take() {
             Some(running) => running,
             None => {
-                let scan = Scan::new(&*self.cluster, &self.config.application_id, ranges(operator)?)?;
+                let scan = Scan::new(&*self.cluster, &self.config.application_id, ranges(admin)?)?;
                 (scan, HashSet::new())
             }
         };
@@ -588,14 +619,14 @@ impl Review {
 }
 
 /// Completes the manifest from a streams group's topology, the only source after a version that recorded no manifest.
-fn include_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
+fn complete_from_group(manifest: &mut Manifest, group: Option<&GroupDescription>, application_id: &str) {
     let topology = group.and_then(|group| group.topology.as_ref());
-    for part in topology.iter().flat_map(|topology| &topology.subtopologies) {
-        let repartitioned = &part.repartition_source_topics;
+    for subtopology in topology.iter().flat_map(|topology| &topology.subtopologies) {
+        let repartitioned = &subtopology.repartition_source_topics;
         manifest
             .repartition_topics
             .extend(repartitioned.iter().map(|topic| topic.name.clone()));
-        for topic in &part.state_changelog_topics {
+        for topic in &subtopology.state_changelog_topics {
             let name = topic
                 .name
                 .strip_prefix(application_id)
@@ -622,13 +653,13 @@ fn describe_count(count: usize, what: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {what}"))
 }
 
-fn has_rows(operator: &mut Operator<'_>, store: &Store) -> Attempt<bool> {
+fn has_rows(admin: &mut ClusterAdmin<'_>, store: &Store) -> Attempt<bool> {
     let topics = Vec::from_iter(store.changelog_topic().cloned());
-    Ok(!operator.with_records(&topics)?.is_empty())
+    Ok(!admin.non_empty_topics(&topics)?.is_empty())
 }
 
 /// Returns the offsets of `topics`, or all offsets if `topics` is empty.
-fn of_topics<'a>(
+fn offsets_of_topics<'a>(
     offsets: &'a [OffsetToCommit],
     topics: &'a BTreeSet<String>,
 ) -> impl Iterator<Item = &'a OffsetToCommit> {
@@ -641,7 +672,7 @@ fn hash(value: impl Hash) -> u64 {
     hasher.finish()
 }
 
-pub(super) fn listed<'a>(sentences: impl ExactSizeIterator<Item = &'a String>) -> String {
+pub(super) fn format_list<'a>(sentences: impl ExactSizeIterator<Item = &'a String>) -> String {
     let more = sentences.len().saturating_sub(MAX_LISTED);
     let mut list: Vec<String> = sentences.take(MAX_LISTED).cloned().collect();
     list.extend((more > 0).then(|| format!("and {more} more")));

@@ -28,7 +28,7 @@ fn complete(deployment: &mut Deployment) -> Result<()> {
     };
     loop {
         let (groups, admin) = (groups.as_mut(), admin.as_mut());
-        let Some(pause) = deployment.step(Operator { groups, admin }, now)? else {
+        let Some(pause) = deployment.step(ClusterAdmin { groups, topics: admin }, now)? else {
             return Ok(());
         };
         now.elapsed += pause;
@@ -44,7 +44,10 @@ fn rows_of_a_faster_instance_reject_only_another_version() {
     first.manifest.generation = 1;
     let [mut same, mut other] = [5, 9].map(|window_seconds| {
         let mut slow = deployment(&cluster, window_seconds);
-        slow.stage = Stage::Review(Box::new(Review::new(&slow, Stored::Manifest(first.manifest.clone()))));
+        slow.stage = Stage::Review(Box::new(Review::new(
+            &slow,
+            StoredManifest::Manifest(first.manifest.clone()),
+        )));
         slow
     });
     complete(&mut deployment(&cluster, 5)).unwrap();

@@ -13,8 +13,8 @@ use std::{
 };
 
 use super::{
-    GlobalMaker,
-    once::{Letter, Once},
+    GlobalThreadFactory,
+    once::{DeadLetter, ExactlyOnceWriter},
 };
 use crate::{
     cluster::{ProducerConfig, Result, Step, TaskId},
@@ -24,18 +24,18 @@ use crate::{
 };
 
 pub(super) struct DeadLetters {
-    maker: GlobalMaker,
+    factory: GlobalThreadFactory,
     /// Created for the first dead letter, and again after an error.
     producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
-    once: RefCell<Once>,
+    once: RefCell<ExactlyOnceWriter>,
     /// Set while dead letters whose transaction has failed are sent without one.
     falls_back: Cell<bool>,
 }
 
 impl DeadLetters {
-    pub(super) fn new(maker: GlobalMaker) -> Self {
+    pub(super) fn new(factory: GlobalThreadFactory) -> Self {
         Self {
-            maker,
+            factory,
             producer: RefCell::default(),
             once: RefCell::default(),
             falls_back: Cell::new(false),
@@ -48,7 +48,7 @@ impl DeadLetters {
             %error,
             "could not write the dead letters of a global table in a transaction, so each instance may write a copy; check \
              the ACLs of the group and the transactional ID {}-global-dead-letters",
-            self.maker.b.config.application_id
+            self.factory.blueprint.config.application_id
         );
         self.falls_back.set(true);
         let letters = std::mem::take(&mut self.once.borrow_mut().letters);
@@ -60,14 +60,14 @@ impl DeadLetters {
 
     /// Returns whether the dead letter must be deduplicated, which is the case if its source has its own dead-letter
     /// topic.
-    fn is_written_once(&self, letter: &Letter) -> bool {
-        let topics = self.maker.b.topology.dead_letter_topics();
+    fn is_written_once(&self, letter: &DeadLetter) -> bool {
+        let topics = self.factory.blueprint.topology.dead_letter_topics();
         !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())
     }
 
     /// Returns whether no dead letter is in flight.
     pub(super) fn poll_flush(&self, now: Duration) -> bool {
-        let polled = self.once.borrow_mut().poll(&self.maker, now);
+        let polled = self.once.borrow_mut().poll(&self.factory, now);
         match polled {
             Ok(Step::Done(())) => {}
             Ok(Step::Pending) => return false,
@@ -86,18 +86,21 @@ impl DeadLetters {
     }
 }
 
-pub(super) fn connect(maker: &GlobalMaker, transactional_id: Option<String>) -> Result<(Rc<Output>, TaskCollector)> {
-    let (b, is_transactional) = (&maker.b, transactional_id.is_some());
+pub(super) fn connect(
+    factory: &GlobalThreadFactory,
+    transactional_id: Option<String>,
+) -> Result<(Rc<Output>, TaskCollector)> {
+    let (b, is_transactional) = (&factory.blueprint, transactional_id.is_some());
     let config = ProducerConfig {
-        client_id: format!("{}-producer", maker.client_id),
+        client_id: format!("{}-producer", factory.client_id),
         transactional_id,
         transaction_timeout: b.config.transaction_timeout,
     };
-    let (cluster, waker, stop) = (b.cluster.clone(), maker.waker.clone(), b.stop.clone());
+    let (cluster, waker, stop) = (b.cluster.clone(), factory.waker.clone(), b.stop.clone());
     let producer = Box::new(move || cluster.producer(&config, Arc::clone(&waker)));
     let wait = Box::new(move || {
         std::thread::sleep(Duration::from_millis(1));
-        !stop.kill()
+        !stop.is_kill_requested()
     });
     let limits = SizeLimits::new(Box::new(|_| None), None);
     let output = Rc::new(b.with_dead_letter_topics(Output::new(producer, is_transactional, wait, limits)?));
@@ -115,11 +118,11 @@ impl Collector for DeadLetters {
         let SinkTopic::Dynamic(topic) = record.topic else {
             return Err(no_output());
         };
-        if let Some(letter) = Letter::of(topic, &record).filter(|letter| self.is_written_once(letter)) {
+        if let Some(letter) = DeadLetter::of(topic, &record).filter(|letter| self.is_written_once(letter)) {
             self.once.borrow_mut().letters.push(letter);
             return Ok(());
         }
-        let connected = self.producer.take().map_or_else(|| connect(&self.maker, None), Ok);
+        let connected = self.producer.take().map_or_else(|| connect(&self.factory, None), Ok);
         let Ok((output, collector)) = connected.inspect_err(|error| warn(error)) else {
             return Ok(());
         };
@@ -137,7 +140,7 @@ impl Collector for DeadLetters {
         }
         self.producer.replace(Some((output, collector)));
         // The caller truncates a dead letter that is rejected.
-        sent.inspect(|()| add(&self.maker.b.metrics.dead_letters, 1))
+        sent.inspect(|()| add(&self.factory.blueprint.metrics.dead_letters, 1))
     }
 
     fn partition_count(&self, _: SinkTopic<'_>) -> std::result::Result<i32, CollectorError> {

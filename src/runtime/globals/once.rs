@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
-use super::{GlobalMaker, dead_letters::connect};
+use super::{GlobalThreadFactory, dead_letters::connect};
 use crate::{
     cluster::{
         ClusterError, ErrorClass, GroupClient, GroupIdentity, GroupRequest, GroupResponse, OffsetToCommit, RequestId,
@@ -23,7 +23,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A dead letter that has not been written yet.
-pub(super) struct Letter {
+pub(super) struct DeadLetter {
     source: TopicPartition,
     offset: i64,
     topic: String,
@@ -33,7 +33,7 @@ pub(super) struct Letter {
     headers: Headers,
 }
 
-impl Letter {
+impl DeadLetter {
     /// Copies a dead letter. Returns `None` if its headers do not identify the source record.
     pub(super) fn of(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
         let header = |name: &str| {
@@ -85,27 +85,27 @@ struct Attempt {
 }
 
 #[derive(Default)]
-pub(super) struct Once {
+pub(super) struct ExactlyOnceWriter {
     /// The pending dead letters. None may be added until [`poll`](Self::poll) is done.
-    pub(super) letters: Vec<Letter>,
+    pub(super) letters: Vec<DeadLetter>,
     attempt: Option<Attempt>,
     failures: u32,
     retry_at: Duration,
 }
 
-impl Once {
+impl ExactlyOnceWriter {
     /// Writes the letters. After an error, those that may be missing are left in `letters`.
-    pub(super) fn poll(&mut self, maker: &GlobalMaker, now: Duration) -> Result<Step<()>> {
+    pub(super) fn poll(&mut self, factory: &GlobalThreadFactory, now: Duration) -> Result<Step<()>> {
         if self.letters.is_empty() {
             return Ok(Step::Done(()));
         }
         if now < self.retry_at {
             return Ok(Step::Pending);
         }
-        match self.step(maker, now) {
+        match self.step(factory, now) {
             Ok(Step::Pending) => Ok(Step::Pending),
             Ok(Step::Done(())) => {
-                add(&maker.b.metrics.dead_letters, self.letters.len() as u64);
+                add(&factory.blueprint.metrics.dead_letters, self.letters.len() as u64);
                 *self = Self::default();
                 Ok(Step::Done(()))
             }
@@ -122,16 +122,19 @@ impl Once {
         }
     }
 
-    fn step(&mut self, maker: &GlobalMaker, now: Duration) -> Result<Step<()>> {
-        let id = format!("{}-global-dead-letters", maker.b.config.application_id);
+    fn step(&mut self, factory: &GlobalThreadFactory, now: Duration) -> Result<Step<()>> {
+        let id = format!("{}-global-dead-letters", factory.blueprint.config.application_id);
         let attempt = match &mut self.attempt {
             Some(attempt) => attempt,
             none => {
-                let (output, collector) = connect(maker, Some(id.clone()))?;
+                let (output, collector) = connect(factory, Some(id.clone()))?;
                 none.insert(Attempt {
                     output,
                     collector,
-                    group: maker.b.cluster.group(&maker.client_id, &id, maker.waker.clone())?,
+                    group: factory
+                        .blueprint
+                        .cluster
+                        .group(&factory.client_id, &id, factory.waker.clone())?,
                     stage: Stage::Fencing,
                     ends_at: now + ATTEMPT_TIMEOUT,
                 })
@@ -158,7 +161,7 @@ impl Once {
                         return Err(failed("the group coordinator returned no offsets"));
                     };
                     let is_written =
-                        |l: &Letter| written.iter().any(|o| o.partition == l.source && l.offset < o.offset);
+                        |l: &DeadLetter| written.iter().any(|o| o.partition == l.source && l.offset < o.offset);
                     self.letters.retain(|letter| !is_written(letter));
                     if self.letters.is_empty() {
                         return Ok(Step::Done(()));
@@ -174,7 +177,7 @@ impl Once {
 }
 
 /// Sends the letters, and returns the offsets to commit with them.
-fn send(letters: &[Letter], collector: &TaskCollector) -> Result<Vec<OffsetToCommit>> {
+fn send(letters: &[DeadLetter], collector: &TaskCollector) -> Result<Vec<OffsetToCommit>> {
     for letter in letters {
         send_dead_letter(collector, letter.record()).map_err(|error| failed(&error.to_string()))?;
     }
@@ -183,7 +186,7 @@ fn send(letters: &[Letter], collector: &TaskCollector) -> Result<Vec<OffsetToCom
 }
 
 /// Returns the offset after the last failed record of each partition.
-fn next_offsets(letters: &[Letter]) -> BTreeMap<TopicPartition, i64> {
+fn next_offsets(letters: &[DeadLetter]) -> BTreeMap<TopicPartition, i64> {
     letters
         .iter()
         .map(|letter| (letter.source.clone(), letter.offset + 1))

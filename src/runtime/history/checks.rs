@@ -9,7 +9,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, Operator, Scan, create_topic, has_processed, retry_if_missing},
+        deployment::{Attempt, ClusterAdmin, Failure, Scan, create_topic, has_processed, retry_if_missing},
         sources::{SourceRecord, create_positions_topic},
     },
     task::partition_of,
@@ -21,7 +21,7 @@ const RESET_ADVICE: &str = "run `millstream reset`, which also deletes what has 
 
 /// Checks that the source topic has all records from the cut-over on. Returns its partition count.
 pub(super) fn check_source_is_complete(
-    operator: &mut Operator<'_>,
+    admin: &mut ClusterAdmin<'_>,
     source: &str,
     cut_over: i64,
     wall_ms: i64,
@@ -33,9 +33,9 @@ pub(super) fn check_source_is_complete(
             "give history_before a time before the export, in milliseconds since the epoch",
         )));
     }
-    let bounds = operator.bounds(source)?;
+    let bounds = admin.bounds(source)?;
     for (partition, (first, _)) in bounds.iter().filter(|(_, (first, _))| *first > 0) {
-        if !history_covers_deleted(operator.admin, partition, cut_over, wall_ms)? {
+        if !history_covers_deleted(admin.topics, partition, cut_over, wall_ms)? {
             return Err(Failure::Fatal(gap_error(partition, *first, cut_over)));
         }
     }
@@ -89,12 +89,12 @@ pub(super) fn gap_error(partition: &TopicPartition, first: i64, cut_over: i64) -
 /// Creates the history and positions topics. If `has_begun`, a position is stored, so the history topic must already
 /// exist.
 pub(super) fn create_topics(
-    operator: &mut Operator<'_>,
+    admin: &mut ClusterAdmin<'_>,
     config: &StreamsConfig,
     (topic, partitions): (&str, i32),
     has_begun: bool,
 ) -> Attempt {
-    let found = operator.admin.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+    let found = admin.topics.partition_counts(&[topic.to_owned()], REQUEST_TIMEOUT)?;
     match found.first() {
         Some((_, count)) if *count != partitions => {
             let message = format!("the topic has {partitions} partitions, but {topic} has {count}");
@@ -115,16 +115,16 @@ pub(super) fn create_topics(
         // Retention is unlimited, as for a repartition topic, because it would delete rows by their old timestamps.
         configs: InternalTopic::repartition(topic, None).config,
     };
-    create_topic(operator.admin, info)?;
-    Ok(create_positions_topic(operator.admin, config)?)
+    create_topic(admin.topics, info)?;
+    Ok(create_positions_topic(admin.topics, config)?)
 }
 
 /// Checks, before a load starts, that the application has neither loaded history nor processed input.
-pub(super) fn check_no_earlier_input(operator: &mut Operator<'_>, application_id: &str, topic: &str) -> Attempt {
-    let bounds = operator.bounds(topic).map_err(retry_if_missing)?;
+pub(super) fn check_no_earlier_input(admin: &mut ClusterAdmin<'_>, application_id: &str, topic: &str) -> Attempt {
+    let bounds = admin.bounds(topic).map_err(retry_if_missing)?;
     let message = if bounds.iter().any(|(_, (_, end))| *end > 0) {
         format!("{topic} has records, but their position is lost")
-    } else if has_processed(&operator.committed(application_id)?) {
+    } else if has_processed(&admin.committed(application_id)?) {
         "the application has already processed input".to_owned()
     } else {
         return Ok(());
@@ -147,7 +147,7 @@ impl KeySample {
     pub(super) fn take(
         &mut self,
         cluster: &dyn Cluster,
-        operator: &mut Operator<'_>,
+        admin: &mut ClusterAdmin<'_>,
         id: &str,
         source: &str,
     ) -> Attempt {
@@ -157,9 +157,9 @@ impl KeySample {
         let mut scan = match self.scan.take() {
             Some(scan) => scan,
             None => {
-                let partitions = operator.admin.partitions(&[source.to_owned()], REQUEST_TIMEOUT)?;
-                let bounds = operator
-                    .admin
+                let partitions = admin.topics.partitions(&[source.to_owned()], REQUEST_TIMEOUT)?;
+                let bounds = admin
+                    .topics
                     .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
                 self.partitions = partitions.len() as i32;
                 let recent = bounds

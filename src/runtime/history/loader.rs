@@ -17,7 +17,7 @@ use crate::{
     dsl::{engine::Topology, topology::HistoryPlan},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, Failure, Operator},
+        deployment::{Attempt, ClusterAdmin, Failure},
         sources::{PositionReader, SourceWriter},
     },
 };
@@ -100,10 +100,10 @@ impl Loader {
     }
 
     /// Returns `None` once the history is complete, or else the backoff before the next step.
-    pub(super) fn step(&mut self, operator: &mut Operator<'_>, now: Now) -> Result<Option<Duration>> {
+    pub(super) fn step(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
         let is_watching = matches!(self.stage, Stage::Watch);
         let in_time = now.elapsed < *self.waiting_since.get_or_insert(now.elapsed) + self.config.startup_timeout;
-        let backoff = match self.attempt(operator, now) {
+        let backoff = match self.attempt(admin, now) {
             Ok(()) => Duration::ZERO,
             Err(Failure::Unfinished(backoff)) => backoff,
             Err(Failure::Pending(_)) if in_time => return Ok(Some(POLL)),
@@ -123,12 +123,12 @@ impl Loader {
         Ok((!matches!(self.stage, Stage::Done)).then_some(backoff))
     }
 
-    fn attempt(&mut self, operator: &mut Operator<'_>, now: Now) -> Attempt {
+    fn attempt(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt {
         let no_records = VecDeque::new();
         let batch = self.batches.as_ref().map_or(&no_records, |batches| &batches.batch);
         match &mut self.stage {
-            Stage::Watch => return self.watch(operator, now),
-            Stage::Claim(writer) => writer.claim(&*self.cluster, operator.admin, &mut self.positions)?,
+            Stage::Watch => return self.watch(admin, now),
+            Stage::Claim(writer) => writer.claim(&*self.cluster, admin.topics, &mut self.positions)?,
             Stage::CommitPosition(writer, position) => writer.commit(&no_records, &position.encode())?,
             Stage::Commit(writer, end) => writer.commit(batch, &end.encode())?,
             Stage::Read(..) | Stage::Done => {}
@@ -138,7 +138,7 @@ impl Loader {
                 Some(position) if position.is_complete => Stage::Done,
                 Some(position) => Stage::Read(writer, position, now.elapsed + HEARTBEAT),
                 None => {
-                    checks::check_no_earlier_input(operator, &self.config.application_id, &self.topic)?;
+                    checks::check_no_earlier_input(admin, &self.config.application_id, &self.topic)?;
                     Stage::CommitPosition(writer, Position::start(self.cut_over))
                 }
             },
@@ -172,10 +172,10 @@ impl Loader {
         SourceWriter::new(&*self.cluster, &self.config, &self.source, &self.topic).map(Stage::Claim)
     }
 
-    fn watch(&mut self, operator: &mut Operator<'_>, now: Now) -> Attempt {
+    fn watch(&mut self, admin: &mut ClusterAdmin<'_>, now: Now) -> Attempt {
         let before = self.positions.last.as_ref().map(|(offset, _)| *offset);
         self.positions
-            .poll(&*self.cluster, operator.admin, Isolation::ReadCommitted)?;
+            .poll(&*self.cluster, admin.topics, Isolation::ReadCommitted)?;
         let (stored, offset) = (self.stored()?, self.positions.last.as_ref().map(|(offset, _)| *offset));
         if stored.is_some_and(|position| position.is_complete) {
             self.stage = Stage::Done;
@@ -210,20 +210,20 @@ impl Loader {
         }
         match self.partitions {
             // Preparation takes time, so the next step reads the position again before it claims the load.
-            None => self.partitions = Some(self.prepare(operator, stored.is_some(), now)?),
+            None => self.partitions = Some(self.prepare(admin, stored.is_some(), now)?),
             Some(_) => self.stage = self.claim()?,
         }
         Ok(())
     }
 
     /// Checks the source topic and creates the topics of the load. Returns the partition count.
-    fn prepare(&mut self, operator: &mut Operator<'_>, has_begun: bool, now: Now) -> Attempt<i32> {
+    fn prepare(&mut self, admin: &mut ClusterAdmin<'_>, has_begun: bool, now: Now) -> Attempt<i32> {
         if self.topology.keeps_state_by_partition(&self.source) {
             self.sample
-                .take(&*self.cluster, operator, &self.config.application_id, &self.source)?;
+                .take(&*self.cluster, admin, &self.config.application_id, &self.source)?;
         }
-        let partitions = checks::check_source_is_complete(operator, &self.source, self.cut_over, now.wall_ms)?;
-        checks::create_topics(operator, &self.config, (&self.topic, partitions), has_begun)?;
+        let partitions = checks::check_source_is_complete(admin, &self.source, self.cut_over, now.wall_ms)?;
+        checks::create_topics(admin, &self.config, (&self.topic, partitions), has_begun)?;
         Ok(partitions)
     }
 

@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 pub(super) use inputs::{HistoryInputs, history_partitions};
 use loader::Loader;
 
-use super::{deployment::Operator, sources::SourceRecord};
+use super::{deployment::ClusterAdmin, sources::SourceRecord};
 use crate::{
     clock::Now,
     cluster::{Cluster, Isolation},
@@ -54,9 +54,9 @@ impl WarmStart {
     }
 
     /// Returns `None` once all history is in its topics, or else the backoff before the next step.
-    pub(crate) fn step(&mut self, mut operator: Operator<'_>, now: Now) -> Result<Option<Duration>> {
+    pub(crate) fn step(&mut self, mut admin: ClusterAdmin<'_>, now: Now) -> Result<Option<Duration>> {
         while let Some(loader) = self.0.last_mut() {
-            if let Some(backoff) = loader.step(&mut operator, now)? {
+            if let Some(backoff) = loader.step(&mut admin, now)? {
                 return Ok(Some(backoff));
             }
             self.0.pop();

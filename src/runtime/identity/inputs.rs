@@ -1,6 +1,6 @@
 //! Decides where the inputs of a task begin. An input without a committed offset is new, was recreated, or has lost its offset.
 
-use super::{Survey, own_changelogs};
+use super::{TaskLogMetadata, own_changelogs};
 use crate::{
     cluster::{OffsetToCommit, TopicPartition},
     dsl::engine::{OffsetReset, TopicRef},
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The reason why an input has no committed offset.
-enum Missing {
+enum MissingOffsetCause {
     New,
     Recreated,
     /// The offset has expired or was deleted. Holds the last known offset.
@@ -20,7 +20,7 @@ enum Missing {
 }
 
 /// What a task's state reveals about its earlier input.
-struct History<'a> {
+struct InputEvidence<'a> {
     local: Option<&'a Lineage>,
     /// Whether no other instance has written to the changelogs since the local lineage was recorded.
     local_is_current: bool,
@@ -29,7 +29,7 @@ struct History<'a> {
     has_offsets: bool,
 }
 
-impl Survey<'_> {
+impl TaskLogMetadata<'_> {
     /// Returns the identity of each input, or fails if one cannot be continued.
     pub(super) fn sources(
         &self,
@@ -44,7 +44,7 @@ impl Survey<'_> {
         };
         let mut stores = self.subtopology.stores.iter();
         let has_unlogged = stores.any(|s| s.spec.is_on_disk() && s.changelog.is_none() && s.source_changelog.is_none());
-        let history = History {
+        let evidence = InputEvidence {
             local,
             // A transaction marker may follow the last record.
             local_is_current: local.is_some() && own_changelogs(changelogs).all(|c| c.bounds.end - 1 <= written(c)),
@@ -56,16 +56,16 @@ impl Survey<'_> {
             let mut log = self.source(input, changelogs);
             let TopicPartition { topic, partition } = &input.partition;
             let missing = self.bounds.get(&input.partition);
-            match missing.map(|bounds| self.explain(&input.partition, &log, *bounds, &history)) {
+            match missing.map(|bounds| self.explain_missing_offset(&input.partition, &log, *bounds, &evidence)) {
                 None if !LogId::differ(log.id, log.opened_id) => {}
-                None | Some(Missing::Recreated) => {
+                None | Some(MissingOffsetCause::Recreated) => {
                     log.accept_recreation(&input.partition)?;
                     (log.id, log.origin) = (log.opened_id, Origin::Recreated);
                 }
-                Some(Missing::New) => log.id = log.opened_id,
-                Some(Missing::Lost(None)) => lost.push(format!("{topic}-{partition}")),
-                Some(Missing::Lost(Some(at))) if history.local_is_current && own_changelogs(changelogs).next().is_some() => lost.push(format!("{topic}-{partition} (last known offset {at})")),
-                Some(Missing::Lost(Some(at))) => lost.push(format!(
+                Some(MissingOffsetCause::New) => log.id = log.opened_id,
+                Some(MissingOffsetCause::Lost(None)) => lost.push(format!("{topic}-{partition}")),
+                Some(MissingOffsetCause::Lost(Some(at))) if evidence.local_is_current && own_changelogs(changelogs).next().is_some() => lost.push(format!("{topic}-{partition} (last known offset {at})")),
+                Some(MissingOffsetCause::Lost(Some(at))) => lost.push(format!(
                     "{topic}-{partition} (the offset was {at} or higher: this instance does not have the task's latest state)"
                 )),
             }
@@ -105,21 +105,21 @@ impl Survey<'_> {
         }
     }
 
-    fn explain(
+    fn explain_missing_offset(
         &self,
         partition: &TopicPartition,
         log: &SourceLog,
         (first, end): (i64, i64),
-        history: &History<'_>,
-    ) -> Missing {
+        evidence: &InputEvidence<'_>,
+    ) -> MissingOffsetCause {
         let topic = &partition.topic;
         let is_same = |known: &LogPosition| !LogId::differ(known.id, log.opened_id);
-        let local = history
+        let local = evidence
             .local
-            .filter(|_| history.holds_input)
+            .filter(|_| evidence.holds_input)
             .and_then(|lineage| lineage.position(topic));
         // An outdated directory does not show whether another instance has processed the new topic.
-        let local = local.filter(|known| history.local_is_current || is_same(known));
+        let local = local.filter(|known| evidence.local_is_current || is_same(known));
         let known: Vec<LogPosition> = self.committed_positions(topic).chain(local).collect();
         let last = known.iter().copied().filter(is_same).map(|known| known.offset).max();
         let covered = self
@@ -129,32 +129,32 @@ impl Survey<'_> {
             .filter(|c| i64::from(partition.partition) < c.offset);
         let had_offset = last.is_some() || covered.as_ref().is_some_and(is_same);
         if !had_offset && !known.is_empty() {
-            return Missing::Recreated;
+            return MissingOffsetCause::Recreated;
         }
         let is_suspect = match log.kind {
             // Only committed records are purged.
             SourceKind::Repartition => first > 0,
             // Start positions are committed before the first write, so state without any offset is not the result of a crash.
-            _ => history.holds_input && !history.has_offsets && !history.local_is_current,
+            _ => evidence.holds_input && !evidence.has_offsets && !evidence.local_is_current,
         };
         let has_nothing_at_stake = first == end && last.is_none_or(|last| last >= first);
         if self.has_state && (had_offset || is_suspect) && !has_nothing_at_stake {
-            Missing::Lost(last)
+            MissingOffsetCause::Lost(last)
         } else if !had_offset && covered.is_some() {
-            Missing::Recreated
+            MissingOffsetCause::Recreated
         } else {
-            Missing::New
+            MissingOffsetCause::New
         }
     }
 
     /// Applies the reset policy to new inputs, and returns the offsets to commit. `lineage` must list the changelogs.
-    pub(super) fn starts(
+    pub(super) fn start_offsets(
         &self,
         inputs: &mut [CommittedInput],
         sources: &[SourceLog],
         mut lineage: Lineage,
     ) -> Vec<OffsetToCommit> {
-        let mut starts = Vec::new();
+        let mut start_offsets = Vec::new();
         for (input, log) in inputs
             .iter_mut()
             .zip(sources)
@@ -171,7 +171,7 @@ impl Survey<'_> {
                 });
             if let Some(offset) = start {
                 input.committed = Some((offset, String::new()));
-                starts.push((input.partition.clone(), offset));
+                start_offsets.push((input.partition.clone(), offset));
             }
             if let Some((offset, _)) = input.committed {
                 lineage
@@ -184,6 +184,6 @@ impl Survey<'_> {
             partition,
             offset,
         };
-        starts.into_iter().map(commit).collect()
+        start_offsets.into_iter().map(commit).collect()
     }
 }

@@ -56,11 +56,11 @@ impl TopicIds {
 }
 
 /// The result of the checks.
-pub(crate) struct Identified {
+pub(crate) struct CheckedLogs {
     pub(super) logs: TaskLogs,
     pub(super) sources: Vec<SourceLog>,
     /// Start positions that have to be committed before the task runs.
-    pub(super) starts: Vec<OffsetToCommit>,
+    pub(super) start_offsets: Vec<OffsetToCommit>,
     /// Inputs whose committed offset has no topic ID, although the topic has one.
     pub(super) unconfirmed: Vec<TopicPartition>,
     /// The high watermarks of the task's history partitions and their source partitions.
@@ -70,7 +70,7 @@ pub(crate) struct Identified {
 }
 
 /// The brokers' metadata for the logs of a task.
-pub(super) struct Survey<'a> {
+pub(super) struct TaskLogMetadata<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
     has_state: bool,
@@ -83,7 +83,7 @@ pub(super) struct Survey<'a> {
     ordered_ends: BTreeMap<TopicPartition, i64>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> TaskLogMetadata<'a> {
     /// Fetches all metadata up front, so that no request can fail while the database is open.
     pub(super) fn take(
         parts: &mut UpdaterParts,
@@ -119,7 +119,7 @@ impl<'a> Survey<'a> {
             let lineage = Lineage::of_offset(&input.partition.topic, *offset, metadata)?;
             (lineage.cluster == cluster).then(|| (input.partition.clone(), lineage))
         };
-        let survey = Self {
+        let log_metadata = Self {
             request,
             subtopology,
             has_state: has_state(&parts.topology),
@@ -134,8 +134,8 @@ impl<'a> Survey<'a> {
             committed: inputs.iter().filter_map(lineage).collect(),
             bounds: missing.into_iter().zip(bounds).collect(),
         };
-        own_changelogs(changelogs).try_for_each(|changelog| survey.check_changelog(changelog))?;
-        Ok(survey)
+        own_changelogs(changelogs).try_for_each(|changelog| log_metadata.check_changelog(changelog))?;
+        Ok(log_metadata)
     }
 
     /// Discards local state of other logs, and decides where each input begins.
@@ -145,10 +145,10 @@ impl<'a> Survey<'a> {
         changelogs: &mut [Changelog],
         database: &mut TaskDatabase,
         now_ms: i64,
-    ) -> Result<Identified> {
+    ) -> Result<CheckedLogs> {
         let generation = self.committed.values().map(|lineage| lineage.generation).max();
-        let is_wiped =
-            stores::discard_foreign(database, changelogs, &self.ids, generation, now_ms).map_err(restore_error)?;
+        let is_wiped = stores::wipe_stores_of_other_logs(database, changelogs, &self.ids, generation, now_ms)
+            .map_err(restore_error)?;
         let local = stores::lineage(database).map_err(restore_error)?;
         let sources = self.sources(inputs, changelogs, local.as_ref())?;
         for (input, _) in inputs
@@ -176,9 +176,9 @@ impl<'a> Survey<'a> {
             .iter()
             .zip(&sources)
             .filter(|(_, log)| log.id.is_none() && log.opened_id.is_some());
-        Ok(Identified {
+        Ok(CheckedLogs {
             unconfirmed: without_id.map(|(input, _)| input.partition.clone()).collect(),
-            starts: self.starts(inputs, &sources, opened.clone()),
+            start_offsets: self.start_offsets(inputs, &sources, opened.clone()),
             sources,
             is_wiped,
             history_ends: BTreeMap::new(),
@@ -201,7 +201,7 @@ impl<'a> Survey<'a> {
 
 impl UpdaterParts {
     /// Discards the stores of a standby replica that were built from other logs.
-    pub(super) fn identify_standby(
+    pub(super) fn check_standby_logs(
         &mut self,
         database: &mut TaskDatabase,
         changelogs: &[Changelog],
@@ -209,7 +209,7 @@ impl UpdaterParts {
     ) -> Result<()> {
         let topics = changelogs.iter().map(|c| c.partition.topic.to_string());
         let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), REQUEST_TIMEOUT)?;
-        stores::discard_foreign(database, changelogs, &ids, None, now_ms).map_err(restore_error)?;
+        stores::wipe_stores_of_other_logs(database, changelogs, &ids, None, now_ms).map_err(restore_error)?;
         Ok(())
     }
 }

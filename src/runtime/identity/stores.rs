@@ -1,6 +1,6 @@
 //! Compares stores and committed offsets with the current changelogs.
 
-use super::{Survey, TopicIds};
+use super::{TaskLogMetadata, TopicIds};
 use crate::{
     dsl::engine::repeats,
     error::{Error, ErrorKind},
@@ -12,7 +12,7 @@ use crate::{
 /// Allows for clock skew between instances, and for the interval at which a database records the time.
 const CLOCK_MARGIN_MS: i64 = 120_000;
 
-impl Survey<'_> {
+impl TaskLogMetadata<'_> {
     /// Fails if the changelog no longer has the state that matches the committed offsets.
     pub(super) fn check_changelog(&self, changelog: &Changelog) -> Result<(), Error> {
         let (topic, end) = (&changelog.partition.topic, changelog.bounds.end);
@@ -77,7 +77,7 @@ fn predates(database: &TaskDatabase, generation: i64) -> Result<bool, StateError
 
 /// Empties the stores that were built from other logs, and records the current IDs. A store without an ID adopts the current one.
 /// `generation` is that of the committed offsets. Returns whether a store was emptied.
-pub(super) fn discard_foreign(
+pub(super) fn wipe_stores_of_other_logs(
     database: &mut TaskDatabase,
     changelogs: &[Changelog],
     ids: &TopicIds,

@@ -3,7 +3,7 @@
 //! Releases that did not check stored keys partitioned a repartition topic by the key bytes of the input. A
 //! sub-topology that depends on that partitioning keeps it, and its tasks record the decision in their offsets.
 
-use super::{REQUEST_TIMEOUT, Request, reader::Offsets, survey::Survey};
+use super::{MoveRequest, REQUEST_TIMEOUT, reader::Offsets, survey::PlacementSurvey};
 use crate::{
     dsl::engine::Subtopology,
     error::{Error, ErrorKind, Result},
@@ -11,15 +11,18 @@ use crate::{
     task::{MovePhase, has_checked_keys, is_partitioned_by_input, predates_key_checks},
 };
 
-impl Request<'_> {
+impl MoveRequest<'_> {
     /// Changes the topology if the inputs of the sub-topology must be partitioned by input bytes.
-    pub(super) fn keep_partitions(&mut self, part: &Subtopology) -> Result<()> {
+    pub(super) fn keep_input_partitioning(&mut self, subtopology: &Subtopology) -> Result<()> {
         let id = &self.reader.config.application_id;
-        let candidates = self.topology.inputs_with_source_keys(part);
+        let candidates = self.topology.inputs_with_source_keys(subtopology);
         let candidates: Vec<String> = candidates.iter().map(|topic| topic.full_name(id)).collect();
-        let is_tied = |topic: &String| self.topology.move_obstacle(part, topic, id).is_some();
-        let (stores, unlogged) = self.routed_stores(part);
-        let is_open = !part.sources.iter().any(|t| self.topology.is_partitioned_by_input(t));
+        let is_tied = |topic: &String| self.topology.move_obstacle(subtopology, topic, id).is_some();
+        let (stores, unlogged) = self.routed_stores(subtopology);
+        let is_open = !subtopology
+            .sources
+            .iter()
+            .any(|t| self.topology.is_partitioned_by_input(t));
         if !is_open || candidates.is_empty() || (!candidates.iter().any(is_tied) && unlogged.is_empty()) {
             return Ok(());
         }
@@ -37,7 +40,7 @@ impl Request<'_> {
         let mut is_kept = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
         let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
         if !is_kept && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
-            let survey = Survey::new(&self.topology, part, &stores, &committed, &mut self.reader)?;
+            let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
             is_kept = survey.finds_input_keys(&mut self.reader, &candidates)?;
             if is_kept {
                 tracing::info!(
@@ -47,18 +50,18 @@ impl Request<'_> {
             }
         }
         if is_kept {
-            self.check_holders(part, &candidates)?;
-            self.topology.partition_by_input(part);
+            self.check_input_key_stores(subtopology, &candidates)?;
+            self.topology.partition_by_input(subtopology);
         }
         self.is_required = was_required;
         Ok(())
     }
 
     /// Fails if stores that must hold the input bytes have already been migrated to the application's encoding.
-    fn check_holders(&mut self, part: &Subtopology, topics: &[String]) -> Result<()> {
+    fn check_input_key_stores(&mut self, subtopology: &Subtopology, topics: &[String]) -> Result<()> {
         let (id, holders) = (
             &self.reader.config.application_id,
-            self.topology.input_key_holders(part),
+            self.topology.input_key_holders(subtopology),
         );
         if holders.is_empty() {
             return Ok(());

@@ -13,7 +13,7 @@ mod survey;
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use reader::{Offsets, Reader};
-use survey::Survey;
+use survey::PlacementSurvey;
 
 use super::{REQUEST_TIMEOUT, startup::Startup, updater::retry_if_transient};
 use crate::{
@@ -33,19 +33,19 @@ const BACKOFF: Duration = Duration::from_millis(500);
 
 /// Returns the topology to run, once no rows need to move or the tasks will move them.
 pub(crate) fn prepare(
-    steps: &Startup<'_>,
+    startup: &Startup<'_>,
     (cluster, admin): (&dyn Cluster, &mut dyn Admin),
     topology: Topology,
     config: &StreamsConfig,
     engine: &StateEngine,
 ) -> Result<Topology> {
     let reader = Reader {
-        steps,
+        startup,
         cluster,
         admin,
         config,
     };
-    let mut request = Request {
+    let mut request = MoveRequest {
         reader,
         topology,
         engine,
@@ -53,7 +53,7 @@ pub(crate) fn prepare(
         is_required: false,
     };
     let mut failed_at = None;
-    steps.repeat(|now| {
+    startup.repeat(|now| {
         let error = match request.attempt() {
             Err(error) if error.kind() == ErrorKind::Retry => error,
             other => return other.map(|()| None),
@@ -64,7 +64,7 @@ pub(crate) fn prepare(
         if failed_at.is_none() {
             tracing::warn!("waiting up to {limit:?}: {}", error.message());
         }
-        if now.elapsed < *failed_at.get_or_insert(steps.clock.now().elapsed) + limit {
+        if now.elapsed < *failed_at.get_or_insert(startup.clock.now().elapsed) + limit {
             return Ok(Some(BACKOFF));
         }
         if request.found_members {
@@ -82,7 +82,7 @@ pub(crate) fn prepare(
     Ok(request.topology)
 }
 
-struct Request<'a> {
+struct MoveRequest<'a> {
     reader: Reader<'a>,
     topology: Topology,
     engine: &'a StateEngine,
@@ -91,24 +91,24 @@ struct Request<'a> {
     is_required: bool,
 }
 
-impl Request<'_> {
+impl MoveRequest<'_> {
     fn attempt(&mut self) -> Result<()> {
         let (mut seen, mut topics) = (Offsets::new(), Vec::new());
         let topology = self.topology.clone();
         // Decide this for all sub-topologies first, because the decision for one also keeps the rows of those upstream
         // in place.
-        for part in topology.subtopologies() {
-            self.keep_partitions(part)?;
+        for subtopology in topology.subtopologies() {
+            self.keep_input_partitioning(subtopology)?;
         }
-        for part in topology.subtopologies() {
+        for subtopology in topology.subtopologies() {
             // Skip ordered topologies: their tasks cannot drain their input while upstream tasks send no markers. They
             // report misplaced rows themselves.
             if self.topology.event_time().ordering_slack().is_some() {
                 continue;
             }
-            if let Some(mut committed) = self.examine(part)? {
+            if let Some(mut committed) = self.examine(subtopology)? {
                 seen.append(&mut committed);
-                topics.extend(repartition_inputs(part, &self.reader.config.application_id));
+                topics.extend(repartition_inputs(subtopology, &self.reader.config.application_id));
             }
         }
         if topics.is_empty() {
@@ -118,10 +118,10 @@ impl Request<'_> {
     }
 
     /// Returns the logged stores that have a route, each with its changelog, and the unlogged ones on disk.
-    fn routed_stores(&self, part: &Subtopology) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
+    fn routed_stores(&self, subtopology: &Subtopology) -> (Vec<(StoreKeys, String)>, Vec<StoreKeys>) {
         let config = self.reader.config;
         let (mut stores, mut unlogged) = (Vec::new(), Vec::new());
-        for store in &part.stores {
+        for store in &subtopology.stores {
             let keys = keyed_stores(&self.topology, &config.application_id, [&store.spec]).pop();
             match (keys.filter(|keys| keys.repartition_topic().is_some()), &store.changelog) {
                 (Some(keys), Some(changelog)) => stores.push((keys, changelog.full_name(&config.application_id))),
@@ -132,9 +132,9 @@ impl Request<'_> {
     }
 
     /// Returns the committed offsets of the sub-topology's repartition inputs if its rows must move.
-    fn examine(&mut self, part: &Subtopology) -> Result<Option<Offsets>> {
-        let inputs = repartition_inputs(part, &self.reader.config.application_id);
-        let (stores, unlogged) = self.routed_stores(part);
+    fn examine(&mut self, subtopology: &Subtopology) -> Result<Option<Offsets>> {
+        let inputs = repartition_inputs(subtopology, &self.reader.config.application_id);
+        let (stores, unlogged) = self.routed_stores(subtopology);
         if stores.is_empty() {
             return Ok(None);
         }
@@ -153,14 +153,14 @@ impl Request<'_> {
             return Ok(None);
         }
         self.is_required |= committed.values().any(|o| !has_checked_keys(&o.metadata));
-        let survey = Survey::new(&self.topology, part, &stores, &committed, &mut self.reader)?;
+        let survey = PlacementSurvey::new(&self.topology, subtopology, &stores, &committed, &mut self.reader)?;
         let findings = survey.take(&mut self.reader, true)?;
         // Tasks report unreadable keys. Phases in only some offsets mean that an earlier version has overwritten the others.
         if findings.has_unreadable_keys || (findings.changed.is_empty() && phases.is_empty()) {
             return Ok(None);
         }
-        self.check_obstacles(part, &findings.changed)?;
-        (0..count).try_for_each(|partition| self.check_unlogged(part, (partition, count), &unlogged))?;
+        self.check_obstacles(subtopology, &findings.changed)?;
+        (0..count).try_for_each(|partition| self.check_unlogged(subtopology, (partition, count), &unlogged))?;
         for store in findings.unrouted {
             tracing::warn!(
                 store,
@@ -170,11 +170,11 @@ impl Request<'_> {
         Ok(Some(committed))
     }
 
-    fn check_obstacles(&self, part: &Subtopology, changed: &BTreeSet<String>) -> Result<()> {
+    fn check_obstacles(&self, subtopology: &Subtopology, changed: &BTreeSet<String>) -> Result<()> {
         for topic in changed {
             if let Some(why) = self
                 .topology
-                .move_obstacle(part, topic, &self.reader.config.application_id)
+                .move_obstacle(subtopology, topic, &self.reader.config.application_id)
             {
                 let message = format!("the key encoding of {topic} has changed, and its rows cannot move: {why}");
                 return Err(Error::new(ErrorKind::TopologyChanged, message).advised(
@@ -187,12 +187,12 @@ impl Request<'_> {
     }
 
     /// Fails if the state directory has rows that a move would lose.
-    fn check_unlogged(&self, part: &Subtopology, placement: (i32, i32), stores: &[StoreKeys]) -> Result<()> {
+    fn check_unlogged(&self, subtopology: &Subtopology, placement: (i32, i32), stores: &[StoreKeys]) -> Result<()> {
         if stores.is_empty() {
             return Ok(());
         }
-        let name = task_name(TaskId::new(part.id, placement.0));
-        let database = super::updater::open_database(self.engine, &name, part)?;
+        let name = task_name(TaskId::new(subtopology.id, placement.0));
+        let database = super::updater::open_database(self.engine, &name, subtopology)?;
         check_placement(database, stores.to_vec(), placement).map_err(|error| error.task(name))
     }
 
@@ -237,7 +237,10 @@ impl Request<'_> {
     }
 }
 
-fn repartition_inputs(part: &Subtopology, application_id: &str) -> Vec<String> {
-    let internal = part.sources.iter().filter(|t| matches!(t, TopicRef::Internal(_)));
+fn repartition_inputs(subtopology: &Subtopology, application_id: &str) -> Vec<String> {
+    let internal = subtopology
+        .sources
+        .iter()
+        .filter(|t| matches!(t, TopicRef::Internal(_)));
     internal.map(|t| t.full_name(application_id)).collect()
 }

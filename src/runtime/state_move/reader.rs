@@ -23,13 +23,13 @@ use crate::{
     },
 };
 
-const BATCH: usize = 1_000;
+const BATCH_RECORDS: usize = 1_000;
 
 pub(super) type Offsets = BTreeMap<TopicPartition, OffsetToCommit>;
 
 /// Reads offsets and records. Its errors have the kind `Retry` if another attempt can succeed.
 pub(super) struct Reader<'a> {
-    pub(super) steps: &'a Startup<'a>,
+    pub(super) startup: &'a Startup<'a>,
     pub(super) cluster: &'a dyn Cluster,
     pub(super) admin: &'a mut dyn Admin,
     pub(super) config: &'a StreamsConfig,
@@ -71,7 +71,7 @@ impl Reader<'_> {
             partitions,
             require_stable: stable,
         });
-        let began = self.steps.clock.now().elapsed;
+        let began = self.startup.clock.now().elapsed;
         loop {
             if let Some((_, response)) = client.poll() {
                 let GroupResponse::FetchOffsets(offsets) = response.map_err(retry_if_transient)? else {
@@ -102,14 +102,14 @@ impl Reader<'_> {
                 .assign(partition, StartOffset::At(range.start))
                 .map_err(retry_if_transient)?;
         }
-        let mut moved_at = self.steps.clock.now().elapsed;
+        let mut moved_at = self.startup.clock.now().elapsed;
         while !open.is_empty() {
             consumer.serve().map_err(retry_if_transient)?;
             let mut has_moved = false;
             for index in std::mem::take(&mut open) {
                 let (partition, range) = &ranges[index];
                 let mut position = range.start;
-                match consumer.fetch(partition, BATCH) {
+                match consumer.fetch(partition, BATCH_RECORDS) {
                     Ok(Fetched::Records(records)) => {
                         for record in (0..records.len()).map(|n| records.get(n)) {
                             (position, has_moved) = (record.offset + 1, true);
@@ -133,8 +133,8 @@ impl Reader<'_> {
                     false => consumer.unassign(partition),
                 }
             }
-            if has_moved && !self.steps.cancelled.load(Relaxed) {
-                moved_at = self.steps.clock.now().elapsed;
+            if has_moved && !self.startup.cancelled.load(Relaxed) {
+                moved_at = self.startup.clock.now().elapsed;
             } else if !open.is_empty() {
                 self.wait(&waker, moved_at)?;
             }
@@ -143,7 +143,7 @@ impl Reader<'_> {
     }
 
     fn wait(&self, waker: &ThreadWaker, since: Duration) -> Result<()> {
-        if self.steps.cancelled.load(Relaxed) || self.steps.clock.now().elapsed > since + 2 * REQUEST_TIMEOUT {
+        if self.startup.cancelled.load(Relaxed) || self.startup.clock.now().elapsed > since + 2 * REQUEST_TIMEOUT {
             return Err(Error::new(ErrorKind::Retry, "the brokers do not respond"));
         }
         waker.wait(Duration::from_millis(10));

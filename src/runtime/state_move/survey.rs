@@ -33,9 +33,9 @@ const MAX_CONCURRENT_SCANS: usize = 16;
 /// A changelog partition, with the store's keys.
 type Changelog<'a> = (&'a StoreKeys, (TopicPartition, Range<i64>));
 
-pub(super) struct Survey<'a> {
+pub(super) struct PlacementSurvey<'a> {
     topology: &'a Topology,
-    part: &'a Subtopology,
+    subtopology: &'a Subtopology,
     /// The logged stores that have a route, each with its changelog.
     stores: &'a [(StoreKeys, String)],
     /// The offset ranges of the inputs and the changelogs.
@@ -83,20 +83,20 @@ impl Findings {
     }
 }
 
-impl<'a> Survey<'a> {
+impl<'a> PlacementSurvey<'a> {
     pub(super) fn new(
         topology: &'a Topology,
-        part: &'a Subtopology,
+        subtopology: &'a Subtopology,
         stores: &'a [(StoreKeys, String)],
         committed: &'a Offsets,
         reader: &mut Reader<'_>,
     ) -> Result<Self> {
-        let mut topics = repartition_inputs(part, &reader.config.application_id);
+        let mut topics = repartition_inputs(subtopology, &reader.config.application_id);
         topics.extend(stores.iter().map(|(_, changelog)| changelog.clone()));
         let bounds = reader.bounds(&topics, reader.config.isolation())?;
         Ok(Self {
             topology,
-            part,
+            subtopology,
             stores,
             bounds,
             committed,
@@ -107,7 +107,9 @@ impl<'a> Survey<'a> {
     /// checked their keys.
     pub(super) fn take(&self, reader: &mut Reader<'_>, with_checked: bool) -> Result<Findings> {
         let mut findings = Findings::default();
-        let routes = self.topology.input_routes(self.part, &reader.config.application_id);
+        let routes = self
+            .topology
+            .input_routes(self.subtopology, &reader.config.application_id);
         let mut changelogs: Vec<Changelog<'_>> = Vec::new();
         for (keys, topic) in self.stores {
             changelogs.extend(self.partitions(topic).map(|range| (keys, range)));
@@ -151,12 +153,16 @@ impl<'a> Survey<'a> {
         }
         // There are no rows to examine, so sample the keys of the joined source topics, or else of the upstream ones.
         let id = &reader.config.application_id;
-        let joined = self.part.sources.iter().filter(|t| matches!(t, TopicRef::External(_)));
+        let joined = self
+            .subtopology
+            .sources
+            .iter()
+            .filter(|t| matches!(t, TopicRef::External(_)));
         let mut sources: Vec<String> = joined.map(|topic| topic.full_name(id)).collect();
         if sources.is_empty() {
             sources = self.upstream_topics(id);
         }
-        let routes = self.topology.input_routes(self.part, id);
+        let routes = self.topology.input_routes(self.subtopology, id);
         let routes: Vec<_> = routes.iter().filter(|(input, _)| topics.contains(input)).collect();
         let bounds = reader.bounds(&sources, reader.config.isolation())?.into_iter();
         let ranges = bounds.map(|(partition, all)| (partition, all.start.max(all.end - SAMPLE_RECORDS)..all.end));
@@ -258,7 +264,7 @@ impl<'a> Survey<'a> {
 
     /// Returns the source topics whose records can reach the sub-topology.
     fn upstream_topics(&self, application_id: &str) -> Vec<String> {
-        let (mut topics, mut next): (Vec<&TopicRef>, _) = (self.part.sources.iter().collect(), 0);
+        let (mut topics, mut next): (Vec<&TopicRef>, _) = (self.subtopology.sources.iter().collect(), 0);
         while let Some(topic) = topics.get(next).copied() {
             let writers = self.topology.subtopologies().iter().filter(|s| s.sinks.contains(topic));
             for source in writers.flat_map(|writer| &writer.sources) {

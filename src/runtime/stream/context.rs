@@ -11,15 +11,15 @@ use crate::{
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
-        connect::Connectors, link::MemberLink, pace::Pace, source_counts::SourceCounts, state_machine::StateMachine,
-        updater::UpdaterHandle,
+        coarse_clock::CoarseClock, connect::Connectors, link::MemberLink, source_counts::SourceCounts,
+        state_machine::StateMachine, updater::UpdaterHandle,
     },
     state::{GlobalReader, StateEngine},
     task::Output,
 };
 
 /// The maximum number of records that a task processes in one turn.
-pub(super) const BATCH: usize = 1000;
+pub(super) const BATCH_RECORDS: usize = 1000;
 pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The resources that a thread shares with the rest of the instance.
@@ -34,7 +34,7 @@ pub(crate) struct ThreadContext {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) state: Arc<StateMachine>,
     pub(crate) stop: Arc<StopFlags>,
-    pub(crate) pace: Arc<dyn Pace>,
+    pub(crate) clock: Arc<dyn CoarseClock>,
     pub(crate) calls: Arc<CallRuntime>,
     pub(crate) connectors: Arc<Connectors>,
     pub(crate) updater: UpdaterHandle,
@@ -48,7 +48,7 @@ pub(crate) struct ThreadContext {
 
 /// The handles that each part of a thread keeps a copy of.
 #[derive(Clone)]
-pub(super) struct Handles {
+pub(super) struct ThreadHandles {
     pub(super) output: Rc<Output>,
     pub(super) cx: Rc<ThreadContext>,
     pub(super) link: Rc<MemberLink>,

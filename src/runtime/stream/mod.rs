@@ -12,16 +12,16 @@ mod tasks;
 
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
-use committer::{Committer, Participants, Purpose, Recovery};
-use context::Handles;
+use committer::{CommitPurpose, Committer, Participants, Recovery};
 pub(crate) use context::ThreadContext;
-use executor::{Interleaving, LONGEST_ROUND, TaskExecutor, Work};
-pub(crate) use shutdown::Ended;
+use context::ThreadHandles;
+use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
 use shutdown::Shutdown;
+pub(crate) use shutdown::ThreadExit;
 pub(crate) use stop_flags::StopFlags;
 pub use stop_flags::UncaughtAction;
-pub(crate) use tasks::not_built;
-use tasks::{FirstCommit, TaskManager};
+pub(crate) use tasks::task_build_error;
+use tasks::{RequiredCommit, TaskManager};
 
 use super::{
     Next,
@@ -33,7 +33,7 @@ use crate::{
     cluster::{ClusterError, Consumer, ErrorClass, GroupClient, TaskLists, codes::FENCED_MEMBER_EPOCH},
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    metrics::{counters, thread::Notes},
+    metrics::{counters, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
     state::StateError,
     task::{Output, Task},
@@ -52,8 +52,8 @@ pub(crate) struct StreamThread {
     cx: Rc<ThreadContext>,
     link: Rc<MemberLink>,
     events: VecDeque<ToThread>,
-    sent_seen: u64,
-    notes: Notes,
+    reported_sent_count: u64,
+    recorder: MetricsRecorder,
 }
 
 impl StreamThread {
@@ -67,12 +67,12 @@ impl StreamThread {
     ) -> Self {
         cx.state.mark_progress(cx.index, now.elapsed);
         let interleaving = Interleaving::new(&cx, &mut output);
-        let handles = Handles {
+        let handles = ThreadHandles {
             output: Rc::new(output),
             cx: Rc::new(cx),
             link: Rc::new(link),
         };
-        let Handles { output, cx, link } = handles.clone();
+        let ThreadHandles { output, cx, link } = handles.clone();
         Self {
             tasks: TaskManager::new(handles.clone(), consumer, group, now),
             executor: TaskExecutor::new(handles.clone(), interleaving),
@@ -81,8 +81,8 @@ impl StreamThread {
             output,
             link,
             events: VecDeque::new(),
-            sent_seen: 0,
-            notes: Notes::new(&cx.metrics.registry, cx.index, &cx.config),
+            reported_sent_count: 0,
+            recorder: MetricsRecorder::new(&cx.metrics.registry, cx.index, &cx.config),
             cx,
         }
     }
@@ -97,7 +97,7 @@ impl StreamThread {
         }
         let result = self.try_step(now);
         self.committer
-            .count_step(self.cx.pace.now().saturating_sub(now.elapsed));
+            .count_step(self.cx.clock.now().saturating_sub(now.elapsed));
         match result {
             Ok(next) => next,
             Err(error) => {
@@ -108,16 +108,16 @@ impl StreamThread {
         }
     }
 
-    pub(crate) fn take_ended(&mut self) -> Option<Ended> {
-        self.shutdown.take_ended()
+    pub(crate) fn take_exit(&mut self) -> Option<ThreadExit> {
+        self.shutdown.take_exit()
     }
 
     fn try_step(&mut self, now: Now) -> Result<Next> {
-        if self.cx.stop.kill() {
+        if self.cx.stop.is_kill_requested() {
             return Ok(self.shutdown.kill(&mut self.tasks));
         }
         // Shutdown is irreversible: a later scale-up starts a new thread.
-        let leaves = self.shutdown.is_leaving() || self.cx.stop.requested_of(self.cx.index);
+        let leaves = self.shutdown.is_leaving() || self.cx.stop.is_requested_for(self.cx.index);
         if leaves && self.shutdown.begin(now) {
             return Ok(self.shutdown.kill(&mut self.tasks));
         }
@@ -154,10 +154,10 @@ impl StreamThread {
         if let Some(at) = self.executor.paused_until(&mut self.tasks, now)? {
             return Ok(Next::WaitUntil(at));
         }
-        self.tasks.bring_up(now)?;
-        match self.tasks.secure_positions(now) {
-            Some(FirstCommit::Regular) => self.begin_commit(Purpose::Regular, now)?,
-            Some(FirstCommit::Starts(offsets)) => self.committer.commit_offsets(offsets),
+        self.tasks.advance_opening(now)?;
+        match self.tasks.prepare_inputs(now) {
+            Some(RequiredCommit::Regular) => self.begin_commit(CommitPurpose::Regular, now)?,
+            Some(RequiredCommit::StartOffsets(offsets)) => self.committer.commit_offsets(offsets),
             None => return self.process(now),
         }
         Ok(Next::Again)
@@ -172,24 +172,27 @@ impl StreamThread {
             .committer
             .idle_commit_is_due(&self.tasks, &self.executor, now, &mut work);
         let schedule = (commits_early, self.committer.next_commit());
-        if let Some(deadline) = self.executor.keep_order(&mut self.tasks, now, schedule, &mut work)? {
+        if let Some(deadline) = self
+            .executor
+            .send_due_markers(&mut self.tasks, now, schedule, &mut work)?
+        {
             self.committer.commit_by(deadline);
         }
         self.report(now);
         if self.committer.is_due(&mut self.tasks, now, commits_early) {
-            self.begin_commit(Purpose::Regular, now)?;
+            self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        if work.any || is_migrating {
+        if work.made_progress || is_migrating {
             return Ok(Next::Again);
         }
         self.committer.log_held_changes(&self.tasks, now)?;
         Ok(Next::WaitUntil(self.wake_at(now, work.wake_at)))
     }
 
-    fn work(&mut self, now: Now, length: Duration) -> Result<(Work, Duration)> {
-        let bounds = (length, self.committer.room());
-        let (work, at) = self.executor.work(&mut self.tasks, &mut self.notes, now, bounds)?;
+    fn work(&mut self, now: Now, length: Duration) -> Result<(RoundOutcome, Duration)> {
+        let bounds = (length, self.committer.remaining_records());
+        let (work, at) = self.executor.work(&mut self.tasks, &mut self.recorder, now, bounds)?;
         self.committer.count_round(&mut self.tasks, &work, now.elapsed);
         Ok((work, at))
     }
@@ -198,8 +201,10 @@ impl StreamThread {
     fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
         match self.overlap_round(now) {
-            Ok(Work { any: true, .. }) => Next::Again,
-            Ok(Work { wake_at, .. }) => Next::WaitUntil(wake_at.map_or(at, |wake_at| wake_at.min(at))),
+            Ok(RoundOutcome {
+                made_progress: true, ..
+            }) => Next::Again,
+            Ok(RoundOutcome { wake_at, .. }) => Next::WaitUntil(wake_at.map_or(at, |wake_at| wake_at.min(at))),
             Err(error) => {
                 let recovery = self.recovery_from(error, true);
                 self.committer.defer(recovery);
@@ -208,30 +213,40 @@ impl StreamThread {
         }
     }
 
-    fn overlap_round(&mut self, now: Now) -> Result<Work> {
+    fn overlap_round(&mut self, now: Now) -> Result<RoundOutcome> {
         if !self.committer.is_in_flight() {
-            return Ok(Work::default());
+            return Ok(RoundOutcome::default());
         }
         let wake_at = self.executor.paused_until(&mut self.tasks, now)?;
         let is_busy = !self.events.is_empty() || self.shutdown.is_leaving();
         if wake_at.is_some() || is_busy || !self.committer.may_overlap(&self.tasks) {
-            return Ok(Work {
+            return Ok(RoundOutcome {
                 wake_at,
-                ..Work::default()
+                ..RoundOutcome::default()
             });
         }
-        self.committer.stage(&mut self.tasks)?;
+        self.committer.begin_overlap(&mut self.tasks)?;
         Ok(self.work(now, OVERLAP_ROUND)?.0)
     }
 
     fn commit_parts(&mut self) -> (&mut Committer, Participants<'_>) {
         let Self {
-            tasks, executor, notes, ..
+            tasks,
+            executor,
+            recorder,
+            ..
         } = self;
-        (&mut self.committer, Participants { tasks, executor, notes })
+        (
+            &mut self.committer,
+            Participants {
+                tasks,
+                executor,
+                recorder,
+            },
+        )
     }
 
-    fn begin_commit(&mut self, purpose: Purpose, now: Now) -> Result<()> {
+    fn begin_commit(&mut self, purpose: CommitPurpose, now: Now) -> Result<()> {
         let (committer, parts) = self.commit_parts();
         committer.begin(purpose, parts, now)
     }
@@ -240,7 +255,7 @@ impl StreamThread {
     fn handle_events(&mut self, now: Now) -> Result<bool> {
         while let Some(event) = self.events.pop_front() {
             match event {
-                ToThread::Assign(lists) => self.tasks.assign(lists, &mut self.notes, now),
+                ToThread::Assign(lists) => self.tasks.assign(lists, &mut self.recorder, now),
                 ToThread::Revoke(lists) => {
                     fail_point("revoke.start");
                     let skipped = is_injected(Mutant::NoCommitOnRevoke)
@@ -249,10 +264,10 @@ impl StreamThread {
                         self.tasks.running_mut().for_each(Task::drop_what_was_fetched);
                     }
                     if self.tasks.anything_to_commit() && !skipped {
-                        self.begin_commit(Purpose::Revoke(lists), now)?;
+                        self.begin_commit(CommitPurpose::Revoke(lists), now)?;
                         return Ok(true);
                     }
-                    self.tasks.revoke(&lists, &mut self.notes);
+                    self.tasks.revoke(&lists, &mut self.recorder);
                 }
                 ToThread::Lost => {
                     tracing::warn!(
@@ -284,12 +299,12 @@ impl StreamThread {
 
     /// Commits the remaining work. A leaving thread then waits for its tasks to be revoked; a staying one closes them.
     fn step_shutdown(&mut self, now: Now) -> Result<Next> {
-        let stays = self.cx.stop.stays();
-        if (stays || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
-            self.begin_commit(Purpose::Regular, now)?;
+        let remains_in_group = self.cx.stop.remains_in_group();
+        if (remains_in_group || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
+            self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        if stays {
+        if remains_in_group {
             self.tasks.close_all(true);
             self.shutdown.finish(None);
             return Ok(Next::Stopped);
@@ -344,8 +359,8 @@ impl StreamThread {
 
     fn report(&mut self, now: Now) {
         let sent = self.output.records_sent();
-        counters::add(&self.cx.metrics.records_sent, sent - self.sent_seen);
-        self.sent_seen = sent;
+        counters::add(&self.cx.metrics.records_sent, sent - self.reported_sent_count);
+        self.reported_sent_count = sent;
         counters::add(&self.cx.metrics.dead_letters, self.output.take_dead_letters());
         let state = if self.link.shared.identity().is_none() {
             ThreadState::Starting
@@ -354,12 +369,12 @@ impl StreamThread {
         } else {
             ThreadState::Rebalancing
         };
-        self.cx.state.thread(self.cx.index, state);
+        self.cx.state.set_thread_state(self.cx.index, state);
         if state == ThreadState::Running {
-            self.notes.rebalance_ends();
+            self.recorder.rebalance_ends();
         }
-        if self.notes.are_due(now) {
-            self.notes.write(self.tasks.active(), self.tasks.consumer(), now);
+        if self.recorder.is_publish_due(now) {
+            self.recorder.publish(self.tasks.active(), self.tasks.consumer(), now);
         }
     }
 

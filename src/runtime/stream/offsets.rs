@@ -55,13 +55,13 @@ impl OffsetClient {
 }
 
 /// Connects the commit state machine to the thread's clients.
-pub(super) struct Io<'a> {
+pub(super) struct CommitClients<'a> {
     pub(super) output: &'a Output,
     pub(super) offsets: &'a mut OffsetClient,
     pub(super) member: &'a MemberShared,
 }
 
-impl CommitIo for Io<'_> {
+impl CommitIo for CommitClients<'_> {
     fn renew_producer(&mut self) -> Result<(), ClusterError> {
         self.output.renew()
     }

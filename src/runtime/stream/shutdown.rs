@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
 use super::{
-    context::{Handles, ThreadContext},
+    context::{ThreadContext, ThreadHandles},
     stop_flags::UncaughtAction,
     tasks::TaskManager,
 };
@@ -23,7 +23,7 @@ use crate::{
 
 /// The result of a thread that has stopped.
 #[derive(Debug)]
-pub(crate) struct Ended {
+pub(crate) struct ThreadExit {
     pub(crate) failure: Option<(Error, UncaughtAction)>,
 }
 
@@ -32,7 +32,7 @@ struct Failing {
     error: Error,
     action: UncaughtAction,
     deadline: Duration,
-    left: bool,
+    has_left_group: bool,
 }
 
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,11 +49,11 @@ pub(super) struct Shutdown {
     /// When the shutdown began.
     leaving: Option<Duration>,
     failing: Option<Failing>,
-    ended: Option<Ended>,
+    ended: Option<ThreadExit>,
 }
 
 impl Shutdown {
-    pub(super) fn new(Handles { output, cx, link }: Handles) -> Self {
+    pub(super) fn new(ThreadHandles { output, cx, link }: ThreadHandles) -> Self {
         Self {
             output,
             cx,
@@ -76,7 +76,7 @@ impl Shutdown {
         self.ended.is_some()
     }
 
-    pub(super) fn take_ended(&mut self) -> Option<Ended> {
+    pub(super) fn take_exit(&mut self) -> Option<ThreadExit> {
         self.ended.take()
     }
 
@@ -85,8 +85,8 @@ impl Shutdown {
         let since = match self.leaving {
             Some(since) => since,
             None => {
-                if !self.cx.stop.stays() {
-                    self.link.leave(self.cx.stop.of_all());
+                if !self.cx.stop.remains_in_group() {
+                    self.link.leave(self.cx.stop.is_application_wide());
                 }
                 *self.leaving.insert(now.elapsed)
             }
@@ -105,7 +105,7 @@ impl Shutdown {
             error,
             action,
             deadline: now.elapsed + FAILURE_TIMEOUT,
-            left: false,
+            has_left_group: false,
         });
     }
 
@@ -118,7 +118,7 @@ impl Shutdown {
         };
         for event in events {
             match event {
-                ToThread::Left => failing.left = true,
+                ToThread::Left => failing.has_left_group = true,
                 ToThread::Revoke(_) | ToThread::Assign(_) | ToThread::Lost => {
                     self.link.acknowledge(TaskLists::default());
                 }
@@ -126,7 +126,7 @@ impl Shutdown {
             }
         }
         let settled = !self.output.in_transaction() || !matches!(self.output.poll_abort(), Ok(Step::Pending));
-        if (failing.left && settled) || now.elapsed >= failing.deadline || self.cx.stop.kill() {
+        if (failing.has_left_group && settled) || now.elapsed >= failing.deadline || self.cx.stop.is_kill_requested() {
             let failure = (failing.error.clone(), failing.action);
             self.finish(Some(failure));
             return Next::Stopped;
@@ -137,7 +137,7 @@ impl Shutdown {
     pub(super) fn finish(&mut self, failure: Option<(Error, UncaughtAction)>) {
         fail_point("close.left");
         self.report_dead();
-        self.ended = Some(Ended { failure });
+        self.ended = Some(ThreadExit { failure });
     }
 
     fn report_dead(&mut self) {
@@ -147,7 +147,7 @@ impl Shutdown {
         } else {
             ThreadState::Dead
         };
-        self.cx.state.thread(self.cx.index, state);
+        self.cx.state.set_thread_state(self.cx.index, state);
     }
 
     pub(super) fn kill(&mut self, tasks: &mut TaskManager) -> Next {

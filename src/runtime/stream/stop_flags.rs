@@ -23,12 +23,12 @@ pub enum UncaughtAction {
 pub(crate) struct StopFlags {
     requested: AtomicBool,
     /// Whether to request a shutdown of all instances of the application.
-    of_all: AtomicBool,
+    is_application_wide: AtomicBool,
     kill: AtomicBool,
     /// Whether members stay in the group when they stop.
-    stay: AtomicBool,
+    remains_in_group: AtomicBool,
     /// The number of explicit commit requests so far.
-    commits_wanted: AtomicU64,
+    commit_request_count: AtomicU64,
     /// Whether processing is paused.
     paused: AtomicBool,
     /// The requested number of stream threads, or 0 if unchanged. Threads with higher indices stop.
@@ -44,23 +44,23 @@ impl StopFlags {
     }
 
     /// Requests a graceful stop without leaving the group.
-    pub(crate) fn request_staying(&self) {
-        // Store `stay` first, so that a thread that sees the request does not leave.
-        self.stay.store(true, SeqCst);
+    pub(crate) fn request_remaining_in_group(&self) {
+        // Store `remains_in_group` first, so that a thread that sees the request does not leave.
+        self.remains_in_group.store(true, SeqCst);
         self.requested.store(true, SeqCst);
     }
 
-    pub(super) fn stays(&self) -> bool {
-        self.stay.load(SeqCst)
+    pub(super) fn remains_in_group(&self) -> bool {
+        self.remains_in_group.load(SeqCst)
     }
 
     /// Requests a commit before it is due.
     pub(crate) fn request_commit(&self) {
-        self.commits_wanted.fetch_add(1, SeqCst);
+        self.commit_request_count.fetch_add(1, SeqCst);
     }
 
-    pub(super) fn commits_wanted(&self) -> u64 {
-        self.commits_wanted.load(SeqCst)
+    pub(super) fn commit_request_count(&self) -> u64 {
+        self.commit_request_count.load(SeqCst)
     }
 
     pub(crate) fn finish_stages(&self, stages: u32) {
@@ -79,27 +79,27 @@ impl StopFlags {
         self.paused.load(SeqCst)
     }
 
-    pub(crate) fn want_threads(&self, count: usize) {
+    pub(crate) fn request_thread_count(&self, count: usize) {
         self.threads.store(count, SeqCst);
     }
 
     /// Returns the requested number of stream threads, if it was changed.
-    pub(crate) fn threads_wanted(&self) -> Option<usize> {
+    pub(crate) fn requested_thread_count(&self) -> Option<usize> {
         Some(self.threads.load(SeqCst)).filter(|count| *count > 0)
     }
 
     /// Returns whether the stream thread with this zero-based index must stop.
-    pub(super) fn requested_of(&self, thread: usize) -> bool {
-        self.requested() || self.threads_wanted().is_some_and(|count| thread >= count)
+    pub(super) fn is_requested_for(&self, thread: usize) -> bool {
+        self.requested() || self.requested_thread_count().is_some_and(|count| thread >= count)
     }
 
     /// Makes leaving members request a shutdown of the whole application.
-    pub(crate) fn request_of_all(&self) {
-        self.of_all.store(true, SeqCst);
+    pub(crate) fn request_application_shutdown(&self) {
+        self.is_application_wide.store(true, SeqCst);
     }
 
-    pub(super) fn of_all(&self) -> bool {
-        self.of_all.load(SeqCst)
+    pub(super) fn is_application_wide(&self) -> bool {
+        self.is_application_wide.load(SeqCst)
     }
 
     pub(crate) fn requested(&self) -> bool {
@@ -113,7 +113,7 @@ impl StopFlags {
         self.requested.store(true, SeqCst);
     }
 
-    pub(crate) fn kill(&self) -> bool {
+    pub(crate) fn is_kill_requested(&self) -> bool {
         self.kill.load(SeqCst)
     }
 }

@@ -18,7 +18,7 @@ use super::{
     Next, REQUEST_TIMEOUT,
     globals::Globals,
     horizon::{HorizonTracker, SharedHorizon},
-    identity::Identified,
+    identity::CheckedLogs,
     lookups::Lookups,
     patterns::Patterns,
     positions::Positions,
@@ -28,7 +28,7 @@ use super::{
     state_cleaner::StateCleaner,
     state_machine::StateMachine,
     tombstone_retention::TombstoneRetention,
-    upkeep::{Processed, Upkeep},
+    upkeep::{PurgeableOffsets, Upkeep},
 };
 use crate::{
     clock::Now,
@@ -73,7 +73,7 @@ pub(crate) struct OpenedTask {
     pub(crate) database: TaskDatabase,
     pub(crate) inputs: Vec<CommittedInput>,
     pub(crate) tables: Vec<SourceTable>,
-    pub(crate) identified: Box<Identified>,
+    pub(crate) checked_logs: Box<CheckedLogs>,
 }
 
 #[expect(clippy::large_enum_variant, reason = "commands are rare")]
@@ -98,12 +98,12 @@ pub(crate) struct UpdaterHandle {
     sender: Sender<Command>,
     waker: Arc<dyn Waker>,
     tickets: Arc<AtomicU64>,
-    pub(crate) processed: Arc<Processed>,
+    pub(crate) processed: Arc<PurgeableOffsets>,
     pub(crate) horizon: Arc<SharedHorizon>,
 }
 
 impl UpdaterHandle {
-    pub(crate) fn new(sender: Sender<Command>, waker: Arc<dyn Waker>, processed: Arc<Processed>) -> Self {
+    pub(crate) fn new(sender: Sender<Command>, waker: Arc<dyn Waker>, processed: Arc<PurgeableOffsets>) -> Self {
         Self {
             sender,
             waker,
@@ -165,7 +165,7 @@ enum Stage {
 /// The parts of an [`OpenedTask`] that are known before restoration.
 struct Prepared {
     tables: Vec<SourceTable>,
-    identified: Box<Identified>,
+    checked_logs: Box<CheckedLogs>,
     inputs: Vec<CommittedInput>,
     /// The checkpoints of the standby replica that was promoted, if any.
     standby: Option<Vec<(StoreIndex, i64)>>,
@@ -180,7 +180,7 @@ pub(crate) struct StateUpdater {
     tasks: Vec<(OpenRequest, Stage)>,
     standbys: Standbys,
     /// Whether any task has been opened.
-    opened: bool,
+    has_opened_task: bool,
     cleaner: StateCleaner,
 }
 
@@ -195,12 +195,12 @@ impl StateUpdater {
             parts,
             tasks: Vec::new(),
             standbys: Standbys::default(),
-            opened: false,
+            has_opened_task: false,
         }
     }
 
     pub(crate) fn step(&mut self, now: Now) -> Next {
-        self.parts.survey();
+        self.parts.scan_state_dir();
         loop {
             match self.parts.commands.try_recv() {
                 Ok(Command::Open(request)) => {
@@ -211,11 +211,11 @@ impl StateUpdater {
                     self.tasks.push((request, stage));
                 }
                 Ok(Command::Cancel(ticket)) => self.cancel(ticket),
-                Ok(Command::StartStandby(task, owner)) => self.standbys.keep(task, owner, now),
+                Ok(Command::StartStandby(task, owner)) => self.standbys.start(task, owner, now),
                 Ok(Command::StopStandby(task, owner)) => self.standbys.revoke(task, owner, &mut self.parts, now),
                 Ok(Command::Close(name, database)) => self.parts.close(&name, database),
                 Ok(Command::Wipe(name)) => {
-                    self.parts.forget(&name);
+                    self.parts.forget_offsets(&name);
                     wipe(&self.parts.engine, &name);
                 }
                 Ok(Command::Stop) | Err(TryRecvError::Disconnected) => {
@@ -238,11 +238,16 @@ impl StateUpdater {
         if let Some(horizon) = parts
             .horizon
             .as_mut()
-            .filter(|horizon| self.opened || horizon.awaits_history())
+            .filter(|horizon| self.has_opened_task || horizon.awaits_history())
         {
-            next = sooner(next, horizon.step(parts.admin.as_mut(), now));
+            next = earlier_wakeup(next, horizon.step(parts.admin.as_mut(), now));
         }
-        next = sooner(next, parts.upkeep.step(parts.admin.as_mut(), self.opened, now.elapsed));
+        next = earlier_wakeup(
+            next,
+            parts
+                .upkeep
+                .step(parts.admin.as_mut(), self.has_opened_task, now.elapsed),
+        );
         let mut due = Vec::new();
         for (request, stage) in std::mem::take(&mut self.tasks) {
             if let Stage::Opening { retry_at, deadline } = stage
@@ -253,7 +258,7 @@ impl StateUpdater {
                 continue;
             }
             let (stage, wake) = self.advance(&request, stage, now);
-            next = sooner(next, wake);
+            next = earlier_wakeup(next, wake);
             match stage {
                 Ok(Some(stage)) => self.tasks.push((request, stage)),
                 Ok(None) => {}
@@ -267,7 +272,7 @@ impl StateUpdater {
     fn clean_up(&mut self, now: Now) {
         let Self { tasks, standbys, .. } = self;
         let opening = |task: &str| tasks.iter().any(|(request, _)| task_name(request.task) == task);
-        let wanted = |task: &str| opening(task) || standbys.has(task);
+        let wanted = |task: &str| opening(task) || standbys.contains(task);
         self.cleaner
             .step(&self.parts.engine, self.parts.state.state(), wanted, now);
     }
@@ -290,7 +295,7 @@ impl StateUpdater {
                     // next version would be compared with the previous one, and could drop the pending work of this
                     // one.
                     Ok(Progress::Done) if self.parts.upkeep.has_unrecorded_manifest() => {
-                        let pause = if std::mem::replace(&mut self.opened, true) {
+                        let pause = if std::mem::replace(&mut self.has_opened_task, true) {
                             BACKOFF
                         } else {
                             Duration::ZERO
@@ -298,7 +303,7 @@ impl StateUpdater {
                         restoring(task, prepared, Next::WaitUntil(now.elapsed + pause))
                     }
                     Ok(Progress::Done) => {
-                        self.done(request, *task, prepared);
+                        self.finish_restore(request, *task, prepared);
                         (Ok(None), Next::Again)
                     }
                     Ok(Progress::Moved) => restoring(task, prepared, Next::Again),
@@ -324,8 +329,8 @@ impl StateUpdater {
         }
     }
 
-    fn done(&mut self, request: &OpenRequest, task: RestoringTask, prepared: Prepared) {
-        self.opened = true;
+    fn finish_restore(&mut self, request: &OpenRequest, task: RestoringTask, prepared: Prepared) {
+        self.has_opened_task = true;
         let restored = task.restored();
         tracing::debug!(task = &**task.task(), records = restored, "state restored");
         add(&self.parts.metrics.tasks_restored, 1);
@@ -335,7 +340,7 @@ impl StateUpdater {
             tracing::warn!(task = task_name(request.task), error = %e, "could not record the restoration time in the local state");
         }
         if let Some(checkpoints) = prepared.standby {
-            let misfit = restored > gained(&database, &checkpoints);
+            let misfit = restored > offsets_advanced(&database, &checkpoints);
             add(&self.parts.metrics.standby_takeovers, 1);
             add(&self.parts.metrics.standby_misfits, u64::from(misfit));
         }
@@ -343,7 +348,7 @@ impl StateUpdater {
             database,
             inputs: prepared.inputs,
             tables: prepared.tables,
-            identified: prepared.identified,
+            checked_logs: prepared.checked_logs,
         };
         respond(request, Ok(opened));
     }
@@ -429,14 +434,14 @@ impl UpdaterParts {
     }
 
     /// Publishes the partition counts of a sub-topology's inputs for queries.
-    pub(super) fn count_inputs(&mut self, subtopology: &Subtopology) -> Result<()> {
+    pub(super) fn publish_partition_counts(&mut self, subtopology: &Subtopology) -> Result<()> {
         let named = subtopology.sources.iter().filter(|topic| !topic.is_pattern());
         let names: Vec<String> = named.map(|topic| topic.full_name(&self.application_id)).collect();
         let counts = self
             .admin
             .partition_counts(&names, REQUEST_TIMEOUT)
             .map_err(retry_if_transient)?;
-        self.views.learn_counts(&counts);
+        self.views.update_partition_counts(&counts);
         Ok(())
     }
 
@@ -517,14 +522,14 @@ fn respond(request: &OpenRequest, result: Result<OpenedTask>) {
 }
 
 /// Returns how many offsets the database has advanced beyond `checkpoints`.
-fn gained(database: &TaskDatabase, checkpoints: &[(StoreIndex, i64)]) -> u64 {
+fn offsets_advanced(database: &TaskDatabase, checkpoints: &[(StoreIndex, i64)]) -> u64 {
     let of = |(store, checkpoint): &(StoreIndex, i64)| {
         u64::try_from(database.offset(*store).unwrap_or(0) - checkpoint).unwrap_or(0)
     };
     checkpoints.iter().map(of).sum()
 }
 
-pub(super) fn sooner(a: Next, b: Next) -> Next {
+pub(super) fn earlier_wakeup(a: Next, b: Next) -> Next {
     match (a, b) {
         (Next::WaitUntil(a), Next::WaitUntil(b)) => Next::WaitUntil(a.min(b)),
         _ => Next::Again,

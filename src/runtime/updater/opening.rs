@@ -13,7 +13,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     mutants::{Mutant, is_injected},
     restore::{Changelog, Purpose},
-    runtime::{history::HistoryInputs, identity::Survey, lookups::Lookups, source_tables::SourceTable},
+    runtime::{history::HistoryInputs, identity::TaskLogMetadata, lookups::Lookups, source_tables::SourceTable},
     state::{StoreIndex, TaskDatabase},
     task::{CommittedInput, task_name},
 };
@@ -33,7 +33,7 @@ struct Planned<'a> {
     history: HistoryInputs,
     tables: Vec<SourceTable>,
     changelogs: Vec<Changelog>,
-    survey: Survey<'a>,
+    log_metadata: TaskLogMetadata<'a>,
     database: Option<TaskDatabase>,
 }
 
@@ -94,7 +94,7 @@ impl StateUpdater {
         let history = HistoryInputs::add(parts, request, &mut inputs, wall_ms)?;
         let tables = parts.source_tables(subtopology, task, &request.committed)?;
         let changelogs = parts.changelogs(subtopology, task, Some(&inputs), &tables, lookups)?;
-        let survey = Survey::take(parts, request, subtopology, &inputs, &changelogs, lookups)?;
+        let log_metadata = TaskLogMetadata::take(parts, request, subtopology, &inputs, &changelogs, lookups)?;
         Ok(Planned {
             request,
             subtopology,
@@ -102,7 +102,7 @@ impl StateUpdater {
             history,
             tables,
             changelogs,
-            survey,
+            log_metadata,
             database: None,
         })
     }
@@ -146,7 +146,7 @@ impl StateUpdater {
             history,
             mut tables,
             mut changelogs,
-            survey,
+            log_metadata,
             database,
         } = plan;
         let task = request.task;
@@ -176,11 +176,11 @@ impl StateUpdater {
         if extend_retentions(&mut database, &request.retained, &changelogs)? {
             standby = None;
         }
-        let mut identified = Box::new(survey.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+        let mut checked_logs = Box::new(log_metadata.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
         history.apply(&mut inputs);
-        identified.history_ends = history.ends;
+        checked_logs.history_ends = history.ends;
         for table in &mut tables {
-            // If the source topic was recreated, the survey has reset the limit, because none of its records is
+            // If the source topic was recreated, `apply` has reset the limit, because none of its records is
             // processed.
             let changelog = changelogs.iter().find(|c| c.store == table.replay.store);
             table.processed = changelog.and_then(|c| c.limit).unwrap_or(table.processed);
@@ -189,8 +189,8 @@ impl StateUpdater {
         let prepared = Prepared {
             tables,
             inputs,
-            standby: standby.filter(|_| !identified.is_wiped),
-            identified,
+            standby: standby.filter(|_| !checked_logs.is_wiped),
+            checked_logs,
             since_ms: wall_ms,
             span: tracing::info_span!("restore", task = task_name(task)),
         };
@@ -214,7 +214,7 @@ impl StateUpdater {
         let counts = lookups
             .partition_counts(self.parts.admin.as_mut(), &names)
             .map_err(retry_if_transient)?;
-        self.parts.views.learn_counts(&counts);
+        self.parts.views.update_partition_counts(&counts);
         let mut partitions = Vec::new();
         for (source, name) in sources.into_iter().zip(&names) {
             let Some((_, count)) = counts.iter().find(|(n, _)| n == name) else {
@@ -229,7 +229,7 @@ impl StateUpdater {
             }
         }
         for partition in &request.inputs {
-            if let Some((_, source)) = self.parts.patterns.reader(&partition.topic) {
+            if let Some((_, source)) = self.parts.patterns.matching_source(&partition.topic) {
                 partitions.push((source, partition.clone()));
             }
         }
@@ -240,7 +240,7 @@ impl StateUpdater {
             Ok(CommittedInput {
                 source,
                 committed: committed.map(|o| (o.offset, o.metadata.clone())),
-                since: self.since(&partition, reset, wall_ms)?,
+                since: self.duration_reset_offset(&partition, reset, wall_ms)?,
                 reset,
                 partition,
             })
@@ -250,7 +250,12 @@ impl StateUpdater {
 
     /// Returns the target offset of a reset by duration. It is needed even with a committed offset, which may be out of
     /// range.
-    fn since(&mut self, partition: &TopicPartition, reset: OffsetReset, wall_ms: i64) -> Result<Option<i64>> {
+    fn duration_reset_offset(
+        &mut self,
+        partition: &TopicPartition,
+        reset: OffsetReset,
+        wall_ms: i64,
+    ) -> Result<Option<i64>> {
         let OffsetReset::ByDuration(age) = reset else {
             return Ok(None);
         };

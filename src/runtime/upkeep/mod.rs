@@ -7,12 +7,12 @@ mod replicas;
 
 use std::{sync::Arc, time::Duration};
 
-use partitions::Partitions;
-pub(crate) use purge::Processed;
+use partitions::PartitionCountRefresh;
 use purge::Purge;
-use replicas::Replicas;
+pub(crate) use purge::PurgeableOffsets;
+use replicas::ReplicationCheck;
 
-use super::{Next, assembly::Blueprint, deployment::ManifestWriter, updater::sooner};
+use super::{Next, assembly::Blueprint, deployment::ManifestWriter, updater::earlier_wakeup};
 use crate::cluster::Admin;
 
 /// The timeout is short, because a request blocks restoration.
@@ -45,17 +45,17 @@ impl PeriodicTimer {
 
 pub(crate) struct Upkeep {
     purge: Purge,
-    partitions: Partitions,
-    replicas: Replicas,
+    partitions: PartitionCountRefresh,
+    replicas: ReplicationCheck,
     manifest: Option<ManifestWriter>,
 }
 
 impl Upkeep {
-    pub(super) fn new(b: &Blueprint, processed: Arc<Processed>) -> Self {
+    pub(super) fn new(b: &Blueprint, processed: Arc<PurgeableOffsets>) -> Self {
         Self {
             purge: Purge::new(processed, b.config.repartition_purge_interval),
-            partitions: Partitions::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
-            replicas: Replicas::new(&b.topology, &b.config.application_id),
+            partitions: PartitionCountRefresh::new(b.counts.clone(), b.views.clone(), b.config.metadata_max_age),
+            replicas: ReplicationCheck::new(&b.topology, &b.config.application_id),
             manifest: (b.unrecorded.as_ref()).map(|manifest| ManifestWriter::new(&b.cluster, &b.config, manifest, 0)),
         }
     }
@@ -72,10 +72,10 @@ impl Upkeep {
         let mut next = self.purge.step(admin, now);
         if let Some(writer) = self.manifest.as_mut().filter(|_| running) {
             match writer.step(admin, now) {
-                Some(pause) => next = sooner(next, Next::WaitUntil(now + pause)),
+                Some(pause) => next = earlier_wakeup(next, Next::WaitUntil(now + pause)),
                 None => self.manifest = None,
             }
         }
-        sooner(next, self.partitions.step(admin, now))
+        earlier_wakeup(next, self.partitions.step(admin, now))
     }
 }

@@ -6,13 +6,13 @@ use super::{super::Next, PeriodicTimer, REQUEST_TIMEOUT};
 use crate::{cluster::Admin, hosting::views::Views, task::KnownCounts};
 
 /// Periodically fetches the partition counts of all source and sink topics.
-pub(super) struct Partitions {
+pub(super) struct PartitionCountRefresh {
     known: Arc<KnownCounts>,
     views: Arc<Views>,
     timer: PeriodicTimer,
 }
 
-impl Partitions {
+impl PartitionCountRefresh {
     pub(super) fn new(known: Arc<KnownCounts>, views: Arc<Views>, interval: Duration) -> Self {
         Self {
             known,
@@ -26,7 +26,8 @@ impl Partitions {
             return self.timer.next();
         }
         self.known.compare(&counts(admin, &self.known.topics()));
-        self.views.learn_counts(&counts(admin, &self.views.counted_topics()));
+        self.views
+            .update_partition_counts(&counts(admin, &self.views.counted_topics()));
         self.timer.next()
     }
 }

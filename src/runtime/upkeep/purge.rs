@@ -22,12 +22,12 @@ type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// The offsets that the stream threads have committed for repartition topics.
 #[derive(Debug, Default)]
-pub(crate) struct Processed {
+pub(crate) struct PurgeableOffsets {
     topics: BTreeSet<Arc<str>>,
     committed: Mutex<Offsets>,
 }
 
-impl Processed {
+impl PurgeableOffsets {
     pub(crate) fn of(topology: &Topology, application_id: &str) -> Self {
         Self {
             topics: repartition_topics(topology, application_id)
@@ -64,14 +64,14 @@ impl Processed {
 
 /// Periodically deletes processed records.
 pub(super) struct Purge {
-    processed: Arc<Processed>,
+    processed: Arc<PurgeableOffsets>,
     timer: PeriodicTimer,
     /// Whether a permanent failure has been logged.
     has_warned: bool,
 }
 
 impl Purge {
-    pub(super) fn new(processed: Arc<Processed>, interval: Duration) -> Self {
+    pub(super) fn new(processed: Arc<PurgeableOffsets>, interval: Duration) -> Self {
         Self {
             processed,
             timer: PeriodicTimer::new(interval),
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn tracks_latest_commit_of_repartition_topics_only() {
-        let processed = Processed {
+        let processed = PurgeableOffsets {
             topics: BTreeSet::from(["app-words-repartition".into()]),
             committed: Mutex::default(),
         };

@@ -4,12 +4,12 @@ use super::REQUEST_TIMEOUT;
 use crate::{cluster::Admin, dsl::engine::Topology};
 
 /// A one-time check for changelogs with a single replica.
-pub(super) struct Replicas {
+pub(super) struct ReplicationCheck {
     /// The changelogs to check. Empty after the check.
     changelogs: Vec<String>,
 }
 
-impl Replicas {
+impl ReplicationCheck {
     pub(super) fn new(topology: &Topology, application_id: &str) -> Self {
         let stores = topology.subtopologies().iter().flat_map(|s| &s.stores);
         let changelogs = stores.filter_map(|s| s.changelog.as_ref());

@@ -22,7 +22,7 @@ use crate::{
     cluster::{self, Cluster, memory::MemoryCluster},
     connect::{ConnectError, SourceOptions},
     dsl::{engine::calls::Spawn, topology::HistoryPlan},
-    runtime::connect::Declared,
+    runtime::connect::DeclaredConnectors,
 };
 
 const DEAD_LETTERS: &str = "external-dead-letters";
@@ -112,7 +112,7 @@ impl External {
     }
 
     /// Returns the adapters of one incarnation of an instance.
-    pub(super) fn adapters(&self, executor: &Arc<dyn Spawn>, world: &SharedWorld) -> Declared {
+    pub(super) fn adapters(&self, executor: &Arc<dyn Spawn>, world: &SharedWorld) -> DeclaredConnectors {
         let link = |topic: &str| Link {
             external: self.clone(),
             topic: topic.into(),
@@ -124,7 +124,7 @@ impl External {
             (topic.to_string(), options.dead_letter_topic(DEAD_LETTERS))
         };
         let systems = self.lock();
-        Declared {
+        DeclaredConnectors {
             sources: systems.sources.keys().map(source).collect(),
             sinks: (systems.targets.keys().map(|topic| (topic.clone(), link(topic).into()))).collect(),
         }

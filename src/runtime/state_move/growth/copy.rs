@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Move, RESTART_ADVICE, complete,
+    RESTART_ADVICE, StateMove,
     plan::Plan,
-    rejection,
+    poll_to_completion, rejection,
     rows::{Store, payload_bytes, read, record_without_headers},
 };
 use crate::{
@@ -65,7 +65,7 @@ impl Progress {
 
     fn read_to(reader: &mut Reader<'_>, end: Isolation) -> Attempt<Option<Self>> {
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
-        complete(reader.steps, reader.config, || {
+        poll_to_completion(reader.startup, reader.config, || {
             positions.poll(reader.cluster, reader.admin, end)
         })?;
         Self::last_of(&positions)
@@ -105,11 +105,11 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Fences other instances, and continues from their last commit.
-    pub(super) fn claim(mover: &mut Move<'_>, plan: &Plan, topic: &str) -> Attempt<Self> {
+    pub(super) fn claim(mover: &mut StateMove<'_>, plan: &Plan, topic: &str) -> Attempt<Self> {
         let reader = &mut mover.reader;
         let mut positions = PositionReader::new(&reader.config.application_id, SOURCE);
         let mut writer = SourceWriter::new(reader.cluster, reader.config, SOURCE, topic)?;
-        complete(reader.steps, reader.config, || {
+        poll_to_completion(reader.startup, reader.config, || {
             writer.claim(reader.cluster, reader.admin, &mut positions)
         })?;
         let progress = Progress::last_of(&positions)?.unwrap_or_else(|| Progress {
@@ -141,7 +141,7 @@ impl Writer {
             return Err(pending("a request of the last transaction may still be in flight"));
         }
         let position = serde_json::to_vec(&self.progress).unwrap_or_default();
-        complete(reader.steps, reader.config, || {
+        poll_to_completion(reader.startup, reader.config, || {
             self.writer.commit_with(&self.batch, &position, offsets)
         })?;
         self.batch.clear();
@@ -180,7 +180,7 @@ impl Writer {
         ) {
             // The copies keep their old timestamps, so retention could delete them immediately. A current record
             // prevents that.
-            let now = reader.steps.clock.now().wall_ms;
+            let now = reader.startup.clock.now().wall_ms;
             let guards =
                 (0..store.plan.growth.new).map(|n| record_without_headers(n, retention_tombstone_key(now), None, now));
             self.batch.extend(guards);

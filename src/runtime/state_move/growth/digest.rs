@@ -14,7 +14,7 @@ const MAX_ROWS: usize = 900_000;
 
 /// The rows that are compared.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Scope {
+pub(super) struct DigestScope {
     /// One key in `2^level` is included.
     pub(super) level: u32,
     /// Earlier windows have expired, and the broker may delete them at any time.
@@ -23,7 +23,7 @@ pub(super) struct Scope {
 
 pub(super) struct Digest<'a> {
     kind: &'a StoreKind,
-    pub(super) scope: Scope,
+    pub(super) scope: DigestScope,
     /// The hash of the content and the window time, by the hash of partition and key.
     rows: FxHashMap<u64, (u64, Option<i64>)>,
 }
@@ -35,7 +35,7 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 impl<'a> Digest<'a> {
-    pub(super) fn new(kind: &'a StoreKind, scope: Scope) -> Self {
+    pub(super) fn new(kind: &'a StoreKind, scope: DigestScope) -> Self {
         let rows = FxHashMap::default();
         Self { kind, scope, rows }
     }

@@ -22,7 +22,7 @@ use crate::{
     dsl::{engine::Topology, operators::request_headers::METADATA_MAX_AGE, topology::growth::Obstacle},
     error::{Error, ErrorKind, Result},
     runtime::{
-        deployment::{Attempt, Failure, Operator},
+        deployment::{Attempt, ClusterAdmin, Failure},
         startup::Startup,
     },
 };
@@ -31,7 +31,7 @@ const POLL: Duration = Duration::from_millis(2);
 const BACKOFF: Duration = Duration::from_millis(100);
 const RESTART_ADVICE: &str = "the old state is unchanged; start the move again under an unused application ID";
 
-struct Move<'a> {
+struct StateMove<'a> {
     reader: Reader<'a>,
     groups: Box<dyn GroupAdmin>,
     topology: &'a Topology,
@@ -46,7 +46,7 @@ struct Move<'a> {
 
 /// Returns once the state has moved, if `move_state_from` is set. A dry run ends with `ShutdownRequested`.
 pub(crate) fn run(
-    steps: &Startup<'_>,
+    startup: &Startup<'_>,
     (cluster, admin): (&dyn Cluster, &mut dyn Admin),
     topology: &Topology,
     config: &StreamsConfig,
@@ -58,7 +58,7 @@ pub(crate) fn run(
     // The old application may have used transactions, and the copy always does.
     let config = &config.clone().read_committed(true);
     let reader = Reader {
-        steps,
+        startup,
         cluster,
         admin,
         config,
@@ -67,7 +67,7 @@ pub(crate) fn run(
         let message = "move_state_from needs a cluster that implements Cluster::group_admin";
         return Err(Error::new(ErrorKind::Configuration, message));
     };
-    let mut mover = Move {
+    let mut mover = StateMove {
         reader,
         groups,
         topology,
@@ -77,7 +77,7 @@ pub(crate) fn run(
         has_claimed: false,
     };
     let mut stalled: Option<(Duration, Option<Progress>)> = None;
-    steps.repeat(|_| {
+    startup.repeat(|_| {
         let Err(failure) = mover.attempt() else { return Ok(None) };
         let is_temporary = !matches!(failure, Failure::Fatal(_));
         let is_contested = std::mem::take(&mut mover.has_claimed) && is_temporary;
@@ -87,7 +87,7 @@ pub(crate) fn run(
         if progress.as_ref().is_some_and(|progress| progress.is_done) && !config.move_dry_run {
             return Ok(None);
         }
-        let now = steps.clock.now().elapsed;
+        let now = startup.clock.now().elapsed;
         stalled.take_if(|(_, known)| progress.is_some() && *known != progress);
         let in_time = now < stalled.get_or_insert((now, progress)).0 + config.startup_timeout;
         match failure {
@@ -101,7 +101,7 @@ pub(crate) fn run(
     })
 }
 
-impl Move<'_> {
+impl StateMove<'_> {
     fn attempt(&mut self) -> Attempt {
         let (config, from) = (self.reader.config, self.from);
         let dry_run = |report: &str| {
@@ -123,7 +123,7 @@ impl Move<'_> {
         self.check_target(&plan, progress.as_ref())?;
         let mut report = Vec::new();
         for store in &mut plan.stores {
-            report.push(store.survey(&mut self.reader)?);
+            report.push(store.check_rows(&mut self.reader)?);
         }
         if config.move_dry_run {
             let report = report.join("; ");
@@ -139,7 +139,7 @@ impl Move<'_> {
     }
 
     fn execute(&mut self, plan: &Plan) -> Attempt {
-        let clock = self.reader.steps.clock;
+        let clock = self.reader.startup.clock;
         let began = clock.now().elapsed;
         self.create_topics(plan)?;
         for (index, store) in plan.stores.iter().enumerate() {
@@ -171,22 +171,22 @@ impl Move<'_> {
 
     /// Returns the progress once it is complete, or has not changed for `timeout`.
     fn await_progress(&mut self, timeout: Duration) -> Attempt<Option<Progress>> {
-        let (steps, mut known) = (self.reader.steps, Progress::read(&mut self.reader)?);
-        let mut since = steps.clock.now().elapsed;
-        while !known.as_ref().is_some_and(|known| known.is_done) && steps.clock.now().elapsed < since + timeout {
+        let (startup, mut known) = (self.reader.startup, Progress::read(&mut self.reader)?);
+        let mut since = startup.clock.now().elapsed;
+        while !known.as_ref().is_some_and(|known| known.is_done) && startup.clock.now().elapsed < since + timeout {
             std::thread::sleep(BACKOFF);
             let current = Progress::read(&mut self.reader)?;
             if current != known {
-                (known, since) = (current, steps.clock.now().elapsed);
+                (known, since) = (current, startup.clock.now().elapsed);
             }
         }
         Ok(known)
     }
 
-    fn operator(&mut self) -> Operator<'_> {
-        Operator {
+    fn cluster_admin(&mut self) -> ClusterAdmin<'_> {
+        ClusterAdmin {
             groups: self.groups.as_mut(),
-            admin: self.reader.admin,
+            topics: self.reader.admin,
         }
     }
 
@@ -204,9 +204,13 @@ impl Move<'_> {
 }
 
 /// Polls an operation until it ends, or makes no progress within the start-up timeout.
-fn complete<T>(steps: &Startup<'_>, config: &StreamsConfig, mut poll: impl FnMut() -> Attempt<T>) -> Attempt<T> {
-    let (mut result, mut since) = (Err(Failure::Unfinished(POLL)), steps.clock.now().elapsed);
-    let polled = steps.repeat(|now| {
+fn poll_to_completion<T>(
+    startup: &Startup<'_>,
+    config: &StreamsConfig,
+    mut poll: impl FnMut() -> Attempt<T>,
+) -> Attempt<T> {
+    let (mut result, mut since) = (Err(Failure::Unfinished(POLL)), startup.clock.now().elapsed);
+    let polled = startup.repeat(|now| {
         result = poll();
         Ok(match result {
             Err(Failure::Unfinished(pause)) => {
@@ -233,6 +237,6 @@ fn rejection(cause: impl std::fmt::Display, remedy: &'static str) -> Failure {
     Failure::Fatal(Error::new(ErrorKind::TopologyChanged, message).advised(remedy))
 }
 
-fn in_store(store: &str, Obstacle(cause, remedy): Obstacle) -> Failure {
+fn store_rejection(store: &str, Obstacle(cause, remedy): Obstacle) -> Failure {
     rejection(format_args!("store {store}: {cause}"), remedy)
 }

@@ -1,7 +1,7 @@
 //! Checks that the old tasks have left no work behind, and derives the offsets of the new ones.
 
 use super::{
-    Move, failure,
+    StateMove, failure,
     plan::{Inventory, lineage},
     rejection,
     rows::Store,
@@ -23,11 +23,11 @@ use crate::{
 /// The number of processed records per source partition that are sampled to identify the partitioner, if no stored key
 /// reveals it.
 const SAMPLE_RECORDS: i64 = 200;
-const DRAIN: &str =
+const DRAIN_ADVICE: &str =
     "pause the producers, and run the old application until its lag is zero; see docs/more-partitions.md";
-const REPAIR: &str = "run the old application, which repairs or explains this; see docs/cluster-events.md";
+const REPAIR_ADVICE: &str = "run the old application, which repairs or explains this; see docs/cluster-events.md";
 
-impl Move<'_> {
+impl StateMove<'_> {
     /// Returns the first offsets of the new tasks of a sub-topology.
     pub(super) fn offsets(
         &mut self,
@@ -88,7 +88,7 @@ impl Move<'_> {
                     .map_or(first, |committed| committed.offset);
                 let lineage = Lineage {
                     cluster,
-                    generation: self.reader.steps.clock.now().wall_ms,
+                    generation: self.reader.startup.clock.now().wall_ms,
                     logs: vec![LogPosition::new(name, ids.of(name), offset)],
                     leader_epoch: old.committed.get(&partition).and_then(|o| lineage(o)?.leader_epoch),
                 };
@@ -120,7 +120,7 @@ impl Move<'_> {
             0 => Ok(()),
             _ => self.fail_unless_dry_run(rejection(
                 format!("{topic} has up to {unread} unprocessed records"),
-                DRAIN,
+                DRAIN_ADVICE,
             )),
         }
     }
@@ -180,11 +180,13 @@ fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores
         Some((_, Some(lineage))) => lineage,
         // Markers alone lead to no commit. `check_drained` finds any other record, unless it was purged.
         None if is_internal && old.bounds.get(input).is_some_and(|all| all.start == 0) => return Ok(()),
-        None if end(&input.topic) > 0 => return Err(rejection(format!("{name} has no committed offset"), REPAIR)),
+        None if end(&input.topic) > 0 => {
+            return Err(rejection(format!("{name} has no committed offset"), REPAIR_ADVICE));
+        }
         Some((1.., None)) if !stores.is_empty() => {
             return Err(rejection(
                 format!("a tool has set the offset of {name}, so it lacks the clocks"),
-                REPAIR,
+                REPAIR_ADVICE,
             ));
         }
         _ => return Ok(()),
@@ -197,7 +199,7 @@ fn check_logs(old: &Inventory, input: &TopicPartition, is_internal: bool, stores
         if known.is_some_and(|known| LogId::differ(known.id, ids.of(topic)) || known.offset > end(topic)) {
             return Err(rejection(
                 format!("{topic} was recreated or truncated after the last commit"),
-                REPAIR,
+                REPAIR_ADVICE,
             ));
         }
     }

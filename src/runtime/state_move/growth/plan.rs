@@ -5,7 +5,9 @@ use std::{
     ops::Range,
 };
 
-use super::{Move, RESTART_ADVICE, complete, copy::Progress, failure, in_store, rejection, rows::Store};
+use super::{
+    RESTART_ADVICE, StateMove, copy::Progress, failure, poll_to_completion, rejection, rows::Store, store_rejection,
+};
 use crate::{
     cluster::{
         Isolation, OffsetToCommit, TopicInfo, TopicPartition,
@@ -20,7 +22,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        deployment::{Attempt, Failure, ManifestReader, Stored, create_topic},
+        deployment::{Attempt, Failure, ManifestReader, StoredManifest, create_topic},
         sources::{create_positions_topic, pending},
         state_move::reader::Offsets,
         topology::describe,
@@ -28,7 +30,7 @@ use crate::{
     task::Lineage,
 };
 
-const SAME_VERSION: &str = "run this version under the old application ID first, with the old partition counts";
+const SAME_VERSION_ADVICE: &str = "run this version under the old application ID first, with the old partition counts";
 
 pub(super) struct Plan {
     /// The internal topics of this application.
@@ -74,7 +76,7 @@ impl Inventory {
     }
 }
 
-impl Move<'_> {
+impl StateMove<'_> {
     pub(super) fn plan(&mut self) -> Attempt<Plan> {
         let (config, topology) = (self.reader.config, self.topology);
         self.check_versions()?;
@@ -127,27 +129,27 @@ impl Move<'_> {
             return Err(rejection("a warm start would load its history again", remedy));
         }
         let (cluster, mut manifests) = (self.reader.cluster, ManifestReader::default());
-        match complete(self.reader.steps, self.reader.config, || {
-            manifests.read(cluster, &mut self.operator(), from)
+        match poll_to_completion(self.reader.startup, self.reader.config, || {
+            manifests.read(cluster, &mut self.cluster_admin(), from)
         })? {
-            Stored::Manifest(old) if old.agrees_with(&own) => Ok(()),
-            Stored::Manifest(old) => {
+            StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(()),
+            StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
                     .iter()
                     .map(|change| format!("; {}", change.what))
                     .collect();
                 Err(rejection(
                     format!("the topology differs from that of {from}{changes}"),
-                    SAME_VERSION,
+                    SAME_VERSION_ADVICE,
                 ))
             }
-            Stored::Nothing => Err(rejection(
+            StoredManifest::Nothing => Err(rejection(
                 format!(
                     "{from} has no manifest: the ID is wrong, it has no state, or only an earlier release has run it"
                 ),
-                SAME_VERSION,
+                SAME_VERSION_ADVICE,
             )),
-            Stored::Forbidden => Err(rejection(
+            StoredManifest::Forbidden => Err(rejection(
                 format!("the manifest of {from} may not be read"),
                 "grant READ on the topics and the group of the old application",
             )),
@@ -167,9 +169,12 @@ impl Move<'_> {
             let cause = format!("instances of {from} are still running, or stopped less than a session timeout ago");
             self.fail_unless_dry_run(rejection(cause, "stop all instances of the old application"))?;
         }
-        let committed = self.operator().committed(from)?;
+        let committed = self.cluster_admin().committed(from)?;
         if committed.is_empty() {
-            return Err(rejection(format!("{from} has no committed offsets"), SAME_VERSION));
+            return Err(rejection(
+                format!("{from} has no committed offsets"),
+                SAME_VERSION_ADVICE,
+            ));
         }
         let internal = Vec::from_iter(self.topology.manifest_of(from).internal_topics().into_iter().cloned());
         let mut bounds = self
@@ -177,7 +182,7 @@ impl Move<'_> {
             .bounds(&internal, Isolation::ReadCommitted)
             .map_err(failure)?;
         if let Some(missing) = internal.iter().find(|topic| count_in(&bounds, topic) == 0) {
-            return Err(rejection(format!("{missing} does not exist"), SAME_VERSION));
+            return Err(rejection(format!("{missing} does not exist"), SAME_VERSION_ADVICE));
         }
         if bounds
             != self
@@ -266,7 +271,7 @@ impl Move<'_> {
         };
         for name in part.stores.iter().map(|store| &store.spec.name) {
             let planned = self.topology.store_move(name, id, growths, accepts_loss);
-            if let Some(planned) = planned.map_err(|obstacle| in_store(name, obstacle))? {
+            if let Some(planned) = planned.map_err(|obstacle| store_rejection(name, obstacle))? {
                 let source = changelog(planned.rows.source().as_ref().unwrap_or(name), self.from);
                 stores.push(Store::new(planned, source, changelog(name, id)));
             }
@@ -293,7 +298,7 @@ impl Move<'_> {
         let is_used = match progress {
             Some(progress) if progress.is_verified => false,
             None if bounds.values().any(|range| range.end > 0) => true,
-            _ => !self.operator().committed(id)?.is_empty(),
+            _ => !self.cluster_admin().committed(id)?.is_empty(),
         };
         if !is_used && self.members(id)? == 0 {
             return Ok(());

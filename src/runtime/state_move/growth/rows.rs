@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{
     RESTART_ADVICE,
-    digest::{Digest, Scope},
-    failure, in_store, rejection,
+    digest::{Digest, DigestScope},
+    failure, rejection, store_rejection,
 };
 use crate::{
     cluster::{Isolation, TopicPartition},
@@ -40,11 +40,11 @@ pub(super) struct Store {
     /// The old changelog and the new one.
     pub(super) source: String,
     pub(super) target: String,
-    /// The partitions of `source`, each with the offsets of its live rows if only those are copied. `survey` fills in
-    /// this field and the following ones.
+    /// The partitions of `source`, each with the offsets of its live rows if only those are copied. `check_rows`
+    /// fills in this field and the following ones.
     pub(super) partitions: Vec<(TopicPartition, Option<BTreeSet<i64>>)>,
     pub(super) derived: Vec<SourceRecord>,
-    expected: (Scope, (u64, u64)),
+    expected: (DigestScope, (u64, u64)),
 }
 
 /// Passes the committed records of a partition from an offset on to `f`.
@@ -130,7 +130,7 @@ impl Store {
     }
 
     fn reject(&self, obstacle: Obstacle) -> Failure {
-        in_store(&self.plan.spec.name, obstacle)
+        store_rejection(&self.plan.spec.name, obstacle)
     }
 
     fn destination(&self, from: i32, record: &ChangelogRecord<'_>) -> Attempt<Destination> {
@@ -214,13 +214,13 @@ impl Store {
     }
 
     /// Checks that every row can move, and describes the move.
-    pub(super) fn survey(&mut self, reader: &mut Reader<'_>) -> Attempt<String> {
+    pub(super) fn check_rows(&mut self, reader: &mut Reader<'_>) -> Attempt<String> {
         let (kind, growth, wall_ms) = (
             self.plan.spec.kind.clone(),
             self.plan.growth,
-            reader.steps.clock.now().wall_ms,
+            reader.startup.clock.now().wall_ms,
         );
-        let mut digest = Digest::new(&kind, Scope::default());
+        let mut digest = Digest::new(&kind, DigestScope::default());
         let (mut records, mut bytes) = (vec![0; growth.new as usize], 0);
         let mut add = |copy: &SourceRecord| {
             records[copy.partition as usize] += 1;
@@ -282,7 +282,7 @@ impl Store {
         Ok(report)
     }
 
-    /// Reads the new changelog, and compares its rows with those of the survey.
+    /// Reads the new changelog, and compares its rows with those that `check_rows` found.
     pub(super) fn verify(&self, reader: &mut Reader<'_>) -> Attempt {
         let (scope, expected) = self.expected;
         let mut digest = Digest::new(&self.plan.spec.kind, scope);

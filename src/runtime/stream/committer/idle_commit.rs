@@ -9,8 +9,8 @@ use crate::{
     clock::Now,
     cluster::TopicPartition,
     runtime::stream::{
-        context::BATCH,
-        executor::{TaskExecutor, Work},
+        context::BATCH_RECORDS,
+        executor::{RoundOutcome, TaskExecutor},
         tasks::TaskManager,
     },
 };
@@ -68,7 +68,7 @@ impl Committer {
         tasks: &TaskManager,
         executor: &TaskExecutor,
         now: Now,
-        work: &mut Work,
+        work: &mut RoundOutcome,
     ) -> bool {
         if !self.cx.config.commit_when_idle || !self.idle_commit.has_results {
             return false;
@@ -81,14 +81,14 @@ impl Committer {
         if !unread.is_empty() && now.elapsed < *not_before + READ_BACK_TIMEOUT {
             unread.retain(|(input, offset)| tasks.consumer().end(input).is_some_and(|end| end <= *offset));
             // Run another round, because the last of these records may have arrived after their task's turn.
-            work.any |= unread.is_empty();
+            work.made_progress |= unread.is_empty();
             work.wake_by(*not_before + READ_BACK_TIMEOUT);
             return false;
         }
         // A thread with many tasks pauses between rounds, so each of its rounds may find a few records.
-        let is_idle = !work.any || executor.is_paused(now);
+        let is_idle = !work.made_progress || executor.is_paused(now);
         // A thread with a backlog also runs out of records while it waits for a fetch, so check the lag.
         let mut running = tasks.running();
-        is_idle && !running.any(|task| task.lags_by_more_than(BATCH as i64, tasks.consumer()))
+        is_idle && !running.any(|task| task.lags_by_more_than(BATCH_RECORDS as i64, tasks.consumer()))
     }
 }

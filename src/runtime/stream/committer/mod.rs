@@ -13,8 +13,8 @@ use std::{
 pub(super) use overlap::Recovery;
 
 use super::{
-    context::{BACKOFF, Handles, ThreadContext},
-    executor::{TaskExecutor, Work},
+    context::{BACKOFF, ThreadContext, ThreadHandles},
+    executor::{RoundOutcome, TaskExecutor},
     tasks::{Runnable, TaskManager},
 };
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     commit::{Attempt, CommitMachine, CommitStep, Outcome, Settings, TransactionLimit},
     error::{Error, Result},
     failpoint::fail_point,
-    metrics::{counters::add, thread::Notes},
+    metrics::{counters::add, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
     runtime::{Next, link::MemberLink},
     task::Output,
@@ -31,7 +31,7 @@ use crate::{
 
 /// The reason for the commit in progress.
 #[derive(Debug)]
-pub(super) enum Purpose {
+pub(super) enum CommitPurpose {
     /// Initializes the first producer.
     Init,
     Regular,
@@ -59,7 +59,7 @@ const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) struct Participants<'a> {
     pub(super) tasks: &'a mut TaskManager,
     pub(super) executor: &'a mut TaskExecutor,
-    pub(super) notes: &'a mut Notes,
+    pub(super) recorder: &'a mut MetricsRecorder,
 }
 
 /// Decides when a thread commits, and has at most one commit or abort in progress.
@@ -69,12 +69,12 @@ pub(super) struct Committer {
     link: Rc<MemberLink>,
     commit: CommitMachine,
     limit: TransactionLimit,
-    purpose: Purpose,
+    purpose: CommitPurpose,
     overlap: overlap::Overlap,
     next_commit: Duration,
     idle_commit: idle_commit::IdleCommit,
     /// The number of the instance's commit requests that have been served.
-    commits_wanted: u64,
+    served_commit_requests: u64,
     aborts_in_a_row: u32,
     /// The identity under which the group rejected the last commit.
     rejected_as: Option<GroupIdentity>,
@@ -85,7 +85,7 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub(super) fn new(Handles { output, cx, link }: Handles, now: Now) -> Self {
+    pub(super) fn new(ThreadHandles { output, cx, link }: ThreadHandles, now: Now) -> Self {
         let exactly_once = cx.config.exactly_once();
         let mut commit = CommitMachine::new(Settings {
             exactly_once,
@@ -102,11 +102,11 @@ impl Committer {
             link,
             commit,
             limit: TransactionLimit::new(cx.config.transaction_timeout),
-            purpose: Purpose::Init,
+            purpose: CommitPurpose::Init,
             overlap: overlap::Overlap::default(),
             next_commit: now.elapsed + cx.config.effective_commit_interval(),
             idle_commit: idle_commit::IdleCommit::default(),
-            commits_wanted: 0,
+            served_commit_requests: 0,
             aborts_in_a_row: 0,
             rejected_as: None,
             signature: first_signature(&cx, now),
@@ -125,7 +125,7 @@ impl Committer {
 
     /// Returns whether the first producer is not ready yet.
     pub(super) fn is_initializing(&self) -> bool {
-        matches!(self.purpose, Purpose::Init) && !self.commit.is_idle()
+        matches!(self.purpose, CommitPurpose::Init) && !self.commit.is_idle()
     }
 
     pub(super) fn next_commit(&self) -> Duration {
@@ -137,17 +137,17 @@ impl Committer {
     }
 
     /// Returns the number of records that the open transaction may still process.
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn remaining_records(&self) -> usize {
         self.limit.room()
     }
 
     /// Adds a round to the open transaction.
-    pub(super) fn count_round(&mut self, tasks: &mut TaskManager, work: &Work, began: Duration) {
+    pub(super) fn count_round(&mut self, tasks: &mut TaskManager, work: &RoundOutcome, began: Duration) {
         self.limit.add(work.records, self.output.records_sent(), began);
         if self.limit.is_reached() {
             tasks.request_commit();
         }
-        self.idle_commit.has_results |= work.records > 0 || work.polled;
+        self.idle_commit.has_results |= work.records > 0 || work.has_async_progress;
     }
 
     pub(super) fn count_step(&mut self, duration: Duration) {
@@ -168,7 +168,7 @@ impl Committer {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
-        if self.commits_wanted != self.cx.stop.commits_wanted() {
+        if self.served_commit_requests != self.cx.stop.commit_request_count() {
             tasks.request_commit();
         }
         needed && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
@@ -186,16 +186,20 @@ impl Committer {
         }
     }
 
-    pub(super) fn begin(&mut self, purpose: Purpose, parts: Participants<'_>, now: Now) -> Result<()> {
-        let Participants { tasks, executor, notes } = parts;
+    pub(super) fn begin(&mut self, purpose: CommitPurpose, parts: Participants<'_>, now: Now) -> Result<()> {
+        let Participants {
+            tasks,
+            executor,
+            recorder,
+        } = parts;
         // Set the purpose first: if a flush fails, the tasks must still be revoked after the abort.
         self.purpose = purpose;
         tasks.clear_commit_request();
         self.idle_commit.commit_begins(now.elapsed);
-        let span = notes.commit_begins(self.cx.index, now);
+        let span = recorder.commit_begins(self.cx.index, now);
         let _within = span.enter();
         let signed = self.cx.config.exactly_once();
-        self.commits_wanted = self.cx.stop.commits_wanted();
+        self.served_commit_requests = self.cx.stop.commit_request_count();
         let mut offsets = Vec::new();
         let Runnable {
             mut slots, consumer, ..
@@ -218,7 +222,7 @@ impl Committer {
         if signed {
             self.limit.begin_commit(self.output.records_sent(), now.elapsed);
         }
-        self.cx.metrics.committing.fetch_or(self.bit(), SeqCst);
+        self.cx.metrics.committing.fetch_or(self.thread_bit(), SeqCst);
         self.commit_offsets(offsets);
         Ok(())
     }
@@ -234,23 +238,23 @@ impl Committer {
     }
 
     /// Returns this thread's bit in [`Metrics::committing`](crate::metrics::counters::Metrics).
-    fn bit(&self) -> u64 {
+    fn thread_bit(&self) -> u64 {
         1 << (self.cx.index % 64)
     }
 
     /// Starts discarding all work since the last commit.
     pub(super) fn abort(&mut self, cause: ClusterError) {
         tracing::warn!(thread = self.cx.index, error = %cause, class = ?cause.class, "everything since the last commit is undone");
-        self.purpose = match std::mem::replace(&mut self.purpose, Purpose::Abort) {
+        self.purpose = match std::mem::replace(&mut self.purpose, CommitPurpose::Abort) {
             // The group is waiting for these tasks, so revoke them after the abort.
-            Purpose::Revoke(lists) => Purpose::Revoke(lists),
-            _ => Purpose::Abort,
+            CommitPurpose::Revoke(lists) => CommitPurpose::Revoke(lists),
+            _ => CommitPurpose::Abort,
         };
         self.commit.start_abort(cause);
     }
 
     pub(super) fn step(&mut self, parts: Participants<'_>, now: Now) -> Result<Next> {
-        let span = parts.notes.commit.clone();
+        let span = parts.recorder.commit_span.clone();
         let _within = span.enter();
         let step = self.commit.step(&mut parts.tasks.commit_io(), now.elapsed);
         match step {
@@ -259,20 +263,24 @@ impl Committer {
                 let limit = now.elapsed + POLL;
                 Ok(Next::WaitUntil(wake_at.map_or(limit, |at| at.min(limit))))
             }
-            CommitStep::Done(outcome) if parts.tasks.settle_starts(&outcome, now) => Ok(Next::Again),
+            CommitStep::Done(outcome) if parts.tasks.finish_start_offsets_commit(&outcome, now) => Ok(Next::Again),
             CommitStep::Done(outcome) => {
-                let settled = self.settle(outcome, parts, now);
-                self.cx.metrics.committing.fetch_and(!self.bit(), SeqCst);
+                let settled = self.handle_outcome(outcome, parts, now);
+                self.cx.metrics.committing.fetch_and(!self.thread_bit(), SeqCst);
                 settled.map(|()| Next::Again)
             }
         }
     }
 
-    fn settle(&mut self, outcome: Outcome, parts: Participants<'_>, now: Now) -> Result<()> {
-        let Participants { tasks, executor, notes } = parts;
+    fn handle_outcome(&mut self, outcome: Outcome, parts: Participants<'_>, now: Now) -> Result<()> {
+        let Participants {
+            tasks,
+            executor,
+            recorder,
+        } = parts;
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
-        notes.commit = tracing::Span::none();
-        let long_work = self.take_long_work(tasks);
+        recorder.commit_span = tracing::Span::none();
+        let long_work = self.describe_long_step(tasks);
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
@@ -281,7 +289,7 @@ impl Committer {
                 self.idle_commit.committed(now.elapsed);
                 self.cx.state.mark_progress(self.cx.index, now.elapsed);
                 add(&self.cx.metrics.commits, 1);
-                notes.is_committed(tasks.running(), now);
+                recorder.record_commit(tasks.running(), now);
                 for task in tasks.running_mut() {
                     let positions = self.output.take_positions(task.id());
                     // A successful commit proves ownership, so this state is the latest.
@@ -300,11 +308,19 @@ impl Committer {
                     wrote |= !self.cx.config.exactly_once() && task.log_progress(false, now.wall_ms)?;
                     wrote |= task.output_acknowledged()?;
                 }
-                if wrote && matches!(self.purpose, Purpose::Revoke(_)) {
+                if wrote && matches!(self.purpose, CommitPurpose::Revoke(_)) {
                     // Commit again before revoking, or the next owner would repeat the output of the rows that were
                     // just deleted.
-                    let purpose = std::mem::replace(&mut self.purpose, Purpose::Regular);
-                    return self.begin(purpose, Participants { tasks, executor, notes }, now);
+                    let purpose = std::mem::replace(&mut self.purpose, CommitPurpose::Regular);
+                    return self.begin(
+                        purpose,
+                        Participants {
+                            tasks,
+                            executor,
+                            recorder,
+                        },
+                        now,
+                    );
                 }
             }
             Outcome::Aborted(mut e) | Outcome::Migrated(mut e) => {
@@ -317,14 +333,14 @@ impl Committer {
             }
             Outcome::Failed(e) => return Err(e.into()),
         }
-        if let Purpose::Revoke(lists) = std::mem::replace(&mut self.purpose, Purpose::Regular) {
-            tasks.revoke(&lists, notes);
+        if let CommitPurpose::Revoke(lists) = std::mem::replace(&mut self.purpose, CommitPurpose::Regular) {
+            tasks.revoke(&lists, recorder);
         }
         Ok(())
     }
 
     /// Describes work since the last commit that took long enough to be the reason for an abort.
-    fn take_long_work(&mut self, tasks: &TaskManager) -> Option<String> {
+    fn describe_long_step(&mut self, tasks: &TaskManager) -> Option<String> {
         let (step, timeout) = (
             std::mem::take(&mut self.longest_step),
             self.cx.config.transaction_timeout,

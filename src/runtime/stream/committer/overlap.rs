@@ -3,7 +3,7 @@
 //! The tasks stage the store writes of that commit, and the output of later records is held. Both are dropped if the commit
 //! fails, so the thread never depends on more than one unresolved commit.
 
-use super::{Committer, Purpose};
+use super::{CommitPurpose, Committer};
 use crate::{
     cluster::{ClusterError, ErrorClass},
     error::{Error, Result},
@@ -23,7 +23,7 @@ pub(in crate::runtime::stream) enum Recovery {
 
 #[derive(Default)]
 pub(super) struct Overlap {
-    is_staged: bool,
+    has_begun: bool,
     /// The recovery from an error in the overlapping work. It is deferred, because the commit in flight may already
     /// have succeeded.
     recovery: Option<Recovery>,
@@ -48,7 +48,7 @@ impl Committer {
     /// after an abort, so that each abort is followed by progress.
     pub(in crate::runtime::stream) fn may_overlap(&self, tasks: &TaskManager) -> bool {
         let config = &self.cx.config;
-        let is_plain = matches!(self.purpose, Purpose::Regular) && !tasks.has_preparations();
+        let is_plain = matches!(self.purpose, CommitPurpose::Regular) && !tasks.has_preparations();
         let is_healthy = self.aborts_in_a_row == 0 && self.output.can_overlap();
         let is_quick = self.longest_step < config.transaction_timeout / STEP_TIMEOUT_DIVISOR;
         let used = || tasks.running().map(Task::uncommitted_bytes).sum::<usize>() + self.output.held_bytes();
@@ -56,14 +56,14 @@ impl Committer {
             && is_healthy
             && is_quick
             && !tasks.is_commit_requested()
-            && (!self.overlap.is_staged || used() < config.uncommitted_limit())
+            && (!self.overlap.has_begun || used() < config.uncommitted_limit())
     }
 
-    pub(in crate::runtime::stream) fn stage(&mut self, tasks: &mut TaskManager) -> Result<()> {
-        let Some(commit) = self.commit.in_flight().filter(|_| !self.overlap.is_staged) else {
+    pub(in crate::runtime::stream) fn begin_overlap(&mut self, tasks: &mut TaskManager) -> Result<()> {
+        let Some(commit) = self.commit.in_flight().filter(|_| !self.overlap.has_begun) else {
             return Ok(());
         };
-        self.overlap.is_staged = true;
+        self.overlap.has_begun = true;
         // Rounds end at `uncommitted_bytes`, so only a single record with a huge output can reach this limit.
         self.output
             .begin_overlap(commit, self.cx.config.uncommitted_limit().saturating_mul(2));
@@ -72,7 +72,7 @@ impl Committer {
 
     /// Sends the held output, after the commit has succeeded and the tasks have applied it.
     pub(super) fn end_overlap(&mut self) {
-        self.overlap.is_staged = false;
+        self.overlap.has_begun = false;
         if self.overlap.recovery.is_some() {
             return self.output.cancel_overlap();
         }
@@ -86,7 +86,7 @@ impl Committer {
 
     /// Discards the held output after an abort.
     pub(super) fn cancel_overlap(&mut self) {
-        self.overlap.is_staged = false;
+        self.overlap.has_begun = false;
         self.output.cancel_overlap();
         self.overlap
             .recovery

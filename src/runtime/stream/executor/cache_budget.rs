@@ -6,13 +6,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::round::{LONGEST, Round};
+use super::round::{LONGEST_ROUND, Round};
 use crate::{
     config::StreamsConfig,
     dsl::engine::{TableCache, TaskGraph},
     error::Result,
-    runtime::pace::Pace,
-    runtime::stream::context::BATCH,
+    runtime::coarse_clock::CoarseClock,
+    runtime::stream::context::BATCH_RECORDS,
     task::Task,
 };
 
@@ -23,7 +23,7 @@ const SAMPLES: usize = 32;
 /// The maximum weight of earlier measurements, in updates.
 const MAX_WEIGHT: usize = 1024;
 /// With room for this many updates, the caches are checked after each batch instead of each record.
-const AMPLE_ROOM: usize = 64 * BATCH;
+const AMPLE_ROOM: usize = 64 * BATCH_RECORDS;
 
 /// Measurements of one cache, shared by the tasks of a sub-topology. They outlive an abort.
 #[derive(Clone, Default)]
@@ -33,25 +33,25 @@ struct Cost {
     /// The number of updates that the averages represent.
     weight: usize,
     /// Average seconds to flush one update.
-    own: f64,
+    own_seconds: f64,
     /// Average number of updates that one update adds to each cache of the task.
-    spills: Vec<f64>,
-    /// `own` plus the cost of `spills`.
-    total: f64,
+    downstream_updates: Vec<f64>,
+    /// `own_seconds` plus the cost of `downstream_updates`.
+    total_seconds: f64,
     /// Updates in this cache in all tasks.
-    waiting: usize,
+    waiting_updates: usize,
 }
 
 impl Cost {
-    fn record(&mut self, updates: usize, seconds: f64, spills: &[usize], budget: f64) {
+    fn record(&mut self, updates: usize, seconds: f64, downstream_updates: &[usize], budget: f64) {
         // The very first update pays for metadata and connections. A long flush shows that the averages are outdated.
         if self.flushed == 1 || seconds > budget {
             self.weight = 0;
         }
         let (old, all) = (self.weight as f64, (self.weight + updates) as f64);
-        self.own = (self.own * old + seconds) / all;
-        self.spills.resize(spills.len(), 0.0);
-        for (average, added) in self.spills.iter_mut().zip(spills) {
+        self.own_seconds = (self.own_seconds * old + seconds) / all;
+        self.downstream_updates.resize(downstream_updates.len(), 0.0);
+        for (average, added) in self.downstream_updates.iter_mut().zip(downstream_updates) {
             *average = (*average * old + *added as f64) / all;
         }
         self.weight = (self.weight + updates).min(MAX_WEIGHT);
@@ -67,15 +67,15 @@ impl Cost {
 /// The budget of one thread. After [`begin_turn`](Self::begin_turn), all calls must be for that task.
 pub(super) struct CacheBudget {
     seconds: f64,
-    pace: Arc<dyn Pace>,
+    clock: Arc<dyn CoarseClock>,
     /// The costs by sub-topology, in the order of [`TaskGraph::table_caches`].
     costs: BTreeMap<u32, Vec<Cost>>,
-    /// The current task's part of [`Cost::waiting`].
+    /// The current task's part of [`Cost::waiting_updates`].
     counted: Vec<usize>,
 }
 
 impl CacheBudget {
-    pub(super) fn new(config: &StreamsConfig, pace: Arc<dyn Pace>) -> Self {
+    pub(super) fn new(config: &StreamsConfig, clock: Arc<dyn CoarseClock>) -> Self {
         let mut available = config.transaction_timeout;
         if config.exactly_once() {
             available = available.saturating_sub(config.effective_commit_interval());
@@ -83,15 +83,18 @@ impl CacheBudget {
         Self {
             // Use a third of the time. A smaller share would reduce deduplication where it saves the most work. The
             // rest is reserved for a cache that overflows just before the commit, and for the commit itself.
-            seconds: (available / 3).max(LONGEST).as_secs_f64(),
-            pace,
+            seconds: (available / 3).max(LONGEST_ROUND).as_secs_f64(),
+            clock,
             costs: BTreeMap::new(),
             counted: Vec::new(),
         }
     }
 
     pub(super) fn begin_round<'a>(&mut self, tasks: impl Iterator<Item = &'a Task>) {
-        self.costs.values_mut().flatten().for_each(|cost| cost.waiting = 0);
+        self.costs
+            .values_mut()
+            .flatten()
+            .for_each(|cost| cost.waiting_updates = 0);
         for task in tasks.filter(|task| task.is_dirty()) {
             self.counted.clear();
             self.recount(task);
@@ -112,7 +115,7 @@ impl CacheBudget {
         self.counted.resize(caches.len(), 0);
         for ((cache, cost), counted) in caches.iter().zip(costs).zip(&mut self.counted) {
             let before = std::mem::replace(counted, cache.updates());
-            cost.waiting = cost.waiting.saturating_sub(before) + *counted;
+            cost.waiting_updates = cost.waiting_updates.saturating_sub(before) + *counted;
         }
     }
 
@@ -130,7 +133,7 @@ impl CacheBudget {
                 .costs
                 .values()
                 .flatten()
-                .map(|cost| cost.waiting as f64 * cost.total)
+                .map(|cost| cost.waiting_updates as f64 * cost.total_seconds)
                 .sum::<f64>()
     }
 
@@ -143,8 +146,8 @@ impl CacheBudget {
     pub(super) fn limit(&self, task: &Task) -> Option<usize> {
         let left = self.seconds_left().max(0.0);
         let room = self.caches(task).map(|(cache, cost)| match cost.next_sample(cache) {
-            Some(_) => affordable(left, cost).min(UPDATES_PER_SAMPLE),
-            None => affordable(left, cost),
+            Some(_) => updates_within(left, cost).min(UPDATES_PER_SAMPLE),
+            None => updates_within(left, cost),
         });
         room.min()
             .filter(|room| *room < AMPLE_ROOM)
@@ -172,20 +175,26 @@ impl CacheBudget {
 
     /// Returns the index of the next cache to flush, and the number of updates to flush from it.
     fn next_flush(&self, task: &Task) -> Option<(usize, usize)> {
-        let waiting: usize = self.caches(task).map(|(_, cost)| cost.waiting).sum();
+        let waiting_updates: usize = self.caches(task).map(|(_, cost)| cost.waiting_updates).sum();
         let filled = || {
             self.caches(task)
                 .enumerate()
                 .filter(|(_, (cache, _))| cache.updates() > 0)
         };
-        let sampled = filled().find(|(_, (cache, cost))| cost.next_sample(cache).is_some_and(|at| waiting >= at));
+        let sampled =
+            filled().find(|(_, (cache, cost))| cost.next_sample(cache).is_some_and(|at| waiting_updates >= at));
         if let Some((index, _)) = sampled {
             return Some((index, 1));
         }
-        let work = |(cache, cost): (&TableCache, &Cost)| cache.updates() as f64 * cost.total;
+        let work = |(cache, cost): (&TableCache, &Cost)| cache.updates() as f64 * cost.total_seconds;
         let (index, (_, cost)) = filled().max_by(|a, b| work(a.1).total_cmp(&work(b.1)))?;
         // The estimate is trusted for no more updates than it was measured on.
-        (self.seconds_left() < 0.0).then(|| (index, affordable(LONGEST.as_secs_f64(), cost).min(cost.flushed + 1)))
+        (self.seconds_left() < 0.0).then(|| {
+            (
+                index,
+                updates_within(LONGEST_ROUND.as_secs_f64(), cost).min(cost.flushed + 1),
+            )
+        })
     }
 
     /// Empties all caches of the task.
@@ -205,11 +214,11 @@ impl CacheBudget {
         else {
             return Ok(());
         };
-        let (held, mut spills, start) = (cache.updates(), self.counted.clone(), self.pace.now());
+        let (held, mut downstream_updates, start) = (cache.updates(), self.counted.clone(), self.clock.now());
         let result = cache.flush(most);
-        let seconds = self.pace.now().saturating_sub(start).as_secs_f64();
+        let seconds = self.clock.now().saturating_sub(start).as_secs_f64();
         self.recount(task);
-        for (before, after) in spills.iter_mut().zip(&self.counted) {
+        for (before, after) in downstream_updates.iter_mut().zip(&self.counted) {
             *before = after.saturating_sub(*before);
         }
         // Measure failed flushes too: one whose transaction timed out is the most important sample.
@@ -219,26 +228,29 @@ impl CacheBudget {
         };
         let costs = self.costs.entry(task.id().subtopology).or_default();
         if let Some(cost) = costs.get_mut(index) {
-            cost.record(updates, seconds, &spills, self.seconds);
+            cost.record(updates, seconds, &downstream_updates, self.seconds);
         }
         compute_totals(costs);
         result.map_err(|error| task.failure(*error))
     }
 }
 
-/// Computes [`Cost::total`], downstream caches first.
+/// Computes [`Cost::total_seconds`], downstream caches first.
 fn compute_totals(costs: &mut [Cost]) {
     for index in (0..costs.len()).rev() {
         if let Some([cost, downstream @ ..]) = costs.get_mut(index..) {
-            let spills = cost.spills.iter().skip(index + 1).zip(downstream);
-            cost.total = cost.own + spills.map(|(updates, cost)| updates * cost.total).sum::<f64>();
+            let downstream_updates = cost.downstream_updates.iter().skip(index + 1).zip(downstream);
+            cost.total_seconds = cost.own_seconds
+                + downstream_updates
+                    .map(|(updates, cost)| updates * cost.total_seconds)
+                    .sum::<f64>();
         }
     }
 }
 
 /// Returns how many updates can be flushed in this time, and at least one.
-fn affordable(seconds: f64, cost: &Cost) -> usize {
-    ((seconds / cost.total) as usize).max(1)
+fn updates_within(seconds: f64, cost: &Cost) -> usize {
+    ((seconds / cost.total_seconds) as usize).max(1)
 }
 
 /// Returns the number of updates in the caches of a task's tables.

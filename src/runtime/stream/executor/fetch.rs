@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::round::Work;
+use super::round::RoundOutcome;
 use crate::{
     cluster::{
         self, ClusterError, Consumer, ErrorClass, Fetched, StartOffset, TopicPartition,
@@ -27,7 +27,7 @@ pub(super) fn fetch(
     consumer: &mut dyn Consumer,
     cx: &ThreadContext,
     now: Duration,
-    work: &mut Work,
+    work: &mut RoundOutcome,
 ) -> Result<()> {
     let config = &cx.config;
     for input in 0..task.inputs() {
@@ -60,7 +60,7 @@ pub(super) fn fetch(
                         .into_iter()
                         .for_each(|s| cx.sources.warn_misplaced(s, misplaced));
                 }
-                work.any = true;
+                work.made_progress = true;
             }
             Ok(Fetched::End { position }) => task.reached_end(input, position),
             Ok(Fetched::Nothing) => work.wake_by(now + BACKOFF),
@@ -130,8 +130,8 @@ fn offset_rejected(
         return task.out_of_range(input, bounds, has_state(&cx.topology));
     }
     let place = format!("{}-{}", partition.topic, partition.partition);
-    if let Some(left_out) = log_throttle::left_out(&format!("{place} {error}")) {
-        tracing::warn!(%error, left_out, place, "a broker rejected an offset that is not known to be outside the log; retrying");
+    if let Some(suppressed) = log_throttle::left_out(&format!("{place} {error}")) {
+        tracing::warn!(%error, suppressed, place, "a broker rejected an offset that is not known to be outside the log; retrying");
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::{
     TaskExecutor,
     cache_budget::{CacheBudget, cached_updates},
     fetch::fetch,
-    round::{Round, Work},
+    round::{Round, RoundOutcome},
 };
 use crate::{
     clock::Now,
@@ -22,7 +22,7 @@ use crate::{
     error::Result,
     log_throttle,
     runtime::stream::{
-        context::{BACKOFF, BATCH, ThreadContext},
+        context::{BACKOFF, BATCH_RECORDS, ThreadContext},
         tasks::{Runnable, TaskManager},
     },
     task::{BACKLOG_AFTER, Output, SourceProgress, Task, Timeouts, task_name},
@@ -162,7 +162,7 @@ impl TaskExecutor {
         manager: &mut TaskManager,
         mut now: Now,
         bounds: (Duration, usize),
-        work: &mut Work,
+        work: &mut RoundOutcome,
     ) -> Result<(usize, Now)> {
         if self.interleaving.groups.is_empty() || self.cx.stop.is_paused() {
             return Ok((0, now));
@@ -175,7 +175,7 @@ impl TaskExecutor {
             consumer,
             preparations,
         } = manager.runnable();
-        let mut pass = Pass {
+        let mut pass = InterleavedPass {
             cx,
             consumer,
             caches,
@@ -214,7 +214,7 @@ impl TaskExecutor {
             let count = tasks.len();
             group.rounds = group.rounds.wrapping_add(1);
             tasks.rotate_left(group.rounds % count);
-            let mut round = Round::new(&*cx.pace, &cx.stop, now, bounds);
+            let mut round = Round::new(&*cx.clock, &cx.stop, now, bounds);
             for tasks in tasks.chunks_mut(if group.plan.across_tasks { count } else { 1 }) {
                 processed += pass.merge(tasks, group, &mut round)?;
             }
@@ -261,17 +261,17 @@ impl TaskExecutor {
 }
 
 /// The parts of the thread that one round uses.
-struct Pass<'a> {
+struct InterleavedPass<'a> {
     cx: &'a ThreadContext,
     consumer: &'a mut dyn Consumer,
     caches: &'a mut CacheBudget,
-    work: &'a mut Work,
+    work: &'a mut RoundOutcome,
     waits: bool,
     timeouts: Timeouts,
     now: Now,
 }
 
-impl Pass<'_> {
+impl InterleavedPass<'_> {
     fn refill(&mut self, task: &mut Task, group: &mut Group) -> Result<()> {
         fetch(task, self.consumer, self.cx, self.now.elapsed, self.work)?;
         task.next_timestamp()?;
@@ -287,7 +287,7 @@ impl Pass<'_> {
             task.note_awaited(&group.sources, &mut awaited);
             heads.extend(task.next_timestamp()?.map(|timestamp| Reverse((timestamp, index))));
         }
-        let (mut processed, budget) = (0, BATCH * tasks.len());
+        let (mut processed, budget) = (0, BATCH_RECORDS * tasks.len());
         while processed < budget
             && !round.is_over
             && let Some(Reverse((_, index))) = heads.pop()
@@ -319,7 +319,7 @@ impl Pass<'_> {
                 heads.push(Reverse((timestamp, index)));
             }
         }
-        self.work.any |= processed > 0 || round.is_over;
+        self.work.made_progress |= processed > 0 || round.is_over;
         Ok(processed)
     }
 

@@ -4,7 +4,7 @@ mod cache_budget;
 mod fetch;
 mod interleave;
 mod ordering;
-mod reply_copies;
+mod reply_store_delay;
 mod round;
 mod time;
 mod versions;
@@ -19,10 +19,10 @@ use cache_budget::{CacheBudget, cached_updates};
 use fetch::fetch;
 pub(super) use interleave::Interleaving;
 use round::Round;
-pub(super) use round::{LONGEST as LONGEST_ROUND, Work};
+pub(super) use round::{LONGEST_ROUND, RoundOutcome};
 
 use super::{
-    context::{Handles, ThreadContext},
+    context::{ThreadContext, ThreadHandles},
     tasks::{Runnable, TaskManager},
 };
 use crate::{
@@ -30,7 +30,7 @@ use crate::{
     cluster::{Consumer, ErrorClass, TaskId},
     dsl::engine::{DroppedRecords, TaskGraph},
     error::Result,
-    metrics::{counters::add, thread::Notes},
+    metrics::{counters::add, thread::MetricsRecorder},
     task::{Output, Task},
 };
 
@@ -41,27 +41,27 @@ pub(super) struct TaskExecutor {
     output: Rc<Output>,
     cx: Rc<ThreadContext>,
     /// The task at which the last round ran out of time.
-    worked_last: Option<TaskId>,
+    interrupted_task: Option<TaskId>,
     /// The earliest start of the next round.
     next_round: Duration,
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
     versions: versions::VersionWait,
-    copies: reply_copies::ReplyCopies,
+    reply_delay: reply_store_delay::ReplyStoreDelay,
 }
 
 impl TaskExecutor {
-    pub(super) fn new(Handles { output, cx, .. }: Handles, interleaving: Interleaving) -> Self {
+    pub(super) fn new(ThreadHandles { output, cx, .. }: ThreadHandles, interleaving: Interleaving) -> Self {
         Self {
             output,
-            worked_last: None,
+            interrupted_task: None,
             next_round: Duration::ZERO,
-            caches: CacheBudget::new(&cx.config, cx.pace.clone()),
+            caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
             versions: versions::VersionWait::default(),
-            copies: reply_copies::ReplyCopies::new(&cx),
+            reply_delay: reply_store_delay::ReplyStoreDelay::new(&cx),
             cx,
         }
     }
@@ -86,7 +86,7 @@ impl TaskExecutor {
             task.check_backlog(now.elapsed);
             // After a pause, the previous round's clock would make current records seem to be from the future.
             task.graph().replay_at(now.wall_ms);
-            if let Some(clock) = self.cx.pace.coarse_ms() {
+            if let Some(clock) = self.cx.clock.coarse_ms() {
                 task.graph().time_calls(clock);
             }
         }
@@ -102,22 +102,22 @@ impl TaskExecutor {
         Ok(Some(self.next_round))
     }
 
-    /// Gives each task one bounded turn, until the round's time is up or `room` records have been processed. Also
+    /// Gives each task one bounded turn, until the round's time is up or `remaining_records` is used up. Also
     /// returns the time at the end of the round.
     pub(super) fn work(
         &mut self,
         manager: &mut TaskManager,
-        notes: &mut Notes,
+        recorder: &mut MetricsRecorder,
         now: Now,
-        (length, room): (Duration, usize),
-    ) -> Result<(Work, Duration)> {
-        let (mut work, tasks) = (Work::default(), manager.active().len());
+        (length, remaining_records): (Duration, usize),
+    ) -> Result<(RoundOutcome, Duration)> {
+        let (mut work, tasks) = (RoundOutcome::default(), manager.active().len());
         // Each group of interleaved tasks has a round of its own.
-        let room = room.div_ceil(1 + self.interleaving.groups());
-        let bounds = (round::length(length, tasks), room);
+        let remaining_records = remaining_records.div_ceil(1 + self.interleaving.groups());
+        let bounds = (round::length(length, tasks), remaining_records);
         self.begin_round(manager, now);
         let (interleaved, now) = self.work_interleaved(manager, now, bounds, &mut work)?;
-        let mut round = Round::new(&*self.cx.pace, &self.cx.stop, now, bounds);
+        let mut round = Round::new(&*self.cx.clock, &self.cx.stop, now, bounds);
         round.is_over = self.cx.stop.is_paused();
         let (mut processed, mut dropped) = (interleaved as u64, DroppedRecords::default());
         let Runnable {
@@ -125,7 +125,7 @@ impl TaskExecutor {
             consumer,
             mut preparations,
         } = manager.runnable();
-        for part in order(self.worked_last.take()) {
+        for part in task_ranges(self.interrupted_task.take()) {
             for (id, task) in slots.range(part) {
                 let Some(task) = task.filter(|_| !round.is_over && !preparations.is_blocked_by_keys(id)) else {
                     continue;
@@ -135,7 +135,7 @@ impl TaskExecutor {
                     continue;
                 }
                 if let Some(moved) = preparations.step_backfill(task, consumer)? {
-                    work.any |= moved;
+                    work.made_progress |= moved;
                     continue;
                 }
                 if preparations.is_blocked_by_operators(id) || task.graph().has_stale_versions() {
@@ -148,7 +148,7 @@ impl TaskExecutor {
                     if !is_interleaved {
                         fetch(task, consumer, &self.cx, now.elapsed, &mut work)?;
                     }
-                    let waits = is_interleaved || self.copies.can_wait(task, now.elapsed, &mut work);
+                    let waits = is_interleaved || self.reply_delay.can_wait(task, now.elapsed, &mut work);
                     let batch = if waits { 0 } else { round.batch() };
                     let (records, may_continue) = process(task, batch, &mut self.caches, (&mut round, now), &mut work)?;
                     processed += records as u64;
@@ -156,24 +156,24 @@ impl TaskExecutor {
                         break;
                     }
                 }
-                work.any |= time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
-                task.punctuate(now.wall_ms, round.own_budget())?;
+                work.made_progress |= time::advance(task, consumer, &self.cx, (now, tasks), &mut round)?;
+                task.punctuate(now.wall_ms, round.fresh_time_budget())?;
                 self.caches.flush_excess(task, &mut round)?;
-                work.any |= task.graph().wants_poll();
+                work.made_progress |= task.graph().wants_poll();
                 if task.graph().take_commit_request() {
                     preparations.request_commit();
                 }
                 dropped.add(&task.newly_dropped());
                 self.cx.metrics.count_deadlines(task.graph().take_deadline_counts());
                 if round.is_over {
-                    self.worked_last = Some(id);
-                    work.any = true;
+                    self.interrupted_task = Some(id);
+                    work.made_progress = true;
                 }
             }
         }
         let (at, is_over) = (round.at, round.is_over);
         work.records = processed;
-        self.end_round(notes, (processed, &dropped), tasks, (!is_over).then_some(at));
+        self.end_round(recorder, (processed, &dropped), tasks, (!is_over).then_some(at));
         serve(consumer)?;
         self.watch_versions(manager, now, &mut work);
         Ok((work, at))
@@ -182,14 +182,14 @@ impl TaskExecutor {
     /// Updates the metrics and schedules the next round. `finished_at` is the end time, if every task had its turn.
     fn end_round(
         &mut self,
-        notes: &mut Notes,
+        recorder: &mut MetricsRecorder,
         (processed, dropped): (u64, &DroppedRecords),
         tasks: usize,
         finished_at: Option<Duration>,
     ) {
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
-        notes.work(processed, dropped);
+        recorder.record_round(processed, dropped);
         let pause = round::pause(tasks, processed);
         if let Some(at) = finished_at.filter(|_| !pause.is_zero()) {
             self.next_round = at + pause;
@@ -203,17 +203,17 @@ fn process(
     batch: usize,
     caches: &mut CacheBudget,
     (round, now): (&mut Round<'_>, Now),
-    work: &mut Work,
+    work: &mut RoundOutcome,
 ) -> Result<(usize, bool)> {
     caches.begin_turn(task);
     let (is_blocked, limit) = (caches.blocks(task), caches.limit(task));
     let batch = if is_blocked { 0 } else { batch };
     let has_room = |graph: &TaskGraph| limit.is_none_or(|limit| cached_updates(graph) < limit);
-    work.polled |= task.poll(|graph| round.can_continue() && has_room(graph))?;
+    work.has_async_progress |= task.poll(|graph| round.can_continue() && has_room(graph))?;
     let (records, wake_at) = task.process(batch, now.elapsed, |graph| round.can_continue() && has_room(graph))?;
     round.count(records);
-    work.polled |= task.poll(|_| false)?;
-    work.any |= work.polled || records > 0 || is_blocked;
+    work.has_async_progress |= task.poll(|_| false)?;
+    work.made_progress |= work.has_async_progress || records > 0 || is_blocked;
     if let Some(at) = wake_at {
         work.wake_by(at);
     }
@@ -229,8 +229,8 @@ fn serve(consumer: &mut dyn Consumer) -> Result<()> {
 
 /// Returns ranges that cover all tasks, starting after the one that used up the last round, so that a slow task cannot
 /// starve the others.
-fn order(worked_last: Option<TaskId>) -> impl Iterator<Item = (Bound<TaskId>, Bound<TaskId>)> {
-    let (first, second) = match worked_last {
+fn task_ranges(interrupted_task: Option<TaskId>) -> impl Iterator<Item = (Bound<TaskId>, Bound<TaskId>)> {
+    let (first, second) = match interrupted_task {
         Some(id) => ((Excluded(id), Unbounded), Some((Unbounded, Included(id)))),
         None => ((Unbounded, Unbounded), None),
     };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{TaskExecutor, round::Work};
+use super::{TaskExecutor, round::RoundOutcome};
 use crate::{
     clock::Now,
     error::Result,
@@ -15,12 +15,12 @@ const PUBLISH_WITHIN: Duration = Duration::from_millis(500);
 
 impl TaskExecutor {
     /// Sends due markers after each round. Returns the deadline for a commit that other tasks are waiting for.
-    pub(in crate::runtime::stream) fn keep_order(
+    pub(in crate::runtime::stream) fn send_due_markers(
         &mut self,
         manager: &mut TaskManager,
         now: Now,
         (commits_early, next_commit): (bool, Duration),
-        work: &mut Work,
+        work: &mut RoundOutcome,
     ) -> Result<Option<Duration>> {
         if self.cx.topology.order_plan().lanes.is_empty() {
             return Ok(None);
@@ -47,9 +47,9 @@ impl TaskExecutor {
                 continue;
             }
             task.end_scans(consumer)?;
-            work.any |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
+            work.made_progress |= horizon.apply(task, config.buffered_records, now)? && !self.cx.stop.is_paused();
             if let Some(seen) = task.newly_seen() {
-                shared.see(seen);
+                shared.observe_time(seen);
                 publishes = true;
             }
             if markers_are_due && task.send_markers()? {

@@ -5,14 +5,14 @@ use std::time::Duration;
 use crate::{
     clock::Now,
     runtime::{
-        pace::Pace,
-        stream::{context::BATCH, stop_flags::StopFlags},
+        coarse_clock::CoarseClock,
+        stream::{context::BATCH_RECORDS, stop_flags::StopFlags},
     },
 };
 
 /// The usual length of a round, plus the record in progress. It is far below a commit interval and far above the
 /// overhead of the thread's loop.
-pub(in crate::runtime::stream) const LONGEST: Duration = Duration::from_millis(20);
+pub(in crate::runtime::stream) const LONGEST_ROUND: Duration = Duration::from_millis(20);
 
 /// A round visits every task, with or without records. These constants keep that overhead small with many tasks.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
@@ -29,32 +29,37 @@ pub(super) fn pause(tasks: usize, records: u64) -> Duration {
     if tasks < MANY_TASKS || records >= 2 * tasks as u64 {
         return Duration::ZERO;
     }
-    LONGEST.min(PAUSE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
+    LONGEST_ROUND.min(PAUSE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
 /// One round of a stream thread.
 pub(super) struct Round<'a> {
-    pace: &'a dyn Pace,
+    clock: &'a dyn CoarseClock,
     stop: &'a StopFlags,
-    seen: u64,
+    seen_ticks: u64,
     length: Duration,
     ends_at: Duration,
     /// The number of records that the round may still process.
-    room: usize,
+    remaining_records: usize,
     /// The latest known time.
     pub(super) at: Duration,
     pub(super) is_over: bool,
 }
 
 impl<'a> Round<'a> {
-    pub(super) fn new(pace: &'a dyn Pace, stop: &'a StopFlags, now: Now, (length, room): (Duration, usize)) -> Self {
+    pub(super) fn new(
+        clock: &'a dyn CoarseClock,
+        stop: &'a StopFlags,
+        now: Now,
+        (length, remaining_records): (Duration, usize),
+    ) -> Self {
         Self {
-            pace,
+            clock,
             stop,
-            seen: 0,
+            seen_ticks: 0,
             length,
             ends_at: now.elapsed + length,
-            room,
+            remaining_records,
             at: now.elapsed,
             is_over: false,
         }
@@ -62,17 +67,17 @@ impl<'a> Round<'a> {
 
     /// Returns the maximum number of records that a task may process in one call.
     pub(super) fn batch(&self) -> usize {
-        BATCH.min(self.room)
+        BATCH_RECORDS.min(self.remaining_records)
     }
 
     pub(super) fn count(&mut self, records: usize) {
-        self.room = self.room.saturating_sub(records);
-        self.is_over |= self.room == 0;
+        self.remaining_records = self.remaining_records.saturating_sub(records);
+        self.is_over |= self.remaining_records == 0;
     }
 
     /// Returns whether there is time for another record. Cheap enough to call after each one.
     pub(super) fn can_continue(&mut self) -> bool {
-        if let Some(at) = self.pace.look(&mut self.seen) {
+        if let Some(at) = self.clock.now_if_ticked(&mut self.seen_ticks) {
             self.advance(at);
         }
         !self.is_over
@@ -80,13 +85,13 @@ impl<'a> Round<'a> {
 
     /// Returns whether there is time left, by the exact clock. Call after a punctuation or a partial cache flush.
     pub(super) fn has_time(&mut self) -> bool {
-        self.advance(self.pace.now());
+        self.advance(self.clock.now());
         !self.is_over
     }
 
     /// Returns a check like `has_time`, with a full round length counted from now. On a backlog, records use up every
     /// round, which would otherwise leave time for only one wall-clock timer or expiry per turn.
-    pub(super) fn own_budget(&mut self) -> impl FnMut() -> bool {
+    pub(super) fn fresh_time_budget(&mut self) -> impl FnMut() -> bool {
         let ends_at = self.at + self.length;
         move || self.has_time() || (self.at < ends_at && !self.stop.requested())
     }
@@ -99,18 +104,18 @@ impl<'a> Round<'a> {
 
 /// The outcome of one round.
 #[derive(Default)]
-pub(in crate::runtime::stream) struct Work {
+pub(in crate::runtime::stream) struct RoundOutcome {
     /// Whether any work was done, in which case there may be more.
-    pub(in crate::runtime::stream) any: bool,
+    pub(in crate::runtime::stream) made_progress: bool,
     /// The number of processed records.
     pub(in crate::runtime::stream) records: u64,
     /// Whether async operators made progress.
-    pub(in crate::runtime::stream) polled: bool,
+    pub(in crate::runtime::stream) has_async_progress: bool,
     /// When a task must run again even if no record arrives.
     pub(in crate::runtime::stream) wake_at: Option<Duration>,
 }
 
-impl Work {
+impl RoundOutcome {
     pub(in crate::runtime::stream) fn wake_by(&mut self, at: Duration) {
         self.wake_at = Some(self.wake_at.map_or(at, |w| w.min(at)));
     }

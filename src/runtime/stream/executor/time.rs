@@ -29,7 +29,7 @@ pub(super) fn advance(
         && let wall_ms = cx.connectors.idle_clock(task, &cx.topology, now.wall_ms)
         && let Some(partitions) = task.ends_wanted(wall_ms)
     {
-        let start = cx.pace.now();
+        let start = cx.clock.now();
         let bounds: std::result::Result<Option<Vec<_>>, _> = partitions.iter().map(|p| consumer.bounds(p)).collect();
         match bounds {
             Ok(Some(bounds)) => task.found_ends(wall_ms, bounds.into_iter().map(|(_, end)| end).collect()),
@@ -42,7 +42,7 @@ pub(super) fn advance(
             }
         }
         let share = LOOKUP_SHARE.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX));
-        let pause = cx.pace.now().saturating_sub(start).saturating_mul(share);
+        let pause = cx.clock.now().saturating_sub(start).saturating_mul(share);
         task.time.next_lookup_at = now.elapsed + pause.clamp(LOOKUP_INTERVAL.0, LOOKUP_INTERVAL.1);
         round.has_time();
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{TaskExecutor, round::Work};
+use super::{TaskExecutor, round::RoundOutcome};
 use crate::{clock::Now, log_throttle, runtime::stream::tasks::TaskManager};
 
 const POLL: Duration = Duration::from_millis(10);
@@ -18,7 +18,7 @@ pub(super) struct VersionWait(Option<Duration>);
 
 impl TaskExecutor {
     /// Schedules a wake-up while a task waits, and warns about a long wait. Runs after each round.
-    pub(super) fn watch_versions(&mut self, manager: &TaskManager, now: Now, work: &mut Work) {
+    pub(super) fn watch_versions(&mut self, manager: &TaskManager, now: Now, work: &mut RoundOutcome) {
         let mut tasks = manager.running();
         let waiting = tasks.find(|task| task.graph().has_stale_versions() || task.graph().awaited_version().is_some());
         let Some(task) = waiting else {

@@ -14,7 +14,7 @@ use crate::{
     error::{Error, ErrorKind, Result},
     restore::Replay,
     runtime::source_tables::SourceTable,
-    runtime::stream::context::BATCH,
+    runtime::stream::context::BATCH_RECORDS,
     state::{ChangeLogger, Headers, Rows, StateError},
     task::{TableMarker, Task, TaskCollector},
 };
@@ -163,13 +163,13 @@ impl Backfill {
             }
             Stage::Rows(rows) => {
                 let rows = rows
-                    .take(BATCH)
+                    .take(BATCH_RECORDS)
                     .collect::<std::result::Result<Vec<_>, _>>()
                     .map_err(failed)?;
                 for row in &rows {
                     self.log(&row.key, Some(&row.value), row.timestamp, Some(&row.headers))?;
                 }
-                if rows.len() < BATCH {
+                if rows.len() < BATCH_RECORDS {
                     self.find_stale_keys(consumer)?;
                 }
             }
@@ -257,7 +257,7 @@ fn read(
     end: i64,
     each: impl FnOnce(&dyn RecordBatch) -> Result<()>,
 ) -> Result<Option<bool>> {
-    match consumer.fetch(partition, BATCH) {
+    match consumer.fetch(partition, BATCH_RECORDS) {
         Ok(Fetched::Records(records)) => {
             each(records.as_ref())?;
             Ok(records

@@ -27,7 +27,7 @@ const RECOMMIT_INTERVAL: Duration = Duration::from_secs(60);
 const PROBED_PARTITIONS: i32 = 32;
 
 /// The probes of one thread.
-pub(super) struct Expiry {
+pub(super) struct OffsetExpiry {
     /// The ID of each source topic, and the number of its leading partitions that have had an offset.
     covered: BTreeMap<Arc<str>, (Option<LogId>, i32)>,
     /// The probe in flight, and whether a recommit follows it.
@@ -43,7 +43,7 @@ pub(super) struct Expiry {
     pub(super) has_coverage: bool,
 }
 
-impl Expiry {
+impl OffsetExpiry {
     pub(super) fn new(cx: &ThreadContext, now: Now) -> Self {
         let sources = cx.topology.subtopologies().iter().flat_map(|s| &s.sources);
         let sources = sources.filter(|topic| !topic.is_pattern() && has_state(&cx.topology));

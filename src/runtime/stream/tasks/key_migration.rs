@@ -34,7 +34,7 @@ enum Stage {
 }
 
 /// A task that must not process input yet.
-pub(super) struct Pending {
+pub(super) struct PendingKeyMigration {
     migration: KeyMigration,
     stage: Stage,
     view: Option<CommittedView>,
@@ -49,7 +49,7 @@ pub(super) struct Pending {
     pub(super) is_draining: bool,
 }
 
-impl Pending {
+impl PendingKeyMigration {
     /// Advances the key migration. Returns whether to call again immediately.
     fn step(&mut self, task: &mut Task, commit: &mut bool, now: Now) -> Result<bool> {
         let checked = if self.mover.is_some() {
@@ -125,7 +125,7 @@ impl TaskManager {
         let migration = KeyMigration::new(task.graph().state(), stores, placement);
         self.key_migrations.insert(
             id,
-            Pending {
+            PendingKeyMigration {
                 migration,
                 stage,
                 view,
@@ -165,7 +165,7 @@ impl TaskManager {
                 more = true;
             } else if pending.stage == Stage::Checked {
                 if let Some(view) = pending.view.take() {
-                    self.cx.views.show(id, self.link.member, view);
+                    self.cx.views.publish_active(id, self.link.member, view);
                 }
                 if !self.awaits_downstream(id) {
                     self.key_migrations.remove(&id);

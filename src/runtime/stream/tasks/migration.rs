@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{TaskManager, opening::not_built, slot::Slot};
+use super::{TaskManager, opening::task_build_error, slot::Slot};
 use crate::{
     cluster::{OffsetToCommit, TaskId},
     config::TopologyChanges,
@@ -13,7 +13,7 @@ use crate::{
     dsl::engine::{ExpiredResults, ProcessError, TaskEnvironment, TaskGraph, Topology},
     error::{Error, ErrorKind, Result},
     runtime::deployment::backfill_error,
-    runtime::stream::context::{BATCH, ThreadContext},
+    runtime::stream::context::{BATCH_RECORDS, ThreadContext},
     task::{CommittedMetadata, Task},
 };
 
@@ -22,7 +22,7 @@ const BACKFILL_STEP: Duration = Duration::from_millis(20);
 
 /// How a task is opened.
 #[derive(Default)]
-enum Opening {
+enum OpenMode {
     #[default]
     Plain,
     /// With a retention that covers these expired results, so that the task emits them normally.
@@ -35,9 +35,9 @@ enum Opening {
 
 #[derive(Default)]
 struct Migration {
-    opening: Opening,
+    mode: OpenMode,
     /// Set while the task commits before it is reopened.
-    next: Option<Opening>,
+    next: Option<OpenMode>,
 }
 
 /// The unfinished migrations of a stream thread.
@@ -46,7 +46,7 @@ pub(super) struct Migrations(BTreeMap<TaskId, Migration>);
 
 impl Migration {
     fn blocks_input(&self) -> bool {
-        self.next.is_some() || matches!(self.opening, Opening::Backfilling)
+        self.next.is_some() || matches!(self.mode, OpenMode::Backfilling)
     }
 }
 
@@ -61,8 +61,8 @@ impl Migrations {
     }
 
     /// Returns whether a task still has results to emit that its committed offsets do not reveal.
-    pub(super) fn owes_results(&self) -> bool {
-        (self.0.values()).any(|migration| migration.blocks_input() || matches!(migration.opening, Opening::Reranking))
+    pub(super) fn has_unemitted_results(&self) -> bool {
+        (self.0.values()).any(|migration| migration.blocks_input() || matches!(migration.mode, OpenMode::Reranking))
     }
 
     pub(super) fn cancel(&mut self, id: TaskId) {
@@ -75,16 +75,16 @@ impl Migrations {
         id: TaskId,
         environment: TaskEnvironment,
     ) -> std::result::Result<TaskGraph, Box<ProcessError>> {
-        match self.0.get(&id).map(|migration| &migration.opening) {
-            Some(Opening::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
+        match self.0.get(&id).map(|migration| &migration.mode) {
+            Some(OpenMode::Backfilling) => topology.build_backfilling_task(id.subtopology, environment),
             _ => topology.build_task(id.subtopology, environment),
         }
     }
 
     /// Returns the results that the task's stores must retain when it is opened.
     pub(super) fn retained(&self, id: TaskId) -> Vec<ExpiredResults> {
-        match self.0.get(&id).map(|migration| &migration.opening) {
-            Some(Opening::Retaining(results)) => results.clone(),
+        match self.0.get(&id).map(|migration| &migration.mode) {
+            Some(OpenMode::Retaining(results)) => results.clone(),
             _ => Vec::new(),
         }
     }
@@ -101,14 +101,14 @@ impl TaskManager {
             return Ok(());
         };
         topology.mark_added_features(subtopology, task.graph(), &|topic, name| {
-            highest_mark(
+            highest_metadata_value(
                 &self.expiry.offsets,
                 &topic.full_name(&self.cx.config.application_id),
                 name,
             )
         });
         let needs_backfill = plan_backfill(task, &self.backfills.stores(id), &self.cx)?;
-        let mut opening = self.migrations.0.remove(&id).unwrap_or_default().opening;
+        let mut mode = self.migrations.0.remove(&id).unwrap_or_default().mode;
         let mut expired = task.graph().expired_results();
         // A move starts with the old input, and both migrations must precede any input.
         if task.move_phase().is_some() && (needs_backfill || !expired.is_empty()) {
@@ -126,23 +126,23 @@ impl TaskManager {
             );
         }
         let has_expired = !expired.is_empty();
-        if let Opening::Retaining(restored) = &mut opening {
+        if let OpenMode::Retaining(restored) = &mut mode {
             restored.iter_mut().for_each(|results| results.are_deleted = false);
             expired.extend(restored.iter().cloned());
         }
-        let next = match opening {
-            Opening::Backfilling => (!needs_backfill).then_some(Opening::Plain),
-            _ if needs_backfill => Some(Opening::Backfilling),
-            _ if has_expired => Some(Opening::Retaining(expired)),
-            Opening::Retaining(_) => None,
+        let next = match mode {
+            OpenMode::Backfilling => (!needs_backfill).then_some(OpenMode::Plain),
+            _ if needs_backfill => Some(OpenMode::Backfilling),
+            _ if has_expired => Some(OpenMode::Retaining(expired)),
+            OpenMode::Retaining(_) => None,
             _ if task.graph().is_reranking() => {
-                opening = Opening::Reranking;
+                mode = OpenMode::Reranking;
                 None
             }
-            Opening::Plain | Opening::Reranking => return Ok(()),
+            OpenMode::Plain | OpenMode::Reranking => return Ok(()),
         };
         task.require_commit();
-        self.migrations.0.insert(id, Migration { opening, next });
+        self.migrations.0.insert(id, Migration { mode, next });
         Ok(())
     }
 
@@ -155,22 +155,22 @@ impl TaskManager {
             else {
                 continue;
             };
-            let is_done = match &migration.opening {
+            let is_done = match &migration.mode {
                 _ if migration.next.is_some() => true,
-                Opening::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
-                Opening::Backfilling => {
+                OpenMode::Retaining(all) => all.iter().all(|results| task.graph().has_emitted(results)),
+                OpenMode::Backfilling => {
                     let unfinished = backfill(task, &self.cx)?;
                     more |= unfinished;
                     !unfinished
                 }
-                Opening::Reranking => !task.graph().is_reranking(),
-                Opening::Plain => true,
+                OpenMode::Reranking => !task.graph().is_reranking(),
+                OpenMode::Plain => true,
             };
             if is_done && task.is_dirty() {
                 migration.next.get_or_insert_default();
                 self.commit_requested = true;
             } else if is_done {
-                migration.opening = migration.next.replace(Opening::Plain).unwrap_or_default();
+                migration.mode = migration.next.replace(OpenMode::Plain).unwrap_or_default();
                 reopened.push(*id);
                 more = true;
             }
@@ -185,7 +185,7 @@ fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Resu
     let obstacles = cx
         .topology
         .plan_backfill(task.graph(), replayed, cx.config.exactly_once());
-    for obstacle in obstacles.map_err(|error| not_built(*error, task.name().clone()))? {
+    for obstacle in obstacles.map_err(|error| task_build_error(*error, task.name().clone()))? {
         let error = backfill_error(obstacle).task(task.name().clone());
         if cx.config.topology_changes != TopologyChanges::Always {
             return Err(error);
@@ -208,15 +208,15 @@ fn plan_backfill(task: &Task, replayed: &[Arc<str>], cx: &ThreadContext) -> Resu
 /// Sends some rows, and returns whether any are left.
 fn backfill(task: &mut Task, cx: &ThreadContext) -> Result<bool> {
     task.require_commit();
-    let (until, mut rows) = (cx.pace.now() + BACKFILL_STEP, 0..BATCH);
-    let has_time = &mut || rows.next().is_some() && cx.pace.now() < until;
+    let (until, mut rows) = (cx.clock.now() + BACKFILL_STEP, 0..BATCH_RECORDS);
+    let has_time = &mut || rows.next().is_some() && cx.clock.now() < until;
     task.graph().backfill(has_time).map_err(|e| task.failure(*e))?;
     Ok(task.graph().needs_backfill())
 }
 
 /// Returns the highest value of the metadata entry `name` among the offsets of a topic. An offset without that entry
 /// counts with its partition time.
-fn highest_mark(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
+fn highest_metadata_value(offsets: &[OffsetToCommit], topic: &str, name: &str) -> Option<i64> {
     let mark = |offset: &OffsetToCommit| {
         let metadata = CommittedMetadata::decode(&offset.metadata);
         CommittedMetadata::value_of(&metadata.processors, name).unwrap_or(metadata.partition_time)

@@ -17,14 +17,14 @@ use std::{
     time::Duration,
 };
 
-pub(crate) use opening::not_built;
+pub(crate) use opening::task_build_error;
 pub(super) use runnable::Runnable;
 use slot::Slot;
-pub(super) use starts::FirstCommit;
+pub(super) use starts::RequiredCommit;
 
 use super::{
-    context::{Handles, ThreadContext},
-    offsets::{Io, OffsetClient},
+    context::{ThreadContext, ThreadHandles},
+    offsets::{CommitClients, OffsetClient},
 };
 use crate::{
     clock::Now,
@@ -32,7 +32,7 @@ use crate::{
     dsl::engine::{Subtopology, repeats},
     error::Result,
     failpoint::fail_point,
-    metrics::thread::Notes,
+    metrics::thread::MetricsRecorder,
     runtime::{
         link::MemberLink,
         spill::Spill,
@@ -43,7 +43,7 @@ use crate::{
 };
 
 /// The memory for records that an ordered topology holds, beyond which they go to disk.
-const HELD_IN_MEMORY: usize = 16 << 20;
+const HELD_IN_MEMORY_BYTES: usize = 16 << 20;
 
 /// Owns the tasks of a thread and the consumer of their input.
 pub(super) struct TaskManager {
@@ -55,10 +55,10 @@ pub(super) struct TaskManager {
     cx: Rc<ThreadContext>,
     link: Rc<MemberLink>,
     /// The standby and warm-up tasks, which the state updater maintains.
-    passive: TaskLists,
+    standby_tasks: TaskLists,
     offset_fetch: opening::OffsetFetch,
-    starts: starts::Starts,
-    expiry: expiry::Expiry,
+    starts: starts::StartOffsets,
+    expiry: expiry::OffsetExpiry,
     spill: Rc<Spill>,
     opened: (Sender<Opened>, Receiver<Opened>),
     /// No task is opened before this time.
@@ -66,34 +66,39 @@ pub(super) struct TaskManager {
     /// Tasks with corrupt state, which is wiped when they are closed.
     corrupt_tasks: Vec<String>,
     backfills: backfill::Backfills,
-    key_migrations: BTreeMap<TaskId, key_migration::Pending>,
+    key_migrations: BTreeMap<TaskId, key_migration::PendingKeyMigration>,
     migrations: migration::Migrations,
-    peers: state_move::Peers,
+    peers: state_move::PeerOffsets,
     /// Whether a commit is needed before its interval ends.
     commit_requested: bool,
 }
 
 impl TaskManager {
-    pub(super) fn new(handles: Handles, consumer: Box<dyn Consumer>, group: Box<dyn GroupClient>, now: Now) -> Self {
-        let Handles { output, cx, link } = handles;
+    pub(super) fn new(
+        handles: ThreadHandles,
+        consumer: Box<dyn Consumer>,
+        group: Box<dyn GroupClient>,
+        now: Now,
+    ) -> Self {
+        let ThreadHandles { output, cx, link } = handles;
         Self {
             slots: BTreeMap::new(),
             consumer,
             output,
             offsets: OffsetClient::new(group),
             link,
-            passive: TaskLists::default(),
+            standby_tasks: TaskLists::default(),
             offset_fetch: None,
-            starts: starts::Starts::default(),
-            expiry: expiry::Expiry::new(&cx, now),
-            spill: Spill::new(cx.config.state_dir.clone(), HELD_IN_MEMORY),
+            starts: starts::StartOffsets::default(),
+            expiry: expiry::OffsetExpiry::new(&cx, now),
+            spill: Spill::new(cx.config.state_dir.clone(), HELD_IN_MEMORY_BYTES),
             opened: channel(),
             resume_at: Duration::ZERO,
             corrupt_tasks: Vec::new(),
             backfills: backfill::Backfills::default(),
             key_migrations: BTreeMap::new(),
             migrations: migration::Migrations::default(),
-            peers: state_move::Peers::default(),
+            peers: state_move::PeerOffsets::default(),
             commit_requested: false,
             cx,
         }
@@ -123,8 +128,8 @@ impl TaskManager {
         self.offsets.collect_responses();
     }
 
-    pub(super) fn commit_io(&mut self) -> Io<'_> {
-        Io {
+    pub(super) fn commit_io(&mut self) -> CommitClients<'_> {
+        CommitClients {
             output: &self.output,
             offsets: &mut self.offsets,
             member: &self.link.shared,
@@ -149,7 +154,9 @@ impl TaskManager {
 
     /// Returns whether every task has been restored and migrated.
     pub(super) fn are_all_running(&self) -> bool {
-        self.slots.values().all(Slot::is_running) && self.key_migrations.is_empty() && !self.migrations.owes_results()
+        self.slots.values().all(Slot::is_running)
+            && self.key_migrations.is_empty()
+            && !self.migrations.has_unemitted_results()
     }
 
     /// Returns whether a task waits for a commit of its own: of its start positions, a migration or a back-fill.
@@ -182,18 +189,18 @@ impl TaskManager {
         self.resume_at = resume_at;
     }
 
-    pub(super) fn assign(&mut self, lists: TaskLists, notes: &mut Notes, now: Now) {
+    pub(super) fn assign(&mut self, lists: TaskLists, recorder: &mut MetricsRecorder, now: Now) {
         fail_point("assign.start");
-        let span = notes.rebalance_begins(self.cx.index);
+        let span = recorder.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(id), "task assigned");
             self.slots.entry(id).or_insert(Slot::Created);
         }
-        self.share_memory();
-        self.passive.standby.extend(&lists.standby);
-        self.passive.warmup.extend(&lists.warmup);
-        self.announce_tasks();
+        self.redistribute_memory();
+        self.standby_tasks.standby.extend(&lists.standby);
+        self.standby_tasks.warmup.extend(&lists.warmup);
+        self.report_task_count();
         for id in lists.standby.iter().chain(&lists.warmup) {
             self.cx.updater.send(Command::StartStandby(*id, self.cx.index));
         }
@@ -203,17 +210,20 @@ impl TaskManager {
     }
 
     fn threads(&self) -> usize {
-        self.cx.stop.threads_wanted().unwrap_or(self.cx.config.stream_threads)
+        self.cx
+            .stop
+            .requested_thread_count()
+            .unwrap_or(self.cx.config.stream_threads)
     }
 
     /// Reports to the state engine how many databases will share its budgets, before it opens them. Assumes that tasks
     /// are spread evenly over threads.
-    fn announce_tasks(&self) {
+    fn report_task_count(&self) {
         let all = || {
             self.slots
                 .keys()
-                .chain(&self.passive.standby)
-                .chain(&self.passive.warmup)
+                .chain(&self.standby_tasks.standby)
+                .chain(&self.standby_tasks.warmup)
         };
         let on_disk = |id: &&TaskId| {
             let stores = self.subtopology(**id).map_or(&[][..], |part| &part.stores);
@@ -242,7 +252,7 @@ impl TaskManager {
     }
 
     /// Redistributes the memory budgets after the number of tasks has changed.
-    fn share_memory(&self) {
+    fn redistribute_memory(&self) {
         let (cache_bytes, row_bytes) = self.memory_per_task();
         for task in self.slots.values().filter_map(Slot::running) {
             task.graph().state().share_memory(cache_bytes, row_bytes);
@@ -252,24 +262,24 @@ impl TaskManager {
     fn owned(&self) -> TaskLists {
         TaskLists {
             active: self.slots.keys().copied().collect(),
-            ..self.passive.clone()
+            ..self.standby_tasks.clone()
         }
     }
 
     /// Closes revoked tasks after their final commit, and acknowledges the revocation.
-    pub(super) fn revoke(&mut self, lists: &TaskLists, notes: &mut Notes) {
-        let span = notes.rebalance_begins(self.cx.index);
+    pub(super) fn revoke(&mut self, lists: &TaskLists, recorder: &mut MetricsRecorder) {
+        let span = recorder.rebalance_begins(self.cx.index);
         let _within = span.enter();
         for id in &lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");
             self.close_task(*id, true);
         }
-        self.share_memory();
+        self.redistribute_memory();
         for id in lists.standby.iter().chain(&lists.warmup) {
             self.cx.updater.send(Command::StopStandby(*id, self.cx.index));
         }
-        self.passive.standby.retain(|t| !lists.standby.contains(t));
-        self.passive.warmup.retain(|t| !lists.warmup.contains(t));
+        self.standby_tasks.standby.retain(|t| !lists.standby.contains(t));
+        self.standby_tasks.warmup.retain(|t| !lists.warmup.contains(t));
         self.link.acknowledge(self.owned());
     }
 
@@ -279,8 +289,8 @@ impl TaskManager {
         for id in all {
             self.close_task(id, clean);
         }
-        let passive = std::mem::take(&mut self.passive);
-        for id in passive.standby.into_iter().chain(passive.warmup) {
+        let standby_tasks = std::mem::take(&mut self.standby_tasks);
+        for id in standby_tasks.standby.into_iter().chain(standby_tasks.warmup) {
             self.cx.updater.send(Command::StopStandby(id, self.cx.index));
         }
         self.output.forget_positions();
@@ -288,16 +298,16 @@ impl TaskManager {
 
     /// Restarts a running task from its last commit.
     fn restart_task(&mut self, id: TaskId) {
-        self.cx.views.hide(id, self.link.member);
+        self.cx.views.withdraw_active(id, self.link.member);
         if let Some(slot) = self.slots.get_mut(&id) {
-            let before = slot.become_(Slot::Created);
+            let before = slot.transition_to(Slot::Created);
             self.release_slot(before, false);
         }
     }
 
     /// Closes a task, removes its slot and drops its uncommitted writes.
     fn close_task(&mut self, id: TaskId, clean: bool) {
-        self.cx.views.hide(id, self.link.member);
+        self.cx.views.withdraw_active(id, self.link.member);
         self.migrations.cancel(id);
         if let Some(slot) = self.slots.remove(&id) {
             self.release_slot(slot, clean);

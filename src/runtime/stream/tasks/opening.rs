@@ -28,11 +28,11 @@ pub(super) type OffsetFetch = Option<(RequestId, Vec<TaskId>)>;
 
 impl TaskManager {
     /// Advances each task that is not yet running towards its next phase.
-    pub(in crate::runtime::stream) fn bring_up(&mut self, now: Now) -> Result<()> {
+    pub(in crate::runtime::stream) fn advance_opening(&mut self, now: Now) -> Result<()> {
         self.watch_offsets(now);
         self.offsets_arrived(now)?;
         self.fetch_offsets(now);
-        self.settle_confirmations(now);
+        self.poll_offset_confirmations(now);
         while let Ok(opened) = self.opened.1.try_recv() {
             self.task_opened(opened, now)?;
         }
@@ -97,7 +97,7 @@ impl TaskManager {
         for task in tasks {
             if let Some(slot) = self.slots.get_mut(&task).filter(|s| matches!(s, Slot::Created)) {
                 let ticket = self.cx.updater.next_ticket();
-                slot.become_(Slot::Restoring(ticket));
+                slot.transition_to(Slot::Restoring(ticket));
                 self.cx.updater.send(Command::Open(OpenRequest {
                     ticket,
                     task,
@@ -132,11 +132,11 @@ impl TaskManager {
     fn task_opened(&mut self, opened: Opened, now: Now) -> Result<()> {
         let wanted = matches!(self.slots.get(&opened.task), Some(Slot::Restoring(t)) if *t == opened.ticket);
         match opened.result {
-            Ok(task) if wanted && !task.identified.unconfirmed.is_empty() => {
+            Ok(task) if wanted && !task.checked_logs.unconfirmed.is_empty() => {
                 self.confirm_offsets(opened.ticket, opened.task, task);
                 Ok(())
             }
-            Ok(task) if wanted && !task.identified.starts.is_empty() => {
+            Ok(task) if wanted && !task.checked_logs.start_offsets.is_empty() => {
                 self.starts.waiting.push((opened.ticket, opened.task, task));
                 Ok(())
             }
@@ -159,10 +159,10 @@ impl TaskManager {
                     .build(opened.task, task, now)
                     .inspect_err(|_| self.restart_task(opened.task))?;
                 if let Some(view) = self.check_keys(&mut task, view) {
-                    self.cx.views.show(opened.task, self.link.member, view);
+                    self.cx.views.publish_active(opened.task, self.link.member, view);
                 }
                 if let Some(slot) = self.slots.get_mut(&opened.task) {
-                    slot.become_(Slot::Running(Box::new(task)));
+                    slot.transition_to(Slot::Running(Box::new(task)));
                 }
                 self.plan_migration(opened.task)
                     .inspect_err(|_| self.restart_task(opened.task))
@@ -178,7 +178,7 @@ impl TaskManager {
                 // After a recoverable error, the task is opened again.
                 if let Some(slot) = self.slots.get_mut(&opened.task).filter(|_| wanted) {
                     if !is_injected(Mutant::FailedRestoreForgotten) {
-                        slot.become_(Slot::Created);
+                        slot.transition_to(Slot::Created);
                     }
                     return Err(e);
                 }
@@ -234,7 +234,7 @@ impl TaskManager {
             wall_clock_ms: now.wall_ms,
         };
         let graph = self.build_graph(id, &opened.inputs, environment);
-        let mut graph = graph.map_err(|error| not_built(*error, name))?;
+        let mut graph = graph.map_err(|error| task_build_error(*error, name))?;
         graph.wait_for_versions(&self.cx.complete_until);
         graph.track_effects();
         graph.keep_aggregates_decoded();
@@ -247,12 +247,12 @@ impl TaskManager {
             max_task_idle: self.cx.config.max_task_idle,
             placement: self.cx.sources.placement(subtopology, id.partition),
         })?;
-        task.adopt(opened.identified.logs, opened.identified.sources);
+        task.adopt(opened.checked_logs.logs, opened.checked_logs.sources);
         task.logs.coverage = self.expiry.coverage().logs;
         apply_settings(&mut task, &self.cx, now)?;
         task.start_timers(&collector);
         task.order_by(&self.cx.topology, &collector, self.spill.clone(), now.wall_ms);
-        task.start_history(&self.cx.topology, &opened.identified.history_ends);
+        task.start_history(&self.cx.topology, &opened.checked_logs.history_ends);
         for input in 0..task.inputs() {
             task.assign(input, self.consumer.as_mut())?;
         }
@@ -280,7 +280,7 @@ fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
         .map_or(Ok(()), |to| task.rewind_time(to, now.wall_ms))
 }
 
-pub(crate) fn not_built(error: ProcessError, task: Arc<str>) -> Error {
+pub(crate) fn task_build_error(error: ProcessError, task: Arc<str>) -> Error {
     let kind = match error.kind {
         crate::dsl::engine::ProcessErrorKind::Store => ErrorKind::State,
         _ => ErrorKind::Topology,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::RangeBounds};
 
-use super::{TaskManager, backfill::Backfills, key_migration::Pending, migration::Migrations, slot::Slot};
+use super::{TaskManager, backfill::Backfills, key_migration::PendingKeyMigration, migration::Migrations, slot::Slot};
 use crate::{
     cluster::{Consumer, TaskId},
     error::Result,
@@ -35,7 +35,7 @@ impl Slots<'_> {
 /// The migrations and backfills that running tasks must complete before they process input.
 pub(in crate::runtime::stream) struct Preparations<'a> {
     backfills: &'a mut Backfills,
-    key_migrations: &'a BTreeMap<TaskId, Pending>,
+    key_migrations: &'a BTreeMap<TaskId, PendingKeyMigration>,
     migrations: &'a Migrations,
     commit_requested: &'a mut bool,
 }

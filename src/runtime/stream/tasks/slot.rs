@@ -39,7 +39,7 @@ impl Slot {
     }
 
     /// Enters the next phase and returns the previous one. An invalid transition is a bug.
-    pub(super) fn become_(&mut self, next: Slot) -> Slot {
+    pub(super) fn transition_to(&mut self, next: Slot) -> Slot {
         debug_assert!(
             self.phase().may_become(next.phase()),
             "{:?} to {:?}",

@@ -17,7 +17,7 @@ use crate::{
 
 /// Restored tasks that wait for the commit of their start positions.
 #[derive(Default)]
-pub(super) struct Starts {
+pub(super) struct StartOffsets {
     /// The waiting tasks, each with its ticket.
     pub(super) waiting: Vec<(u64, TaskId, OpenedTask)>,
     /// Tasks whose offsets are being read a second time.
@@ -28,11 +28,11 @@ pub(super) struct Starts {
 }
 
 /// A commit that must precede further processing.
-pub(in crate::runtime::stream) enum FirstCommit {
+pub(in crate::runtime::stream) enum RequiredCommit {
     /// A regular commit of the running tasks.
     Regular,
     /// A commit of only the start positions of the waiting tasks.
-    Starts(Vec<OffsetToCommit>),
+    StartOffsets(Vec<OffsetToCommit>),
 }
 
 impl TaskManager {
@@ -42,11 +42,11 @@ impl TaskManager {
     pub(super) fn confirm_offsets(&mut self, ticket: u64, task: TaskId, opened: OpenedTask) {
         let request = self
             .offsets
-            .send(GroupRequest::fetch_offsets(opened.identified.unconfirmed.clone()));
+            .send(GroupRequest::fetch_offsets(opened.checked_logs.unconfirmed.clone()));
         self.starts.confirming.push((ticket, task, opened, request));
     }
 
-    pub(super) fn settle_confirmations(&mut self, now: Now) {
+    pub(super) fn poll_offset_confirmations(&mut self, now: Now) {
         for (ticket, task, mut opened, request) in std::mem::take(&mut self.starts.confirming) {
             let Some(response) = self.offsets.response(request) else {
                 self.starts.confirming.push((ticket, task, opened, request));
@@ -54,20 +54,20 @@ impl TaskManager {
             };
             if let Ok(GroupResponse::FetchOffsets(offsets)) = response {
                 opened
-                    .identified
+                    .checked_logs
                     .unconfirmed
                     .retain(|partition| !offsets.iter().any(|o| o.partition == *partition && o.offset >= 0));
             }
-            if !opened.identified.unconfirmed.is_empty() {
+            if !opened.checked_logs.unconfirmed.is_empty() {
                 self.restart_task(task);
                 self.resume_at = now.elapsed + BACKOFF;
             }
-            self.proceed(ticket, task, opened);
+            self.requeue_opened(ticket, task, opened);
         }
     }
 
     /// Queues the task again, so that it is built like any other, or closed if its ticket is outdated.
-    fn proceed(&self, ticket: u64, task: TaskId, opened: OpenedTask) {
+    fn requeue_opened(&self, ticket: u64, task: TaskId, opened: OpenedTask) {
         // The send cannot fail, because this thread owns the receiver.
         let _never = self.opened.0.send(Opened {
             ticket,
@@ -78,7 +78,7 @@ impl TaskManager {
 
     /// Reopens tasks whose input may have been recreated. Returns a commit that the caller must start before
     /// processing.
-    pub(in crate::runtime::stream) fn secure_positions(&mut self, now: Now) -> Option<FirstCommit> {
+    pub(in crate::runtime::stream) fn prepare_inputs(&mut self, now: Now) -> Option<RequiredCommit> {
         let mut reopen = Vec::new();
         for task in self.slots.values_mut().filter_map(Slot::running_mut) {
             self.commit_requested |= std::mem::take(&mut task.logs.wants_commit);
@@ -87,7 +87,7 @@ impl TaskManager {
         let (has_starts, exactly_once) = (!self.starts.waiting.is_empty(), self.cx.config.exactly_once());
         let is_blocked = has_starts && exactly_once && self.output.in_transaction();
         if is_blocked || (!reopen.is_empty() && self.anything_to_commit()) {
-            return Some(FirstCommit::Regular);
+            return Some(RequiredCommit::Regular);
         }
         for id in reopen {
             tracing::info!(
@@ -99,12 +99,12 @@ impl TaskManager {
         }
         self.starts.in_flight |= has_starts;
         let waiting = self.starts.waiting.iter_mut();
-        let offsets = waiting.flat_map(|(.., task)| std::mem::take(&mut task.identified.starts));
-        has_starts.then(|| FirstCommit::Starts(offsets.collect()))
+        let offsets = waiting.flat_map(|(.., task)| std::mem::take(&mut task.checked_logs.start_offsets));
+        has_starts.then(|| RequiredCommit::StartOffsets(offsets.collect()))
     }
 
     /// Returns true if the outcome is a successful commit of start positions, in which running tasks had no part.
-    pub(in crate::runtime::stream) fn settle_starts(&mut self, outcome: &Outcome, now: Now) -> bool {
+    pub(in crate::runtime::stream) fn finish_start_offsets_commit(&mut self, outcome: &Outcome, now: Now) -> bool {
         if !std::mem::take(&mut self.starts.in_flight) {
             return false;
         }
@@ -113,7 +113,7 @@ impl TaskManager {
             if !is_committed {
                 self.restart_task(task);
             }
-            self.proceed(ticket, task, opened);
+            self.requeue_opened(ticket, task, opened);
         }
         self.expiry.probe_soon(now);
         is_committed

@@ -18,14 +18,14 @@ use crate::{
 
 /// The committed offsets of the sub-topologies whose tasks wait for each other.
 #[derive(Default)]
-pub(super) struct Peers {
+pub(super) struct PeerOffsets {
     request: Option<(RequestId, Vec<TopicPartition>)>,
     fetch_at: Duration,
     /// The partitions of the last request, and its response.
     known: (Vec<TopicPartition>, Vec<OffsetToCommit>),
 }
 
-impl Peers {
+impl PeerOffsets {
     /// Returns the offset metadata of these partitions, if it has been fetched.
     pub(super) fn metadata(&self, partitions: &[TopicPartition]) -> Option<Vec<String>> {
         let (requested, offsets) = &self.known;

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use super::{
-    super::updater::retry_if_transient, Clients, GlobalMaker, completeness::Completeness, dead_letters::DeadLetters,
-    is_transient,
+    super::updater::retry_if_transient, Clients, GlobalThreadFactory, completeness::Completeness,
+    dead_letters::DeadLetters, is_transient,
 };
 use crate::{
     clock::Now,
@@ -21,7 +21,7 @@ use crate::{
 /// The task name in errors, and the name of the state directory.
 const TASK: &str = "global";
 /// The ID of a topic is stored as the position of this partition, so that it is committed and deleted with the other positions.
-const ID_SLOT: i32 = -1;
+const TOPIC_ID_PARTITION: i32 = -1;
 /// Replaces the ID when the rows no longer match the topic.
 const DIVERGED: i64 = -1;
 
@@ -42,12 +42,12 @@ struct Input {
 impl Input {
     fn stored_id(&self, state: &GlobalState) -> Result<Option<i64>> {
         state
-            .position(self.store, &self.partition.topic, ID_SLOT)
+            .position(self.store, &self.partition.topic, TOPIC_ID_PARTITION)
             .map_err(|e| store_error(e, "read"))
     }
 
     fn store_id(&self, state: &GlobalState, id: i64) -> Result<()> {
-        let stored = state.set_position(self.store, &self.partition.topic, ID_SLOT, id);
+        let stored = state.set_position(self.store, &self.partition.topic, TOPIC_ID_PARTITION, id);
         stored
             .and_then(|()| state.commit())
             .map_err(|e| store_error(e, "written"))
@@ -97,7 +97,7 @@ fn is_other_log(stored: Option<i64>, current: Option<LogId>) -> bool {
     stored.is_some_and(|stored| stored == DIVERGED || current.is_some_and(|id| stored != i64::from(id.bits())))
 }
 
-pub(super) struct Filler {
+pub(super) struct GlobalStoreLoader {
     // Declared before `state`, so that the operators' store handles are dropped first.
     graph: TaskGraph,
     state: GlobalState,
@@ -131,10 +131,10 @@ struct Bounds {
     target: i64,
 }
 
-impl Filler {
+impl GlobalStoreLoader {
     /// Looks up the partitions, opens the stores and starts reading at their stored positions.
-    pub(super) fn open(maker: &GlobalMaker, clients: &mut Clients, now: Now) -> Result<Self> {
-        let (b, dead_letters) = (&*maker.b, Rc::new(DeadLetters::new(maker.clone())));
+    pub(super) fn open(factory: &GlobalThreadFactory, clients: &mut Clients, now: Now) -> Result<Self> {
+        let (b, dead_letters) = (&*factory.blueprint, Rc::new(DeadLetters::new(factory.clone())));
         let topics = topics(b, clients)?;
         let specs: Vec<StoreSpec> = b.topology.global_stores().iter().map(|s| s.spec.clone()).collect();
         let state = GlobalState::open(&b.engine, &specs).map_err(|e| store_error(e, "opened"))?;
@@ -156,7 +156,7 @@ impl Filler {
                     .caused_by(*e)
             })?;
         graph.track_effects();
-        let complete_until = maker.globals.complete_until.clone();
+        let complete_until = factory.globals.complete_until.clone();
         graph.wait_for_versions(&complete_until);
         let mut inputs = Vec::new();
         let mut tombstone_retention = TombstoneRetention::default();
@@ -275,7 +275,7 @@ impl Filler {
         self.records
     }
 
-    pub(super) fn is_filled(&self) -> bool {
+    pub(super) fn is_loaded(&self) -> bool {
         !self.needs_commit && self.inputs.iter().all(|i| i.position >= i.target)
     }
 
@@ -289,7 +289,7 @@ impl Filler {
     }
 
     /// Processes one batch per partition and commits them together. Returns whether anything was read.
-    pub(super) fn round(&mut self, clients: &mut Clients, now: Now, b: &Blueprint) -> Result<bool> {
+    pub(super) fn process_round(&mut self, clients: &mut Clients, now: Now, b: &Blueprint) -> Result<bool> {
         self.graph
             .advance_wall_clock(now.wall_ms)
             .map_err(|e| processing_error(*e, &self.task))?;
@@ -479,12 +479,14 @@ fn positions(
     let bounds = topic.bounds.iter().zip(0..);
     let stored = bounds.map(|(&bounds, partition)| Ok((bounds, state.position(topic.store, &topic.name, partition)?)));
     let stored: Vec<(Bounds, Option<i64>)> = stored.collect::<std::result::Result<_, StateError>>()?;
-    let misfit = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
+    let is_out_of_range =
+        |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| at < bounds.first || at > bounds.end);
     // The last record of a log is never compacted away.
     let gap = |(bounds, at): &(Bounds, Option<i64>)| at.is_some_and(|at| bounds.end - at > 1);
-    let is_other_log = is_other_log(state.position(topic.store, &topic.name, ID_SLOT)?, topic.id);
-    let misfits = is_other_log || stored.iter().any(misfit) || (stored.iter().any(gap) && may_miss_tombstones());
-    if misfits {
+    let is_other_log = is_other_log(state.position(topic.store, &topic.name, TOPIC_ID_PARTITION)?, topic.id);
+    let needs_reload =
+        is_other_log || stored.iter().any(is_out_of_range) || (stored.iter().any(gap) && may_miss_tombstones());
+    if needs_reload {
         tracing::warn!(
             topic = &*topic.name,
             "the rows of a global store do not match its topic, or are so old that tombstones may have been compacted \
@@ -492,7 +494,7 @@ fn positions(
         );
     }
     // Rows without a position can only be left by a crash during a reset. Usually there are none.
-    if misfits || stored.iter().all(|(_, at)| at.is_none()) {
+    if needs_reload || stored.iter().all(|(_, at)| at.is_none()) {
         state.reset(topic.store, &topic.name)?;
         return Ok(stored.iter().map(|_| None).collect());
     }

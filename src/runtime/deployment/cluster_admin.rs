@@ -8,26 +8,26 @@ use crate::cluster::{
 };
 
 /// Admin access to the cluster, without group membership.
-pub(crate) struct Operator<'a> {
+pub(crate) struct ClusterAdmin<'a> {
     pub(crate) groups: &'a mut dyn GroupAdmin,
-    pub(crate) admin: &'a mut dyn Admin,
+    pub(crate) topics: &'a mut dyn Admin,
 }
 
-impl Operator<'_> {
+impl ClusterAdmin<'_> {
     /// Returns the start and end offsets of each partition, or nothing if the topic does not exist.
     pub(in crate::runtime) fn bounds(&mut self, topic: &str) -> Result<Vec<(TopicPartition, (i64, i64))>> {
-        let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+        let partitions = self.topics.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
             return Ok(Vec::new());
         }
         let offsets = self
-            .admin
+            .topics
             .offsets(&partitions, Isolation::ReadUncommitted, REQUEST_TIMEOUT)?;
         Ok(partitions.into_iter().zip(offsets).collect())
     }
 
     /// Returns the topics that are not empty.
-    pub(super) fn with_records(&mut self, topics: &[String]) -> Result<Vec<String>> {
+    pub(super) fn non_empty_topics(&mut self, topics: &[String]) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for topic in topics {
             if self.bounds(topic)?.iter().any(|(_, (first, end))| end > first) {
@@ -47,7 +47,7 @@ impl Operator<'_> {
         if topics.is_empty() {
             return Ok(offsets);
         }
-        let counts = self.admin.partition_counts(&topics, REQUEST_TIMEOUT)?;
+        let counts = self.topics.partition_counts(&topics, REQUEST_TIMEOUT)?;
         let counts: BTreeMap<String, i32> = counts.into_iter().collect();
         offsets.retain(|o| {
             let count = counts.get(&*o.partition.topic);
@@ -57,7 +57,7 @@ impl Operator<'_> {
     }
 
     /// Returns the offsets in the application's [`backup_group`].
-    pub(super) fn backup(&mut self, application_id: &str) -> Result<Vec<OffsetToCommit>> {
+    pub(super) fn backup_offsets(&mut self, application_id: &str) -> Result<Vec<OffsetToCommit>> {
         match self.committed(&backup_group(application_id)) {
             // Without access to the backup group, the application cannot have created it.
             Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => Ok(Vec::new()),

@@ -14,10 +14,10 @@ use std::{
 use crate::clock::Clock;
 
 /// The time source of a stream thread within a round.
-pub(crate) trait Pace: Send + Sync {
-    /// Returns the monotonic time if there has been a tick since the last call. `seen` is the caller's tick count,
-    /// initially 0.
-    fn look(&self, seen: &mut u64) -> Option<Duration>;
+pub(crate) trait CoarseClock: Send + Sync {
+    /// Returns the monotonic time if there has been a tick since the last call. `seen_ticks` is the caller's tick
+    /// count, initially 0.
+    fn now_if_ticked(&self, seen_ticks: &mut u64) -> Option<Duration>;
 
     /// Returns the exact monotonic time. Too expensive to call for each record.
     fn now(&self) -> Duration;
@@ -31,14 +31,14 @@ pub(crate) trait Pace: Send + Sync {
     fn tick(&self) {}
 }
 
-/// The real-time [`Pace`], which the supervisor thread ticks.
-pub(crate) struct Ticks {
+/// The real-time [`CoarseClock`], which the supervisor thread ticks.
+pub(crate) struct TickingClock {
     count: AtomicU64,
     coarse_ms: Arc<AtomicU64>,
     clock: Clock,
 }
 
-impl Ticks {
+impl TickingClock {
     pub(crate) fn new(clock: Clock) -> Self {
         Self {
             count: AtomicU64::new(1),
@@ -48,13 +48,13 @@ impl Ticks {
     }
 }
 
-impl Pace for Ticks {
-    fn look(&self, seen: &mut u64) -> Option<Duration> {
+impl CoarseClock for TickingClock {
+    fn now_if_ticked(&self, seen_ticks: &mut u64) -> Option<Duration> {
         let count = self.count.load(Relaxed);
-        if count == *seen {
+        if count == *seen_ticks {
             return None;
         }
-        *seen = count;
+        *seen_ticks = count;
         Some(self.clock.now().elapsed)
     }
 
@@ -78,12 +78,15 @@ mod tests {
 
     #[test]
     fn the_clock_is_read_once_a_tick() {
-        let ticks = Ticks::new(Clock::new());
-        let mut seen = 0;
-        assert!(ticks.look(&mut seen).is_some(), "the first look always tells");
-        assert_eq!(ticks.look(&mut seen), None);
+        let ticks = TickingClock::new(Clock::new());
+        let mut seen_ticks = 0;
+        assert!(
+            ticks.now_if_ticked(&mut seen_ticks).is_some(),
+            "the first look always tells"
+        );
+        assert_eq!(ticks.now_if_ticked(&mut seen_ticks), None);
         ticks.tick();
-        assert!(ticks.look(&mut seen).is_some());
-        assert_eq!(ticks.look(&mut seen), None);
+        assert!(ticks.now_if_ticked(&mut seen_ticks).is_some());
+        assert_eq!(ticks.now_if_ticked(&mut seen_ticks), None);
     }
 }

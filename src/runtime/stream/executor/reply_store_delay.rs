@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::round::Work;
+use super::round::RoundOutcome;
 use crate::{cluster::TaskId, runtime::stream::context::ThreadContext, task::Task};
 
 /// The longest wait. It also delays a retry that has arrived before its result.
@@ -13,7 +13,7 @@ const PERIOD_MS: u64 = 50;
 /// The tasks of consecutive partitions resume this far apart.
 const STAGGER_MS: u64 = 9;
 
-pub(super) struct ReplyCopies {
+pub(super) struct ReplyStoreDelay {
     /// The topic of retries, by sub-topology.
     retries: BTreeMap<u32, String>,
     /// When each task resumes. An entry stays until its task has no input, so a backlog is delayed only once.
@@ -21,7 +21,7 @@ pub(super) struct ReplyCopies {
     buffered_records: usize,
 }
 
-impl ReplyCopies {
+impl ReplyStoreDelay {
     pub(super) fn new(cx: &ThreadContext) -> Self {
         let stores = cx.topology.reply_stores().filter(|_| cx.config.commit_when_idle);
         Self {
@@ -34,7 +34,7 @@ impl ReplyCopies {
     }
 
     /// Returns whether the task should leave its buffered records to a later round.
-    pub(super) fn can_wait(&mut self, task: &Task, now: Duration, work: &mut Work) -> bool {
+    pub(super) fn can_wait(&mut self, task: &Task, now: Duration, work: &mut RoundOutcome) -> bool {
         let id = task.id();
         let Some(retries) = self.retries.get(&id.subtopology) else {
             return false;
