@@ -8,7 +8,7 @@ const START_MS: i64 = 1_735_689_600_000;
 const STEP_MS: i64 = 10;
 const MINUTE_MS: i64 = 60_000;
 const COUNTRIES: [&str; 8] = ["AT", "BR", "DE", "FR", "IN", "JP", "US", "ZA"];
-const BURST: u64 = USUAL_COUNT + 4;
+const BURST_PAYMENTS: u64 = USUAL_COUNT + 4;
 
 /// The amount of injected fraud.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,10 +82,10 @@ impl Generator {
         let at_ms = self.start_ms + i64::try_from(self.next_payment).unwrap_or(0) * STEP_MS;
         let card = self.random.below(self.cards);
         match self.random.below(2_000) {
-            0..10 => self.unlike_the_customer(card, at_ms),
-            10..16 => self.elsewhere(card, at_ms),
-            16..18 if at_ms % MINUTE_MS < MINUTE_MS / 2 => self.burst(card, at_ms),
-            _ => self.ordinary(card, at_ms),
+            0..10 => self.profile_fraud(card, at_ms),
+            10..16 => self.location_fraud(card, at_ms),
+            16..18 if at_ms % MINUTE_MS < MINUTE_MS / 2 => self.burst_fraud(card, at_ms),
+            _ => self.ordinary_payment(card, at_ms),
         }
     }
 
@@ -104,12 +104,12 @@ impl Generator {
         )
     }
 
-    fn abroad(&mut self, home: &str) -> &'static str {
+    fn foreign_country(&mut self, home: &str) -> &'static str {
         let others: Vec<&'static str> = COUNTRIES.into_iter().filter(|c| *c != home).collect();
         self.random.pick(&others).copied().unwrap_or("AQ")
     }
 
-    fn ordinary(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
+    fn ordinary_payment(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         let profile = profile_of(card);
         let cents = 100 + self.random.below(profile.limit_cents / 2);
         let (name, payment) = self.payment(card, cents, &profile.home_country);
@@ -124,18 +124,18 @@ impl Generator {
         all
     }
 
-    fn unlike_the_customer(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
+    fn profile_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.profile += 1;
         let profile = profile_of(card);
-        let country = self.abroad(&profile.home_country);
+        let country = self.foreign_country(&profile.home_country);
         let (name, payment) = self.payment(card, profile.limit_cents * 2, country);
         vec![(name, payment, at_ms)]
     }
 
-    fn elsewhere(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
+    fn location_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.elsewhere += 1;
         let profile = profile_of(card);
-        let country = self.abroad(&profile.home_country);
+        let country = self.foreign_country(&profile.home_country);
         let present = CardPresent {
             country: profile.home_country,
             terminal: format!("terminal-{card}"),
@@ -148,10 +148,10 @@ impl Generator {
     }
 
     /// Generates small payments, one per step, early enough in a minute to share one window.
-    fn burst(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
+    fn burst_fraud(&mut self, card: u64, at_ms: i64) -> Vec<(String, Event, i64)> {
         self.injected.burst += 1;
         let home = profile_of(card).home_country;
-        let count = BURST.min(self.payments - self.next_payment);
+        let count = BURST_PAYMENTS.min(self.payments - self.next_payment);
         let each = (0..).take(usize::try_from(count).unwrap_or(0));
         each.map(|i| {
             let (name, payment) = self.payment(card, 100, &home);

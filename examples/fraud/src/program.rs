@@ -49,10 +49,10 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let app = start(APPLICATION, topology()?, &cluster, &arguments.common, &state).await?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments).ending_at(now_ms);
-    show(&format!("checking {} payments", arguments.payments), true);
-    let making = tokio::task::spawn_blocking(move || make_input(cluster.as_ref(), generator));
-    let summary = watch(&app, alerts, || making.is_finished()).await?;
-    let (records, injected) = making.await??;
+    show_progress(&format!("checking {} payments", arguments.payments), true);
+    let writing = tokio::task::spawn_blocking(move || write_input(cluster.as_ref(), generator));
+    let summary = count_alerts_until_done(&app, alerts, || writing.is_finished()).await?;
+    let (records, injected) = writing.await??;
     report(records, &summary, &injected, begin.elapsed());
     finish(app, &arguments.common).await?;
     if summary.covers(&injected) {
@@ -63,7 +63,7 @@ pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
 }
 
 /// Writes all input, and returns the record count and the injected fraud.
-fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, InjectedFraud), BoxError> {
+fn write_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, InjectedFraud), BoxError> {
     let mut profiles = cluster.writer(PROFILES, StringSerde, json::<Profile>())?;
     let mut payments = cluster.writer(PAYMENTS, StringSerde, json::<Payment>())?;
     let mut presents = cluster.writer(CARD_PRESENTS, StringSerde, json::<CardPresent>())?;
@@ -86,7 +86,7 @@ fn make_input(cluster: &dyn Cluster, mut generator: Generator) -> Result<(u64, I
 }
 
 /// Counts alerts until all input is written and processed.
-async fn watch(
+async fn count_alerts_until_done(
     app: &KafkaStreams,
     mut alerts: Reader<String, Alert>,
     all_is_written: impl Fn() -> bool,
@@ -97,7 +97,7 @@ async fn watch(
         let complete = all_is_written();
         let lag = app.lag().await?;
         alerts.read_to_end(|alert| summary.add(&alert.key, alert.value))?;
-        show(&format!("{} alerts, {lag} records to go", summary.alerts()), false);
+        show_progress(&format!("{} alerts, {lag} records to go", summary.alerts()), false);
         if complete && lag == 0 {
             return Ok(summary);
         }
@@ -110,7 +110,7 @@ async fn watch(
 
 /// Replaces the progress line on a terminal. If the output is not a terminal, only the first line is printed.
 #[expect(clippy::print_stdout, reason = "the progress is the program's output")]
-fn show(line: &str, is_first: bool) {
+fn show_progress(line: &str, is_first: bool) {
     if std::io::stdout().is_terminal() {
         print!("\r\x1b[2K{line}");
         let _ = std::io::stdout().flush();
@@ -122,7 +122,7 @@ fn show(line: &str, is_first: bool) {
 #[expect(clippy::print_stdout, reason = "the totals are the program's output")]
 fn report(records: u64, summary: &Summary, injected: &InjectedFraud, took: Duration) {
     let seconds = took.as_secs_f64();
-    show("", false);
+    show_progress("", false);
     println!("records   {records} in {seconds:.1} s");
     println!(
         "injected  {} unlike the customer, {} bursts, {} elsewhere",

@@ -9,7 +9,7 @@ pub const USUAL_COUNT: u64 = 8;
 pub const USUAL_SUM_CENTS: u64 = 1_000_000;
 
 /// Formats an amount in cents.
-fn amount(cents: u64) -> String {
+fn format_cents(cents: u64) -> String {
     format!("{}.{:02}", cents / 100, cents % 100)
 }
 
@@ -25,7 +25,7 @@ pub fn against_profile(payment: &Payment, profile: Option<&Profile>) -> Alert {
         Some(profile) => {
             if payment.amount_cents > profile.limit_cents {
                 score += 50;
-                let (paid, limit) = (amount(payment.amount_cents), amount(profile.limit_cents));
+                let (paid, limit) = (format_cents(payment.amount_cents), format_cents(profile.limit_cents));
                 reasons.push(format!("{paid} is above the limit of {limit}"));
             }
             if payment.country != profile.home_country {
@@ -60,7 +60,7 @@ pub fn in_a_minute(minute: &Minute) -> Alert {
         reasons.push(format!("{} payments in one minute", minute.count));
     }
     if minute.sum_cents > USUAL_SUM_CENTS {
-        reasons.push(format!("{} in one minute", amount(minute.sum_cents)));
+        reasons.push(format!("{} in one minute", format_cents(minute.sum_cents)));
     }
     let score = match reasons.len() {
         0 => 0,

@@ -13,7 +13,7 @@ use crate::BoxError;
 use crate::setup::PARTITIONS;
 
 /// The key of the thresholds in [`RULES`].
-const THRESHOLDS: &str = "thresholds";
+const THRESHOLDS_KEY: &str = "thresholds";
 /// A version takes effect this long after it was written, so that every instance and every replay agree on it.
 const LEAD_TIME: Duration = seconds(2);
 
@@ -75,7 +75,7 @@ pub(super) fn add_to(builder: &StreamsBuilder) {
         payments_in_a_minute: recent[payments],
         cents_in_an_hour: recent[cents],
     });
-    let verdicts = histories.left_join_global(&rules, |_, _| THRESHOLDS.to_owned(), authorize);
+    let verdicts = histories.left_join_global(&rules, |_, _| THRESHOLDS_KEY.to_owned(), authorize);
     verdicts.reply();
 
     // On the in-process cluster, a request is the only way to publish a new version of the rules.
@@ -112,7 +112,7 @@ pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
             payments_in_a_minute: 5,
             cents_in_an_hour: 50_000,
         };
-        cluster.write(RULES, StringSerde, json::<Rules>(), [(THRESHOLDS, first)])?;
+        cluster.write(RULES, StringSerde, json::<Rules>(), [(THRESHOLDS_KEY, first)])?;
     }
     Ok(())
 }

@@ -25,20 +25,20 @@ impl Chaos {
         let program = std::env::current_exe()?;
         let folder = std::env::temp_dir().join(format!("millstream-decisions-{}", std::process::id()));
         let copies: Result<Vec<Child>, BoxError> = (0..COPIES)
-            .map(|n| copy(&program, &arguments, folder.join(n.to_string())))
+            .map(|n| spawn_instance(&program, &arguments, folder.join(n.to_string())))
             .collect();
         let mut copies = copies?;
         let (stop, kills) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
         let (stopped, counted) = (stop.clone(), kills.clone());
         let thread = thread::spawn(move || {
             let mut next = 0;
-            while wait(&stopped) {
+            while sleep_until_next_kill(&stopped) {
                 if let Some(victim) = copies.get_mut(next) {
                     // SIGKILL, so that it does not leave the group.
                     let _ = victim.kill();
                     let _ = victim.wait();
                     counted.fetch_add(1, Ordering::Relaxed);
-                    match copy(&program, &arguments, folder.join(next.to_string())) {
+                    match spawn_instance(&program, &arguments, folder.join(next.to_string())) {
                         Ok(again) => *victim = again,
                         Err(error) => tracing::error!(%error, "an instance failed to restart"),
                     }
@@ -73,7 +73,7 @@ impl Drop for Chaos {
     }
 }
 
-fn copy(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child, BoxError> {
+fn spawn_instance(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child, BoxError> {
     let mut command = Command::new(program);
     command
         .args(arguments)
@@ -85,7 +85,7 @@ fn copy(program: &PathBuf, arguments: &[String], state: PathBuf) -> Result<Child
 }
 
 /// Sleeps until the next kill is due. Returns `false` if a stop was requested.
-fn wait(stop: &AtomicBool) -> bool {
+fn sleep_until_next_kill(stop: &AtomicBool) -> bool {
     let start = Instant::now();
     while start.elapsed() < KILL_INTERVAL {
         if stop.load(Ordering::Relaxed) {

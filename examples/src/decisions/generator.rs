@@ -26,7 +26,7 @@ pub enum Event {
 pub struct Generator {
     random: Random,
     cards: u64,
-    next: u64,
+    next_payment_id: u64,
     events: Vec<(i64, Event)>,
     fraud: BTreeSet<u64>,
 }
@@ -37,20 +37,20 @@ impl Generator {
         let mut generator = Self {
             random: Random::new(seed),
             cards: cards.max(1),
-            next: 0,
+            next_payment_id: 0,
             events: Vec::new(),
             fraud: BTreeSet::new(),
         };
         let start_ms = end_ms - DAYS * DAY_MS;
         for _ in 0..payments {
-            let at_ms = start_ms + generator.time(DAYS * DAY_MS);
-            generator.honest(at_ms);
+            let at_ms = start_ms + generator.random_offset_ms(DAYS * DAY_MS);
+            generator.add_legitimate_payment(at_ms);
         }
         for _ in 0..payments / 500 {
-            let at_ms = start_ms + generator.time((DAYS - 4) * DAY_MS);
-            generator.ring(at_ms);
-            generator.abroad(at_ms);
-            generator.burst(at_ms);
+            let at_ms = start_ms + generator.random_offset_ms((DAYS - 4) * DAY_MS);
+            generator.add_fraud_ring(at_ms);
+            generator.add_cloned_card_abroad(at_ms);
+            generator.add_burst(at_ms);
         }
         generator.events.sort_by_key(|(at_ms, _)| *at_ms);
         generator.events.retain(|(at_ms, _)| *at_ms <= end_ms);
@@ -59,7 +59,7 @@ impl Generator {
 
     /// Each card with its owner.
     pub fn customers(&self) -> impl Iterator<Item = (String, Customer)> {
-        (0..self.cards).map(|card| (name(card), customer(card)))
+        (0..self.cards).map(|card| (card_name(card), customer(card)))
     }
 
     /// Returns the events in time order.
@@ -72,20 +72,20 @@ impl Generator {
         &self.fraud
     }
 
-    fn time(&mut self, below_ms: i64) -> i64 {
+    fn random_offset_ms(&mut self, below_ms: i64) -> i64 {
         i64::try_from(self.random.below(below_ms.unsigned_abs())).unwrap_or(0)
     }
 
-    fn pay(&mut self, at_ms: i64, card: u64, cents: u64, country: &str, device: &str) -> u64 {
-        let id = self.next;
-        self.next += 1;
+    fn add_payment(&mut self, at_ms: i64, card: u64, cents: u64, country: &str, device: &str) -> u64 {
+        let id = self.next_payment_id;
+        self.next_payment_id += 1;
         let payment = Payment {
             id,
             cents,
             country: country.to_owned(),
             device: device.to_owned(),
         };
-        self.events.push((at_ms, Event::Payment(name(card), payment)));
+        self.events.push((at_ms, Event::Payment(card_name(card), payment)));
         id
     }
 
@@ -101,7 +101,7 @@ impl Generator {
         }
     }
 
-    fn honest(&mut self, at_ms: i64) {
+    fn add_legitimate_payment(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let owner = customer(card);
         let device = match self.random.below(1_000) {
@@ -111,23 +111,23 @@ impl Generator {
             _ => format!("phone-{card}"),
         };
         let cents = 100 + self.random.below(owner.limit_cents);
-        self.pay(at_ms, card, cents, &owner.home_country, &device);
+        self.add_payment(at_ms, card, cents, &owner.home_country, &device);
     }
 
     /// Small domestic payments with stolen cards, linked only by their device, which is reused days later.
-    fn ring(&mut self, at_ms: i64) {
+    fn add_fraud_ring(&mut self, at_ms: i64) {
         let device = format!("burner-{}", self.random.bits());
         for n in 0..12 {
             let card = self.random.below(self.cards);
             let country = customer(card).home_country;
             let at_ms = at_ms + n * 5 * MINUTE_MS + if n < 8 { 0 } else { CHARGEBACK_DELAY_MS + DAY_MS / 2 };
-            let payment = self.pay(at_ms, card, 900, &country, &device);
+            let payment = self.add_payment(at_ms, card, 900, &country, &device);
             self.mark_fraud(at_ms, payment);
         }
     }
 
     /// A cloned card is used abroad while its owner pays at home.
-    fn abroad(&mut self, at_ms: i64) {
+    fn add_cloned_card_abroad(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let owner = customer(card);
         let others: Vec<&str> = COUNTRIES
@@ -135,26 +135,26 @@ impl Generator {
             .filter(|country| *country != owner.home_country)
             .collect();
         let country = self.random.pick(&others).copied().unwrap_or("AQ");
-        self.pay(at_ms, card, 500, &owner.home_country, &format!("phone-{card}"));
+        self.add_payment(at_ms, card, 500, &owner.home_country, &format!("phone-{card}"));
         let device = format!("terminal-{}", self.random.bits());
-        let payment = self.pay(at_ms + 10 * MINUTE_MS, card, owner.limit_cents * 2, country, &device);
+        let payment = self.add_payment(at_ms + 10 * MINUTE_MS, card, owner.limit_cents * 2, country, &device);
         self.mark_fraud(at_ms, payment);
     }
 
     /// Many payments in a minute, of which the first look normal.
-    fn burst(&mut self, at_ms: i64) {
+    fn add_burst(&mut self, at_ms: i64) {
         let card = self.random.below(self.cards);
         let country = customer(card).home_country;
         let device = format!("script-{}", self.random.bits());
         for n in 0..15 {
             let at_ms = at_ms + n * 2_000;
-            let payment = self.pay(at_ms, card, 300, &country, &device);
+            let payment = self.add_payment(at_ms, card, 300, &country, &device);
             self.mark_fraud(at_ms, payment);
         }
     }
 }
 
-fn name(card: u64) -> String {
+fn card_name(card: u64) -> String {
     format!("card-{card:06}")
 }
 

@@ -95,10 +95,10 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         .transpose()?;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
     let generator = Generator::new(arguments.seed, arguments.cards, arguments.payments, now_ms);
-    let mut feed = Feed::new(&*cluster)?;
+    let mut writers = InputWriters::new(&*cluster)?;
     // A payment is joined with the customers as of its own time.
     let before_ms = generator.events().first().map_or(now_ms, |(at_ms, _)| at_ms - 1);
-    feed.customers(&generator, before_ms)?;
+    writers.customers(&generator, before_ms)?;
     app.until_caught_up(CATCH_UP_TIMEOUT).await?;
 
     // With ordering, payments may run ahead of decisions. Small steps leave time to kill instances.
@@ -111,7 +111,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         .events()
         .chunk_by(|(one, _), (next, _)| one / step_ms == next / step_ms)
     {
-        feed.events(hours)?;
+        writers.events(hours)?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         decisions.read_to_end(|decision| {
             let payment = decision.key.parse().unwrap_or(u64::MAX);
@@ -210,13 +210,13 @@ impl Extension for Requests {
 }
 
 /// Writers of all input.
-struct Feed {
+struct InputWriters {
     customers: Writer<String, String>,
     payments: Writer<String, Payment>,
     chargebacks: Writer<String, Chargeback>,
 }
 
-impl Feed {
+impl InputWriters {
     fn new(cluster: &dyn Cluster) -> Result<Self, BoxError> {
         Ok(Self {
             customers: cluster.writer(CUSTOMERS, StringSerde, StringSerde)?,
@@ -240,8 +240,9 @@ impl Feed {
         for (at_ms, event) in events {
             match event {
                 Event::Payment(card, payment) => self.payments.send_at(card.clone(), payment.clone(), *at_ms)?,
-                Event::Chargeback(payment, said) => {
-                    self.chargebacks.send_at(payment.to_string(), said.clone(), *at_ms)?;
+                Event::Chargeback(payment, chargeback) => {
+                    self.chargebacks
+                        .send_at(payment.to_string(), chargeback.clone(), *at_ms)?;
                 }
             }
         }
@@ -328,17 +329,17 @@ mod tests {
                 },
             )
         };
-        let mut feed = Feed::new(&*cluster)?;
+        let mut writers = InputWriters::new(&*cluster)?;
         let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
         let app = start(APPLICATION, legacy::topology()?, &cluster, &common, &state).await?;
-        feed.events(&[(now_ms, payment(1))])?;
+        writers.events(&[(now_ms, payment(1))])?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         app.close(CloseOptions::default()).await?;
 
         let (topology, _) = topology_for(&*cluster, Scorer::in_process(), false)?;
         let app = start(APPLICATION, topology, &cluster, &common, &state).await?;
         for event in [Event::Chargeback(1, Chargeback { reason: String::new() }), payment(2)] {
-            feed.events(&[(now_ms + 1, event)])?;
+            writers.events(&[(now_ms + 1, event)])?;
             app.until_caught_up(CATCH_UP_TIMEOUT).await?;
         }
         let decisions = cluster.read(DECISIONS, StringSerde, json::<Decision>())?;

@@ -2,21 +2,21 @@
 use super::model::{Customer, Decision, Evidence, Verdict};
 
 /// The lowest score that requires confirmation.
-const ASK: u32 = 50;
+const ASK_SCORE: u32 = 50;
 /// The lowest score that is declined.
-const DECLINE: u32 = 80;
+const DECLINE_SCORE: u32 = 80;
 
 /// Sums the risk scores of a payment and derives the verdict.
 pub fn decide(evidence: &Evidence, customer: Option<&Customer>) -> Decision {
     let mut score = 0;
     let mut reasons = Vec::new();
-    let mut against = |points: u32, reason: String| {
+    let mut add_risk = |points: u32, reason: String| {
         score += points;
         reasons.push(reason);
     };
     let payment = &evidence.payment;
     if evidence.chargebacks > 0 {
-        against(
+        add_risk(
             90,
             format!(
                 "the device has paid {} times with a card of somebody else",
@@ -26,14 +26,14 @@ pub fn decide(evidence: &Evidence, customer: Option<&Customer>) -> Decision {
     }
     match evidence.other_cards {
         0 | 1 => {}
-        2 => against(30, "the device has paid with 2 other cards in a day".to_owned()),
-        more => against(60, format!("the device has paid with {more} other cards in a day")),
+        2 => add_risk(30, "the device has paid with 2 other cards in a day".to_owned()),
+        more => add_risk(60, format!("the device has paid with {more} other cards in a day")),
     }
     if evidence.in_a_minute > 5 {
-        against(60, format!("{} payments in a minute", evidence.in_a_minute));
+        add_risk(60, format!("{} payments in a minute", evidence.in_a_minute));
     }
     if let Some(country) = &evidence.elsewhere {
-        against(
+        add_risk(
             60,
             format!(
                 "the card was in {country} less than an hour ago, and is in {}",
@@ -42,19 +42,19 @@ pub fn decide(evidence: &Evidence, customer: Option<&Customer>) -> Decision {
         );
     }
     match customer {
-        None => against(30, "nothing is known about the owner".to_owned()),
+        None => add_risk(30, "nothing is known about the owner".to_owned()),
         Some(customer) => {
             if payment.cents > customer.limit_cents {
-                against(40, format!("more than the usual {} cents", customer.limit_cents));
+                add_risk(40, format!("more than the usual {} cents", customer.limit_cents));
             }
             if payment.country != customer.home_country {
-                against(15, format!("{} is not home", payment.country));
+                add_risk(15, format!("{} is not home", payment.country));
             }
         }
     }
     let verdict = match score {
-        DECLINE.. => Verdict::Decline,
-        ASK.. => Verdict::Ask,
+        DECLINE_SCORE.. => Verdict::Decline,
+        ASK_SCORE.. => Verdict::Ask,
         _ => Verdict::Approve,
     };
     Decision {

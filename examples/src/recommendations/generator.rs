@@ -5,11 +5,11 @@ use crate::random::Random;
 /// The default time of the first visit: 2025-01-01T00:00:00Z, in milliseconds.
 const START_MS: i64 = 1_735_689_600_000;
 /// The interval between the starts of two visits.
-const STEP_MS: i64 = 2_000;
+const VISIT_INTERVAL_MS: i64 = 2_000;
 /// The interval between two clicks of a visit.
-pub(super) const PAUSE_MS: i64 = 120_000;
+pub(super) const CLICK_INTERVAL_MS: i64 = 120_000;
 const TASTES: u64 = 25;
-const ITEMS_OF_A_TASTE: u64 = 40;
+const ITEMS_PER_TASTE: u64 = 40;
 /// The percentage of clicks that are random.
 const RANDOM_CLICK_PERCENT: u64 = 20;
 
@@ -35,7 +35,10 @@ impl Generator {
     /// Shifts all clicks so that the last visit starts at about `now_ms`. Brokers apply retention by their own clock.
     #[must_use]
     pub fn ending_at(mut self, now_ms: i64) -> Self {
-        self.start_ms = now_ms - i64::try_from(self.visits).unwrap_or(0).saturating_mul(STEP_MS);
+        self.start_ms = now_ms
+            - i64::try_from(self.visits)
+                .unwrap_or(0)
+                .saturating_mul(VISIT_INTERVAL_MS);
         self
     }
 
@@ -49,9 +52,13 @@ impl Generator {
             let taste = Random::new(person * 2 + self.random.below(2)).below(TASTES);
             for n in (0..).take(usize::try_from(3 + self.random.below(6)).unwrap_or(3)) {
                 let item = self.item(taste);
-                clicks.push((format!("person-{person:05}"), Click { item }, start + n * PAUSE_MS));
+                clicks.push((
+                    format!("person-{person:05}"),
+                    Click { item },
+                    start + n * CLICK_INTERVAL_MS,
+                ));
             }
-            start += STEP_MS;
+            start += VISIT_INTERVAL_MS;
         }
         clicks.sort_by_key(|(_, _, at_ms)| *at_ms);
         clicks
@@ -64,7 +71,7 @@ impl Generator {
         } else {
             taste
         };
-        let place = (0..3).map(|_| self.random.below(ITEMS_OF_A_TASTE)).min().unwrap_or(0);
+        let place = (0..3).map(|_| self.random.below(ITEMS_PER_TASTE)).min().unwrap_or(0);
         format!("item-{taste:02}-{place:02}")
     }
 }
@@ -81,7 +88,7 @@ mod tests {
         assert!(
             clicks
                 .iter()
-                .all(|(_, _, at_ms)| *at_ms < 2_000_000_000_000 + 9 * PAUSE_MS)
+                .all(|(_, _, at_ms)| *at_ms < 2_000_000_000_000 + 9 * CLICK_INTERVAL_MS)
         );
     }
 }

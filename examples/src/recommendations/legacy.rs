@@ -3,7 +3,7 @@
 //! Its store and topic names depend on the order of the operators, so do not change it.
 use millstream::prelude::*;
 
-use super::lists::{judge, judge_popular};
+use super::lists::{evaluate_against_trending, evaluate_click};
 use super::model::{Click, List, Neighbours, Suggestion, Trending, Visit};
 use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
 
@@ -11,51 +11,61 @@ pub(super) fn topology() -> Result<Topology, BuildError> {
     let builder = StreamsBuilder::new();
     let clicks = builder.stream::<String, Click>(CLICKS);
 
-    // A visit counts once it is over, so that each pair of its items counts once.
+    // A visit is emitted only when its session closes, so that each pair of its items is counted only once.
     let visits = clicks
         .group_by_key()
         .windowed_by(SessionWindows::of(minutes(30)).grace(minutes(1)))
         .emit(EmitStrategy::OnWindowClose)
         .aggregate_with(
             Visit::default,
-            |_, click, visit| visit.with(&click.item),
-            |_, earlier, later| earlier.and(&later),
+            |_, click, visit| visit.add_click(&click.item),
+            |_, earlier, later| earlier.merge(&later),
             // Must exceed any period without clicks, so that a visit that closes late is still retained.
             Materialized::new().retention(days(1)),
         );
     let neighbours = visits
         .to_stream()
-        .flat_map(|_, visit| visit.as_ref().map(Visit::each).unwrap_or_default())
+        .flat_map(|_, visit| visit.as_ref().map(Visit::co_viewed_by_item).unwrap_or_default())
         .group_by_key()
-        .aggregate_with(Neighbours::default, |_, visit, known| known.with(visit), NEIGHBOURS);
+        .aggregate_with(
+            Neighbours::default,
+            |_, visit, neighbours| neighbours.add_visit(visit),
+            NEIGHBOURS,
+        );
 
     // Repartition the click by item to look up its neighbours, and then by user again.
     let lists = clicks
         .map(|person, click| (click.item.clone(), person.clone()))
         .left_join_with(
             &neighbours,
-            |item, person, known| Suggestion {
+            |item, person, neighbours| Suggestion {
                 person: person.clone(),
                 because: item.clone(),
-                items: known.map(Neighbours::best).unwrap_or_default(),
+                items: neighbours.map(Neighbours::most_frequent).unwrap_or_default(),
             },
             Joined::new(),
         )
         .group_by(|_, suggestion| suggestion.person.clone())
-        .aggregate_with(List::default, |_, suggestion, list| list.with(suggestion), LISTS);
+        .aggregate_with(
+            List::default,
+            |_, suggestion, list| list.add_suggestion(suggestion),
+            LISTS,
+        );
 
     trending_items(&clicks).to(TRENDING);
     let trending = builder.global_table::<String, Trending>(TRENDING);
 
     clicks
-        .left_join(&lists, |click, list| (click.item.clone(), judge(&click.item, list)))
+        .left_join(&lists, |click, list| {
+            (click.item.clone(), evaluate_click(&click.item, list))
+        })
         .left_join_global(
             &trending,
             |_, _| ALL.to_owned(),
-            |(item, judged), trending| judge_popular(item, *judged, trending),
+            |(item, quality), trending| evaluate_against_trending(item, *quality, trending),
         )
         .group_by(|_, _| ALL.to_owned())
-        .reduce(|all, one| all.and(one))
+        .reduce(|all, one| all.merge(one))
         .to_stream()
         .to(QUALITY);
     builder.build()
@@ -87,7 +97,7 @@ fn trending_items(clicks: &KStream<String, Click>) -> KStream<String, Option<Tre
                 .next()
                 .map(|(item, n)| (item.as_str(), *n))
                 .unwrap_or_default();
-            all.with(one.hour, item, clicks)
+            all.set_count(one.hour, item, clicks)
         })
         .to_stream()
 }
@@ -102,7 +112,7 @@ mod tests {
         let mut rates = Vec::new();
         for topology in [topology()?, super::super::topology()?] {
             let driver = TopologyTestDriver::new(&topology)?;
-            // The second batch is judged by the finished visits of the first.
+            // The second batch is evaluated against the finished visits of the first.
             for (seed, delay_ms) in [(1, 0), (2, 7_200_000)] {
                 for (person, click, at_ms) in Generator::new(seed, 500, 50).clicks() {
                     driver.pipe_at(CLICKS, person, click, at_ms + delay_ms)?;

@@ -10,20 +10,20 @@ const MAX_NEIGHBOURS: usize = 120;
 /// The maximum number of items counted per hour.
 const MAX_TRENDING: usize = 60;
 /// The number of neighbours that a click adds to a list.
-const SUGGESTED: usize = 15;
-/// Length of a list.
+const SUGGESTIONS_PER_CLICK: usize = 15;
+/// The maximum length of a list.
 const MAX_ENTRIES: usize = 30;
 /// The maximum number of seen items per user.
 const MAX_SEEN: usize = 100;
 /// The factor by which scores decay with each click.
 const DECAY: f64 = 0.8;
 /// The number of leading entries that are evaluated.
-const JUDGED: usize = 10;
+const EVALUATED_TOP_K: usize = 10;
 
 impl Visit {
     /// Adds a click.
     #[must_use]
-    pub fn with(mut self, item: &str) -> Self {
+    pub fn add_click(mut self, item: &str) -> Self {
         if self.items.len() < MAX_VISIT_ITEMS && !self.items.iter().any(|known| known == item) {
             self.items.push(item.to_owned());
         }
@@ -32,12 +32,12 @@ impl Visit {
 
     /// Merges two visits that a click has bridged.
     #[must_use]
-    pub fn and(self, later: &Self) -> Self {
-        later.items.iter().fold(self, |visit, item| visit.with(item))
+    pub fn merge(self, later: &Self) -> Self {
+        later.items.iter().fold(self, |visit, item| visit.add_click(item))
     }
 
     /// Pairs each item with the other items of the visit.
-    pub fn each(&self) -> Vec<(String, Self)> {
+    pub fn co_viewed_by_item(&self) -> Vec<(String, Self)> {
         let others = |item: &String| Self {
             items: self.items.iter().filter(|other| *other != item).cloned().collect(),
         };
@@ -48,29 +48,29 @@ impl Visit {
 impl Neighbours {
     /// Counts the items of a visit. Above the limit, the rarest are dropped and start from zero if they recur.
     #[must_use]
-    pub fn with(mut self, visit: &Visit) -> Self {
+    pub fn add_visit(mut self, visit: &Visit) -> Self {
         for item in &visit.items {
             *self.times.entry(item.clone()).or_default() += 1;
         }
-        keep_most(&mut self.times, MAX_NEIGHBOURS);
+        prune_rarest(&mut self.times, MAX_NEIGHBOURS);
         self
     }
 
     /// Returns the most frequent neighbours first.
-    pub fn best(&self) -> Vec<String> {
-        best(&self.times, SUGGESTED)
+    pub fn most_frequent(&self) -> Vec<String> {
+        most_frequent(&self.times, SUGGESTIONS_PER_CLICK)
     }
 }
 
 /// Drops the rarest half when the limit is exceeded.
-fn keep_most<N: Copy + Ord>(times: &mut BTreeMap<String, N>, most: usize) {
-    if times.len() > most {
-        let kept = best(times, most / 2);
+fn prune_rarest<N: Copy + Ord>(times: &mut BTreeMap<String, N>, limit: usize) {
+    if times.len() > limit {
+        let kept = most_frequent(times, limit / 2);
         times.retain(|item, _| kept.contains(item));
     }
 }
 
-fn best<N: Copy + Ord>(times: &BTreeMap<String, N>, count: usize) -> Vec<String> {
+fn most_frequent<N: Copy + Ord>(times: &BTreeMap<String, N>, count: usize) -> Vec<String> {
     let mut items: Vec<(&String, N)> = times.iter().map(|(item, times)| (item, *times)).collect();
     items.sort_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(b.0)));
     items.into_iter().take(count).map(|(item, _)| item.clone()).collect()
@@ -79,7 +79,7 @@ fn best<N: Copy + Ord>(times: &BTreeMap<String, N>, count: usize) -> Vec<String>
 impl List {
     /// Applies a click: boosts the suggested items and decays the others.
     #[must_use]
-    pub fn with(mut self, suggestion: &Suggestion) -> Self {
+    pub fn add_suggestion(mut self, suggestion: &Suggestion) -> Self {
         self.seen.retain(|item| *item != suggestion.because);
         self.seen.push(suggestion.because.clone());
         if self.seen.len() > MAX_SEEN {
@@ -110,7 +110,7 @@ impl List {
 impl Trending {
     /// Sets an item's count for an hour. A later hour replaces the current one.
     #[must_use]
-    pub fn with(mut self, hour: i64, item: &str, clicks: u64) -> Self {
+    pub fn set_count(mut self, hour: i64, item: &str, clicks: u64) -> Self {
         if hour > self.hour {
             self = Self {
                 hour,
@@ -119,16 +119,18 @@ impl Trending {
         }
         if hour == self.hour {
             self.times.insert(item.to_owned(), clicks);
-            keep_most(&mut self.times, MAX_TRENDING);
+            prune_rarest(&mut self.times, MAX_TRENDING);
         }
         self
     }
 }
 
 /// Evaluates a click against the user's previous list.
-pub(super) fn judge(item: &str, list: Option<&List>) -> Quality {
+pub(super) fn evaluate_click(item: &str, list: Option<&List>) -> Quality {
     let is_new = list.is_none_or(|list| !list.seen.iter().any(|seen| seen == item));
-    let entries = list.into_iter().flat_map(|list| list.entries.iter().take(JUDGED));
+    let entries = list
+        .into_iter()
+        .flat_map(|list| list.entries.iter().take(EVALUATED_TOP_K));
     let is_foreseen = is_new && entries.into_iter().any(|entry| entry.item == item);
     Quality {
         clicks: 1,
@@ -139,18 +141,22 @@ pub(super) fn judge(item: &str, list: Option<&List>) -> Quality {
 }
 
 /// Evaluates the same click against the trending items.
-pub(super) fn judge_popular(item: &str, judged: Quality, trending: Option<&Trending>) -> Quality {
-    let is_popular = trending.is_some_and(|trending| best(&trending.times, JUDGED).iter().any(|known| known == item));
+pub(super) fn evaluate_against_trending(item: &str, quality: Quality, trending: Option<&Trending>) -> Quality {
+    let is_popular = trending.is_some_and(|trending| {
+        most_frequent(&trending.times, EVALUATED_TOP_K)
+            .iter()
+            .any(|known| known == item)
+    });
     Quality {
-        popular: judged.new * u64::from(is_popular),
-        ..judged
+        popular: quality.new * u64::from(is_popular),
+        ..quality
     }
 }
 
 impl Quality {
     /// Adds the counts of `other`.
     #[must_use]
-    pub fn and(self, other: &Self) -> Self {
+    pub fn merge(self, other: &Self) -> Self {
         Self {
             clicks: self.clicks + other.clicks,
             new: self.new + other.new,
@@ -178,13 +184,16 @@ mod tests {
 
     #[test]
     fn repeated_suggestions_rank_first_and_seen_items_are_removed() {
-        let list = List::default().with(&suggestion("tea", &["cup", "pot"]));
+        let list = List::default().add_suggestion(&suggestion("tea", &["cup", "pot"]));
         assert_eq!(items(&list), ["cup", "pot"]);
-        let list = list.with(&suggestion("cup", &["pot", "tea", "spoon"]));
+        let list = list.add_suggestion(&suggestion("cup", &["pot", "tea", "spoon"]));
         assert_eq!(items(&list), ["pot", "spoon"]);
-        assert_eq!(judge("pot", Some(&list)).foreseen, 1);
+        assert_eq!(evaluate_click("pot", Some(&list)).foreseen, 1);
         assert_eq!(
-            (judge("tea", Some(&list)).new, judge("milk", Some(&list)).foreseen),
+            (
+                evaluate_click("tea", Some(&list)).new,
+                evaluate_click("milk", Some(&list)).foreseen
+            ),
             (0, 0)
         );
     }
@@ -194,8 +203,8 @@ mod tests {
         let visit = |n: usize| Visit {
             items: vec!["often".to_owned(), format!("item {n}")],
         };
-        let all = (0..2 * MAX_NEIGHBOURS).fold(Neighbours::default(), |all, n| all.with(&visit(n)));
+        let all = (0..2 * MAX_NEIGHBOURS).fold(Neighbours::default(), |all, n| all.add_visit(&visit(n)));
         assert!(all.times.len() <= MAX_NEIGHBOURS);
-        assert_eq!(all.best()[0], "often");
+        assert_eq!(all.most_frequent()[0], "often");
     }
 }

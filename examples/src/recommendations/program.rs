@@ -6,7 +6,7 @@ use clap::Parser;
 use millstream::cluster::StartOffset;
 use millstream::prelude::*;
 
-use super::generator::{Generator, PAUSE_MS};
+use super::generator::{CLICK_INTERVAL_MS, Generator};
 use super::model::{Click, Quality};
 use super::{APPLICATION, CLICKS, QUALITY, TRENDING, legacy, topology};
 use crate::BoxError;
@@ -42,7 +42,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
-    let mut judged = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
+    let mut quality_reader = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
     let ordered = can_order(&*cluster, APPLICATION, &format!("{}-repartition", super::LISTS))?;
     let topology = if ordered { topology()? } else { legacy::topology()? };
     if !arguments.common.generates() {
@@ -58,14 +58,18 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
     let mut writer = cluster.writer(CLICKS, StringSerde, json::<Click>())?;
     let mut quality = Quality::default();
     // Without ordering, a list must be updated before the next click of its person is written.
-    let step_ms = if ordered { 5 * PAUSE_MS } else { PAUSE_MS };
-    for moment in clicks.chunk_by(|(.., one), (.., next)| one / step_ms == next / step_ms) {
-        for (person, click, at_ms) in moment {
+    let step_ms = if ordered {
+        5 * CLICK_INTERVAL_MS
+    } else {
+        CLICK_INTERVAL_MS
+    };
+    for step in clicks.chunk_by(|(.., one), (.., next)| one / step_ms == next / step_ms) {
+        for (person, click, at_ms) in step {
             writer.send_at(person.clone(), click.clone(), *at_ms)?;
         }
         writer.flush()?;
         app.until_caught_up(CATCH_UP_TIMEOUT).await?;
-        judged.read_to_end(|latest| quality = latest.value)?;
+        quality_reader.read_to_end(|latest| quality = latest.value)?;
         print_line(&quality.to_string());
     }
     print_line(&format!(

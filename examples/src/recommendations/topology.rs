@@ -1,7 +1,7 @@
 //! The topology: derives visits, neighbours and lists from clicks, and evaluates the lists.
 use millstream::prelude::*;
 
-use super::lists::{judge, judge_popular};
+use super::lists::{evaluate_against_trending, evaluate_click};
 use super::model::{Click, List, Neighbours, Suggestion, Trending, Visit};
 use super::{ALL, CLICKS, LISTS, NEIGHBOURS, QUALITY, TRENDING};
 
@@ -17,29 +17,30 @@ pub fn topology() -> Result<Topology, BuildError> {
     builder.event_time(EventTime::ordered());
     let clicks = builder.stream::<String, Click>(CLICKS);
 
-    // The clicks feed the lists, so they can wait for them only in another topic. It is declared first, so that a click is
-    // judged before it updates its list.
-    let judged = clicks.repartition_with(Repartitioned::named("judged"));
+    // Each click is evaluated against the lists, so it must wait until they have reached its event time. The lists are
+    // built from the same clicks, so the waiting is done by a copy in a repartition topic. The copy is declared first,
+    // so that a click is evaluated before it updates its list.
+    let clicks_to_evaluate = clicks.repartition_with(Repartitioned::named("judged"));
 
-    // A visit counts once it is over, so that each pair of its items counts once.
+    // A visit is emitted only when its session closes, so that each pair of its items is counted only once.
     let visits = clicks
         .group_by_key()
         .windowed_by(SessionWindows::of(minutes(30)).grace(minutes(1)))
         .emit(EmitStrategy::OnWindowClose)
         .aggregate_with(
             Visit::default,
-            |_, click, visit| visit.with(&click.item),
-            |_, earlier, later| earlier.and(&later),
+            |_, click, visit| visit.add_click(&click.item),
+            |_, earlier, later| earlier.merge(&later),
             // Must exceed any period without clicks, so that a visit that closes late is still retained.
             Materialized::named("visits").retention(days(1)),
         );
     let neighbours = visits
         .to_stream()
-        .flat_map(|_, visit| visit.as_ref().map(Visit::each).unwrap_or_default())
+        .flat_map(|_, visit| visit.as_ref().map(Visit::co_viewed_by_item).unwrap_or_default())
         .group_by_key()
         .aggregate_with(
             Neighbours::default,
-            |_, visit, known| known.with(visit),
+            |_, visit, neighbours| neighbours.add_visit(visit),
             Materialized::named(NEIGHBOURS).ttl(days(IDLE_DAYS)),
         );
 
@@ -48,32 +49,34 @@ pub fn topology() -> Result<Topology, BuildError> {
         .map(|person, click| (click.item.clone(), person.clone()))
         .left_join_with(
             &neighbours,
-            |item, person, known| Suggestion {
+            |item, person, neighbours| Suggestion {
                 person: person.clone(),
                 because: item.clone(),
-                items: known.map(Neighbours::best).unwrap_or_default(),
+                items: neighbours.map(Neighbours::most_frequent).unwrap_or_default(),
             },
             Joined::new(),
         )
         .group_by(|_, suggestion| suggestion.person.clone())
         .aggregate_with(
             List::default,
-            |_, suggestion, list| list.with(suggestion),
+            |_, suggestion, list| list.add_suggestion(suggestion),
             Materialized::named(LISTS).ttl(days(IDLE_DAYS)),
         );
 
     trending_items(&clicks).to(TRENDING);
     let trending = builder.global_table::<String, Trending>(TRENDING);
 
-    judged
-        .left_join(&lists, |click, list| (click.item.clone(), judge(&click.item, list)))
+    clicks_to_evaluate
+        .left_join(&lists, |click, list| {
+            (click.item.clone(), evaluate_click(&click.item, list))
+        })
         .left_join_global(
             &trending,
             |_, _| ALL.to_owned(),
-            |(item, judged), trending| judge_popular(item, *judged, trending),
+            |(item, quality), trending| evaluate_against_trending(item, *quality, trending),
         )
         .group_by(|_, _| ALL.to_owned())
-        .reduce(|all, one| all.and(one))
+        .reduce(|all, one| all.merge(one))
         .to_stream()
         .to(QUALITY);
     builder.build()

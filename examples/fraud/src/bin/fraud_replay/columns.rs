@@ -67,7 +67,7 @@ pub(crate) struct Columns {
     label: Option<String>,
 }
 
-pub(crate) struct Chosen {
+pub(crate) struct ChosenColumns {
     pub(crate) time: String,
     pub(crate) card: String,
     pub(crate) amount: String,
@@ -75,7 +75,7 @@ pub(crate) struct Chosen {
 }
 
 impl Columns {
-    pub(crate) fn choose(&self, names: &[String]) -> Result<Chosen, String> {
+    pub(crate) fn choose(&self, names: &[String]) -> Result<ChosenColumns, String> {
         let required = |given: &Option<String>, usual, flag: &str| {
             given.clone().or_else(|| recognize(names, usual)).ok_or_else(|| {
                 let is_known = |name: &str| [TIME, CARD, AMOUNT].iter().any(|usual| is_usual(name, usual));
@@ -86,7 +86,7 @@ impl Columns {
                 format!("no column has a usual name for the {flag}; {advice}")
             })
         };
-        Ok(Chosen {
+        Ok(ChosenColumns {
             time: required(&self.time, TIME, "time")?,
             card: required(&self.card, CARD, "card")?,
             amount: required(&self.amount, AMOUNT, "amount")?,
@@ -106,7 +106,7 @@ fn recognize(names: &[String], usual: &[&str]) -> Option<String> {
     usual.iter().find_map(find).cloned()
 }
 
-impl fmt::Display for Chosen {
+impl fmt::Display for ChosenColumns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) const PAYMENTS: &str = "payments";
 pub(crate) const VERDICTS: &str = "verdicts";
 /// An amount is unusual if it exceeds the card's mean by this factor.
-const FACTOR: f64 = 3.0;
+const MEAN_FACTOR: f64 = 3.0;
 /// The number of earlier payments that make a mean meaningful.
-const HISTORY: i64 = 5;
+const MIN_EARLIER_PAYMENTS: i64 = 5;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Payment {
@@ -24,7 +24,7 @@ pub(crate) struct Verdict {
 }
 
 pub(crate) fn description() -> String {
-    format!("over {FACTOR} times the card's mean amount of 30 days, or over {USUAL_COUNT} payments in a minute")
+    format!("over {MEAN_FACTOR} times the card's mean amount of 30 days, or over {USUAL_COUNT} payments in a minute")
 }
 
 pub(crate) fn topology() -> Result<Topology, BuildError> {
@@ -39,7 +39,8 @@ pub(crate) fn topology() -> Result<Topology, BuildError> {
         .rolling(features, move |payment, card| {
             // The features include this payment.
             let (amount, earlier) = (payment.amount.abs(), card[in_month] - 1);
-            let is_large = earlier >= HISTORY && amount > FACTOR * (card[spent] - amount) / earlier as f64;
+            let is_large =
+                earlier >= MIN_EARLIER_PAYMENTS && amount > MEAN_FACTOR * (card[spent] - amount) / earlier as f64;
             Verdict {
                 is_alert: is_large || card[in_minute].unsigned_abs() > USUAL_COUNT,
                 label: payment.label,
