@@ -182,7 +182,7 @@ impl KafkaCluster {
         properties: &[(String, String)],
         tokens: Option<SaslTokens>,
     ) -> Result<Self> {
-        reserved::refuse(properties)?;
+        reserved::reject(properties)?;
         let client = client.unwrap_or_else(|| Client::of(properties));
         check(client, properties)?;
         for (name, value) in properties {

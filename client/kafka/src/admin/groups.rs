@@ -63,8 +63,8 @@ pub(crate) async fn describe_streams_group(
 
 async fn describe(pool: &mut Pool, group_id: &str) -> Result<Option<GroupDescription>> {
     let address = find_coordinator(pool, group_id).await?;
-    let group = describe_streams_group(pool.at(&address).await?, group_id).await;
-    let group = group.inspect_err(|_| pool.forget(&address))?;
+    let group = describe_streams_group(pool.connection_to(&address).await?, group_id).await;
+    let group = group.inspect_err(|_| pool.close_connection(&address))?;
     Ok(group.map(|group| GroupDescription {
         members: group.members.len(),
         topology: group.topology,
@@ -76,8 +76,8 @@ type Membership = Option<(GroupMembers, bool)>;
 
 async fn members(pool: &mut Pool, group_id: &str) -> Result<Membership> {
     let address = find_coordinator(pool, group_id).await?;
-    let members = describe_members(pool.at(&address).await?, group_id).await;
-    members.inspect_err(|_| pool.forget(&address))
+    let members = describe_members(pool.connection_to(&address).await?, group_id).await;
+    members.inspect_err(|_| pool.close_connection(&address))
 }
 
 async fn describe_members(connection: &mut Connection, group_id: &str) -> Result<Membership> {
@@ -131,8 +131,8 @@ async fn all_groups(pool: &mut Pool) -> Result<Vec<String>> {
     for broker in pool.metadata([]).await?.brokers {
         let address = pool.broker(broker.node_id.0)?;
         let request = ListGroupsRequest::default();
-        let response = pool.at(&address).await?.request(&request, LIST_GROUPS).await;
-        let response = response.inspect_err(|_| pool.forget(&address))?;
+        let response = pool.connection_to(&address).await?.request(&request, LIST_GROUPS).await;
+        let response = response.inspect_err(|_| pool.close_connection(&address))?;
         if response.error_code != 0 {
             return Err(broker_error(
                 Call::DescribeGroup,
@@ -162,23 +162,31 @@ pub(crate) async fn committed(
 
 async fn all_committed(pool: &mut Pool, group_id: &str) -> Result<Vec<OffsetToCommit>> {
     let address = find_coordinator(pool, group_id).await?;
-    let offsets = committed(pool.at(&address).await?, group_id, None, None, true).await;
-    offsets.inspect_err(|_| pool.forget(&address))
+    let offsets = committed(pool.connection_to(&address).await?, group_id, None, None, true).await;
+    offsets.inspect_err(|_| pool.close_connection(&address))
 }
 
 async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let request = offsets::commit_request(&GroupIdentity::non_member(group_id), offsets);
-    let response = pool.at(&address).await?.request(&request, offsets::VERSIONS).await;
-    offsets::commit_response(group_id, &response.inspect_err(|_| pool.forget(&address))?)
+    let response = pool
+        .connection_to(&address)
+        .await?
+        .request(&request, offsets::VERSIONS)
+        .await;
+    offsets::commit_response(group_id, &response.inspect_err(|_| pool.close_connection(&address))?)
 }
 
 async fn delete(pool: &mut Pool, group_id: &str) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let name = GroupId(StrBytes::from_string(group_id.to_owned()));
     let request = DeleteGroupsRequest::default().with_groups_names(vec![name]);
-    let response = pool.at(&address).await?.request(&request, DELETE_GROUPS).await;
-    let response = response.inspect_err(|_| pool.forget(&address))?;
+    let response = pool
+        .connection_to(&address)
+        .await?
+        .request(&request, DELETE_GROUPS)
+        .await;
+    let response = response.inspect_err(|_| pool.close_connection(&address))?;
     let result = response.results.first().ok_or_else(|| malformed("DeleteGroups"))?;
     match i32::from(result.error_code) {
         0 | GROUP_ID_NOT_FOUND => Ok(()),

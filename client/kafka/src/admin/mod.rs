@@ -45,7 +45,7 @@ use crate::{
 const CREATE_TOPICS: (i16, i16) = (2, 7);
 const DELETE_TOPICS: (i16, i16) = (1, 6);
 /// The first DeleteTopics version that takes `DeleteTopicState` entries instead of names.
-const WITH_STATES: i16 = 6;
+const FIRST_VERSION_WITH_STATES: i16 = 6;
 const LIST_OFFSETS: (i16, i16) = (2, 7);
 const DELETE_RECORDS: (i16, i16) = (1, 2);
 
@@ -105,7 +105,7 @@ impl WireAdmin {
 
 /// Sends a request that any broker can serve.
 pub(crate) async fn send_to_any<R: Request>(pool: &mut Pool, request: &R, versions: (i16, i16)) -> Result<R::Response> {
-    let address = pool.any().await?;
+    let address = pool.any_broker().await?;
     send_to(pool, &address, request, versions).await
 }
 
@@ -115,8 +115,8 @@ pub(crate) async fn send_to<R: Request>(
     request: &R,
     versions: (i16, i16),
 ) -> Result<R::Response> {
-    let response = pool.at(at).await?.request(request, versions).await;
-    response.inspect_err(|_| pool.forget(at))
+    let response = pool.connection_to(at).await?.request(request, versions).await;
+    response.inspect_err(|_| pool.close_connection(at))
 }
 
 async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(String, i32)>> {
@@ -174,7 +174,7 @@ fn create_topics_request(topics: &[TopicInfo], limit: Duration) -> CreateTopicsR
 fn delete_topics_request(version: i16, topics: &[String], limit: Duration) -> DeleteTopicsRequest {
     let request = DeleteTopicsRequest::default().with_timeout_ms(millis(limit));
     let names = topics.iter().map(|name| topic_name(name));
-    if version < WITH_STATES {
+    if version < FIRST_VERSION_WITH_STATES {
         return request.with_topic_names(names.collect());
     }
     let states = names.map(|name| DeleteTopicState::default().with_name(Some(name)));
@@ -407,7 +407,10 @@ impl Admin for WireAdmin {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
             async move {
                 let address = pool.controller().await?;
-                let version = pool.at(&address).await?.version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
+                let version = pool
+                    .connection_to(&address)
+                    .await?
+                    .version::<DeleteTopicsRequest>(DELETE_TOPICS)?;
                 let request = delete_topics_request(version, topics, timeout);
                 let response = send_to(pool, &address, &request, (version, version)).await?;
                 if let Some(topic) = response

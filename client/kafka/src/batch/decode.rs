@@ -9,7 +9,7 @@ pub(super) const MIN_RECORD_BYTES: usize = 7;
 
 /// The location of a record's fields in the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Slot {
+pub(super) struct RecordLocation {
     pub(super) timestamp: i64,
     /// Relative to the base offset of the enclosing `Records`.
     pub(super) offset_delta: u32,

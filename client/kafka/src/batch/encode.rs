@@ -5,7 +5,7 @@ use millstream_cluster::Headers;
 
 use super::{
     compression::{Codec, Compressor},
-    header::{CHECKED_FROM, HEADER_BYTES},
+    header::{CHECKSUMMED_FROM, HEADER_BYTES},
 };
 
 /// The maximum size of a record, excluding its key, value and headers.
@@ -15,7 +15,7 @@ const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
 const MAGIC: usize = 16;
 const CHECKSUM: usize = 17;
-const ATTRIBUTES: usize = CHECKED_FROM;
+const ATTRIBUTES: usize = CHECKSUMMED_FROM;
 const LAST_OFFSET_DELTA: usize = 23;
 const FIRST_TIMESTAMP: usize = 27;
 const MAX_TIMESTAMP: usize = 35;
@@ -43,7 +43,7 @@ pub(crate) struct Builder {
 
 /// A complete batch that still lacks the fields that `stamp` writes.
 #[derive(Debug)]
-pub(crate) struct Sealed {
+pub(crate) struct SealedBatch {
     pub(crate) bytes: Vec<u8>,
     pub(crate) count: i32,
 }
@@ -121,7 +121,7 @@ impl Builder {
     }
 
     /// Compresses the records if that makes them smaller, and fills in the header. `spare` is a scratch buffer.
-    pub(crate) fn seal(self, compressor: &mut Compressor, spare: &mut Vec<u8>) -> Sealed {
+    pub(crate) fn seal(self, compressor: &mut Compressor, spare: &mut Vec<u8>) -> SealedBatch {
         let mut bytes = self.bytes;
         spare.clear();
         spare.resize(HEADER_BYTES, 0);
@@ -139,7 +139,7 @@ impl Builder {
         set(&mut bytes, FIRST_TIMESTAMP, &self.first_timestamp.to_be_bytes());
         set(&mut bytes, MAX_TIMESTAMP, &self.max_timestamp.to_be_bytes());
         set(&mut bytes, COUNT, &self.count.to_be_bytes());
-        Sealed {
+        SealedBatch {
             bytes,
             count: self.count,
         }
@@ -154,7 +154,7 @@ pub(crate) fn stamp(batch: &mut [u8], producer: ProducerIdentity, sequence: i32,
     set(batch, PRODUCER_ID, &producer.id.to_be_bytes());
     set(batch, PRODUCER_EPOCH, &producer.epoch.to_be_bytes());
     set(batch, SEQUENCE, &sequence.to_be_bytes());
-    let checksum = crc32c::crc32c(batch.get(CHECKED_FROM..).unwrap_or_default());
+    let checksum = crc32c::crc32c(batch.get(CHECKSUMMED_FROM..).unwrap_or_default());
     set(batch, CHECKSUM, &checksum.to_be_bytes());
 }
 

@@ -5,7 +5,7 @@ use millstream_cluster::Headers;
 
 use super::{
     compression::{Codec, Compressor, Decompressor},
-    encode::{Builder, ProducerIdentity, Sealed, stamp},
+    encode::{Builder, ProducerIdentity, SealedBatch, stamp},
     split::split,
 };
 
@@ -26,7 +26,7 @@ fn decode(batch: &[u8]) -> RecordSet {
     .unwrap()
 }
 
-fn sealed(builder: Builder, codec: Codec) -> Sealed {
+fn sealed(builder: Builder, codec: Codec) -> SealedBatch {
     builder.seal(&mut Compressor::new(codec, None), &mut Vec::new())
 }
 

@@ -8,8 +8,8 @@ use millstream_record::{RawHeaders, RawRecord};
 use super::{
     Corruption,
     compression::{Codec, DecompressError, Decompressor},
-    decode::{MIN_RECORD_BYTES, NULL, RecordHeaders, Slot, record},
-    header::{CHECKED_FROM, HEADER_BYTES, Header},
+    decode::{MIN_RECORD_BYTES, NULL, RecordHeaders, RecordLocation, record},
+    header::{CHECKSUMMED_FROM, HEADER_BYTES, Header},
 };
 use crate::leader_epochs::LeaderEpochs;
 
@@ -18,22 +18,22 @@ const MAX_BATCH_BYTES: usize = 256 << 20;
 
 /// An aborted transaction: its producer ID and its first offset in the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Aborted {
+pub(crate) struct AbortedTransaction {
     pub(crate) producer_id: i64,
     pub(crate) first_offset: i64,
 }
 
 /// Tracks which batches belong to aborted transactions. Each response has its own list, which applies only to it.
 #[derive(Default)]
-struct Transactions {
+struct AbortFilter {
     /// The aborted transactions that have not been reached yet, sorted by first offset.
-    aborted: VecDeque<Aborted>,
+    aborted: VecDeque<AbortedTransaction>,
     /// The producers whose records are skipped until their next transaction marker.
     ignored: Vec<i64>,
 }
 
-impl Transactions {
-    fn reached(&mut self, header: &Header) {
+impl AbortFilter {
+    fn advance_to(&mut self, header: &Header) {
         while let Some(next) = self
             .aborted
             .front()
@@ -45,7 +45,7 @@ impl Transactions {
     }
 
     /// Handles a transaction marker: the producer's transaction has ended, so its records are no longer skipped.
-    fn ended(&mut self, producer_id: i64) {
+    fn handle_marker(&mut self, producer_id: i64) {
         // Remove every entry, because a response may list the same transaction twice.
         self.ignored.retain(|ignored| *ignored != producer_id);
     }
@@ -73,13 +73,13 @@ pub(crate) struct Chunk {
     open: Option<OpenBatch>,
     /// The fetch offset. Brokers send whole batches, so earlier records must be skipped.
     from: i64,
-    transactions: Transactions,
+    abort_filter: AbortFilter,
     is_compact: bool,
 }
 
 /// A summary of the batch headers of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
+pub(crate) struct ChunkSummary {
     /// The offset after the last complete batch, if there is one.
     pub(crate) next: Option<i64>,
     pub(crate) leader_epoch: i32,
@@ -88,8 +88,8 @@ pub(crate) struct Extent {
 }
 
 /// Scans the batch headers, so that the next fetch can be sent before any record is decoded.
-pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
-    let mut extent = Extent {
+pub(crate) fn summarize(mut bytes: &[u8]) -> ChunkSummary {
+    let mut summary = ChunkSummary {
         next: None,
         leader_epoch: -1,
         is_corrupt: false,
@@ -97,14 +97,14 @@ pub(crate) fn extent(mut bytes: &[u8]) -> Extent {
     loop {
         match Header::read(bytes) {
             Ok(Some(header)) => {
-                extent.next = Some(header.next_offset());
-                extent.leader_epoch = header.leader_epoch;
+                summary.next = Some(header.next_offset());
+                summary.leader_epoch = header.leader_epoch;
                 bytes = bytes.get(header.bytes..).unwrap_or_default();
             }
-            Ok(None) => return extent,
+            Ok(None) => return summary,
             Err(_) => {
-                extent.is_corrupt = true;
-                return extent;
+                summary.is_corrupt = true;
+                return summary;
             }
         }
     }
@@ -119,14 +119,14 @@ pub(crate) fn record_epochs(mut bytes: &[u8], epochs: &mut LeaderEpochs) {
 }
 
 impl Chunk {
-    pub(crate) fn new(batches: Bytes, from: i64, mut aborted: Vec<Aborted>) -> Self {
+    pub(crate) fn new(batches: Bytes, from: i64, mut aborted: Vec<AbortedTransaction>) -> Self {
         aborted.sort_unstable_by_key(|aborted| aborted.first_offset);
         Self {
             batches,
             at: 0,
             open: None,
             from,
-            transactions: Transactions {
+            abort_filter: AbortFilter {
                 aborted: aborted.into(),
                 ignored: Vec::new(),
             },
@@ -168,7 +168,7 @@ impl Chunk {
         let max = max.max(1);
         let mut records: Option<Records> = None;
         loop {
-            let taken = records.as_ref().map_or(0, |records| records.slots.len());
+            let taken = records.as_ref().map_or(0, |records| records.locations.len());
             let opened = match self.open.take() {
                 _ if taken >= max => return Ok(records),
                 Some(open) => Ok(Some(open)),
@@ -184,12 +184,12 @@ impl Chunk {
             if taken == 0 {
                 records = Some(Records::begin(&open, max));
             }
-            let Some(piece) = records.as_mut().filter(|piece| piece.can_append(&open)) else {
+            let Some(target) = records.as_mut().filter(|target| target.can_append(&open)) else {
                 self.open = Some(open);
                 return Ok(records);
             };
-            let filled = piece.fill(&mut open, self.from, max);
-            if piece.slots.is_empty() {
+            let filled = target.fill(&mut open, self.from, max);
+            if target.locations.is_empty() {
                 records = None;
             }
             if open.remaining > 0 {
@@ -205,11 +205,11 @@ impl Chunk {
     /// Opens the next batch that has visible records.
     fn next(&mut self, decompressor: &mut Decompressor) -> Result<Option<OpenBatch>, Corruption> {
         while let Some(header) = Header::read(self.batches.get(self.at..).unwrap_or_default())? {
-            self.transactions.reached(&header);
-            let ignored = self.transactions.ignores(&header);
+            self.abort_filter.advance_to(&header);
+            let ignored = self.abort_filter.ignores(&header);
             let mut opened = None;
             if header.is_control() {
-                self.transactions.ended(header.producer_id);
+                self.abort_filter.handle_marker(header.producer_id);
             } else if !ignored && header.records > 0 && header.next_offset() > self.from {
                 opened = Some(self.open(header, decompressor)?);
             }
@@ -225,10 +225,10 @@ impl Chunk {
         let corruption = |reason| Corruption {
             offset: header.base_offset,
             reason,
-            is_final: false,
+            is_permanent: false,
         };
         let end = self.at + header.bytes;
-        let checked = self.batches.get(self.at + CHECKED_FROM..end).unwrap_or_default();
+        let checked = self.batches.get(self.at + CHECKSUMMED_FROM..end).unwrap_or_default();
         if crc32c::crc32c(checked) != header.checksum {
             return Err(corruption("its checksum is wrong"));
         }
@@ -266,7 +266,7 @@ impl Chunk {
 pub(crate) struct Records {
     buffer: Bytes,
     base_offset: i64,
-    slots: Vec<Slot>,
+    locations: Vec<RecordLocation>,
     headers: Vec<RecordHeaders>,
 }
 
@@ -275,7 +275,7 @@ impl Records {
         Self {
             buffer: open.buffer.clone(),
             base_offset: open.header.base_offset,
-            slots: Vec::with_capacity(max.min(open.remaining)),
+            locations: Vec::with_capacity(max.min(open.remaining)),
             headers: Vec::new(),
         }
     }
@@ -293,12 +293,12 @@ impl Records {
         let corruption = |reason| Corruption {
             offset: header.base_offset,
             reason,
-            is_final: true,
+            is_permanent: true,
         };
         let before = header.base_offset - self.base_offset;
         let append_time = header.append_time();
         let buffer = open.buffer.get(..open.end).unwrap_or_default();
-        while open.remaining > 0 && self.slots.len() < max {
+        while open.remaining > 0 && self.locations.len() < max {
             let (parsed, next) =
                 record(buffer, open.at).ok_or_else(|| corruption("one of its records is malformed"))?;
             if !(0..=header.last_offset_delta()).contains(&parsed.offset_delta) {
@@ -317,7 +317,7 @@ impl Records {
                     self.headers.len() as u32 - 1
                 }
             };
-            self.slots.push(Slot {
+            self.locations.push(RecordLocation {
                 timestamp: append_time.unwrap_or_else(|| header.base_timestamp.wrapping_add(parsed.timestamp_delta)),
                 offset_delta: (before + parsed.offset_delta) as u32,
                 key_at: parsed.key.0,
@@ -332,7 +332,7 @@ impl Records {
 
     /// Returns the offset after the last record.
     pub(crate) fn next_offset(&self) -> i64 {
-        self.slots.last().map_or(self.base_offset, |last| {
+        self.locations.last().map_or(self.base_offset, |last| {
             self.base_offset + i64::from(last.offset_delta) + 1
         })
     }
@@ -348,20 +348,20 @@ impl Records {
 
 impl RecordBatch for Records {
     fn len(&self) -> usize {
-        self.slots.len()
+        self.locations.len()
     }
 
     /// # Panics
     /// If `index` is not below [`len`](RecordBatch::len), as a slice does.
     fn get(&self, index: usize) -> RawRecord<'_> {
-        let slot = &self.slots[index];
+        let location = &self.locations[index];
         RawRecord {
             topic: None,
-            key: self.part(slot.key_at, slot.key_len),
-            value: self.part(slot.value_at, slot.value_len),
-            timestamp: slot.timestamp,
-            offset: self.base_offset + i64::from(slot.offset_delta),
-            headers: match self.headers.get(slot.headers as usize) {
+            key: self.part(location.key_at, location.key_len),
+            value: self.part(location.value_at, location.value_len),
+            timestamp: location.timestamp,
+            offset: self.base_offset + i64::from(location.offset_delta),
+            headers: match self.headers.get(location.headers as usize) {
                 None => RawHeaders::None,
                 Some(headers) => RawHeaders::Lazy(headers),
             },

@@ -3,7 +3,7 @@ use super::{Corruption, compression::Codec};
 
 pub(crate) const HEADER_BYTES: usize = 61;
 /// The position of the first byte that the checksum covers.
-pub(crate) const CHECKED_FROM: usize = 21;
+pub(crate) const CHECKSUMMED_FROM: usize = 21;
 /// The size of the base offset and length fields, which the length excludes.
 const LOG_OVERHEAD: usize = 12;
 
@@ -27,7 +27,7 @@ pub(crate) struct Header {
     pub(crate) records: i32,
 }
 
-fn take<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
+fn read_field<const N: usize>(from: &[u8], at: usize) -> Option<[u8; N]> {
     from.get(at..)?.first_chunk().copied()
 }
 
@@ -35,14 +35,14 @@ impl Header {
     /// Parses the header at the start of `bytes`. Returns `None` for an incomplete batch: brokers truncate the last one
     /// at the fetch size limit.
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Corruption> {
-        let (Some(offset), Some(length)) = (take(bytes, 0), take(bytes, 8)) else {
+        let (Some(offset), Some(length)) = (read_field(bytes, 0), read_field(bytes, 8)) else {
             return Ok(None);
         };
         let base_offset = i64::from_be_bytes(offset);
-        let corruption = |reason, is_final| Corruption {
+        let corruption = |reason, is_permanent| Corruption {
             offset: base_offset,
             reason,
-            is_final,
+            is_permanent,
         };
         // The magic byte is at the same position in formats 0 and 1.
         match bytes.get(16) {
@@ -75,14 +75,14 @@ impl Header {
         Some(Self {
             base_offset,
             bytes: whole,
-            leader_epoch: i32::from_be_bytes(take(bytes, 12)?),
-            checksum: u32::from_be_bytes(take(bytes, 17)?),
-            attributes: i16::from_be_bytes(take(bytes, 21)?),
-            last_offset_delta: i32::from_be_bytes(take(bytes, 23)?),
-            base_timestamp: i64::from_be_bytes(take(bytes, 27)?),
-            max_timestamp: i64::from_be_bytes(take(bytes, 35)?),
-            producer_id: i64::from_be_bytes(take(bytes, 43)?),
-            records: i32::from_be_bytes(take(bytes, 57)?),
+            leader_epoch: i32::from_be_bytes(read_field(bytes, 12)?),
+            checksum: u32::from_be_bytes(read_field(bytes, 17)?),
+            attributes: i16::from_be_bytes(read_field(bytes, 21)?),
+            last_offset_delta: i32::from_be_bytes(read_field(bytes, 23)?),
+            base_timestamp: i64::from_be_bytes(read_field(bytes, 27)?),
+            max_timestamp: i64::from_be_bytes(read_field(bytes, 35)?),
+            producer_id: i64::from_be_bytes(read_field(bytes, 43)?),
+            records: i32::from_be_bytes(read_field(bytes, 57)?),
         })
     }
 

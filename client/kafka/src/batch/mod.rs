@@ -17,7 +17,7 @@ use self::{
 };
 
 /// Returns the header and the decompressed records of a batch that this client built, or `None` if it is malformed.
-pub(crate) fn opened(batch: &[u8], limit: usize) -> Option<(Header, Vec<u8>)> {
+pub(crate) fn decompress_batch(batch: &[u8], limit: usize) -> Option<(Header, Vec<u8>)> {
     let header = Header::read(batch).ok()??;
     let mut records = Vec::new();
     Decompressor::default()
@@ -34,5 +34,5 @@ pub(crate) struct Corruption {
     pub(crate) offset: i64,
     pub(crate) reason: &'static str,
     /// Whether the batch was written this way, so that fetching it again cannot help.
-    pub(crate) is_final: bool,
+    pub(crate) is_permanent: bool,
 }

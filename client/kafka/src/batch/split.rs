@@ -2,15 +2,15 @@
 use super::{
     compression::Compressor,
     decode::varint,
-    encode::{Builder, Sealed},
+    decompress_batch,
+    encode::{Builder, SealedBatch},
     header::HEADER_BYTES,
-    opened,
 };
 
 /// Splits a batch into batches that each hold at most half of its record bytes, or a single record. Returns `None` if
 /// it has only one record or is malformed.
-pub(crate) fn split(batch: &[u8], limit: usize, compressor: &mut Compressor) -> Option<Vec<Sealed>> {
-    let (header, records) = opened(batch, limit)?;
+pub(crate) fn split(batch: &[u8], limit: usize, compressor: &mut Compressor) -> Option<Vec<SealedBatch>> {
+    let (header, records) = decompress_batch(batch, limit)?;
     let half = HEADER_BYTES + records.len() / 2;
 
     let (mut parts, mut spare) = (Vec::new(), Vec::new());

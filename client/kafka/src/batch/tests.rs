@@ -5,8 +5,8 @@ use millstream_record::{Headers, RawRecord};
 
 use super::{
     compression::{Codec, Compressor, Decompressor},
-    fetched::{Aborted, Chunk, extent},
-    header::{CHECKED_FROM, HEADER_BYTES, Header},
+    fetched::{AbortedTransaction, Chunk, summarize},
+    header::{CHECKSUMMED_FROM, HEADER_BYTES, Header},
 };
 use crate::replay::decode_everything;
 
@@ -99,13 +99,13 @@ impl Batch {
 /// Corrects the checksum of the first batch.
 fn checked(bytes: &mut [u8]) {
     let Ok(Some(header)) = Header::read(bytes) else { return };
-    let checksum = crc32c::crc32c(&bytes[CHECKED_FROM..header.bytes]);
+    let checksum = crc32c::crc32c(&bytes[CHECKSUMMED_FROM..header.bytes]);
     bytes[17..21].copy_from_slice(&checksum.to_be_bytes());
 }
 
 fn chunk(batches: &[Batch], from: i64, aborted: &[(i64, i64)]) -> Chunk {
     let bytes: Vec<u8> = batches.iter().flat_map(Batch::bytes).collect();
-    let aborted = aborted.iter().map(|&(producer_id, first_offset)| Aborted {
+    let aborted = aborted.iter().map(|&(producer_id, first_offset)| AbortedTransaction {
         producer_id,
         first_offset,
     });
@@ -259,14 +259,14 @@ fn aborted_transactions_and_markers_are_skipped() {
         )
     );
     let bytes: Vec<u8> = batches.iter().flat_map(Batch::bytes).collect();
-    let reach = extent(&bytes);
+    let reach = summarize(&bytes);
     assert_eq!(
         (reach.next, reach.leader_epoch, reach.is_corrupt),
         (Some(8), 5, false),
         "markers have offsets, too"
     );
     assert_eq!(
-        extent(&bytes[..bytes.len() - 1]).next,
+        summarize(&bytes[..bytes.len() - 1]).next,
         Some(7),
         "the last one may be cut"
     );
@@ -287,7 +287,7 @@ fn corruption_is_reported_with_its_offset_after_earlier_records() {
     for _ in 0..2 {
         let corruption = take().unwrap_err();
         assert_eq!(
-            (corruption.offset, corruption.reason, corruption.is_final),
+            (corruption.offset, corruption.reason, corruption.is_permanent),
             (2, "its checksum is wrong", false)
         );
     }
@@ -298,7 +298,7 @@ fn corruption_is_reported_with_its_offset_after_earlier_records() {
     checked(&mut bytes);
     let mut chunk = Chunk::new(bytes.into(), 0, Vec::new());
     assert_eq!(chunk.take(10, &mut Decompressor::default()).unwrap().unwrap().len(), 1);
-    assert!(chunk.take(10, &mut Decompressor::default()).err().unwrap().is_final);
+    assert!(chunk.take(10, &mut Decompressor::default()).err().unwrap().is_permanent);
     let mut old = batch(0, &["a"]).bytes();
     old[16] = 1;
     let corruption = Chunk::new(old.into(), 0, Vec::new())
@@ -314,7 +314,7 @@ fn batch_decoder_never_panics() {
         let mut repaired = bytes.to_vec();
         checked(&mut repaired);
         for bytes in [bytes.to_vec(), repaired] {
-            let reach = extent(&bytes);
+            let reach = summarize(&bytes);
             let mut chunk = Chunk::new(Bytes::from(bytes), 0, Vec::new());
             let mut decompressor = Decompressor::default();
             while let Ok(Some(records)) = chunk.take(3, &mut decompressor) {

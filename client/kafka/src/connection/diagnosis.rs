@@ -25,7 +25,7 @@ pub(super) fn required_sasl_mechanisms<'a>(
         let transport = Transport::connect(settings, host, port).await.ok()?;
         let mut connection = Connection::over(transport, settings, "", host, port);
         connection.negotiate().await.ok()?;
-        sasl::offered(&mut connection).await.ok()?
+        sasl::offered_mechanisms(&mut connection).await.ok()?
     }
     .boxed()
 }

@@ -19,12 +19,12 @@ pub(crate) struct Directory {
     bootstrap: Vec<Address>,
     /// Whether to return to the bootstrap servers on request. `false` with `metadata.recovery.strategy=none`.
     pub(super) rebootstraps: bool,
-    known: Mutex<Known>,
-    generation: AtomicU64,
+    known: Mutex<KnownBrokers>,
+    rebootstrap_count: AtomicU64,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownBrokers {
     /// The brokers in the latest Metadata response to any client.
     brokers: Vec<Address>,
     last_good: Option<Address>,
@@ -38,11 +38,11 @@ impl Directory {
             bootstrap,
             rebootstraps,
             known: Mutex::default(),
-            generation: AtomicU64::new(0),
+            rebootstrap_count: AtomicU64::new(0),
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownBrokers> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -64,11 +64,11 @@ impl Directory {
     }
 
     /// Returns the number of rebootstraps (KIP-1102). Connections and addresses that predate one must not be used.
-    pub(crate) fn generation(&self) -> u64 {
-        self.generation.load(Relaxed)
+    pub(crate) fn rebootstrap_count(&self) -> u64 {
+        self.rebootstrap_count.load(Relaxed)
     }
 
-    pub(super) fn reached(&self, address: Address) {
+    pub(super) fn mark_reachable(&self, address: Address) {
         let mut known = self.known();
         known.failed.retain(|failed| *failed != address);
         known.last_good = Some(address);
@@ -84,7 +84,7 @@ impl Directory {
     ///
     /// # Errors
     /// `Retry` if the response does not describe the cluster. The caller must ignore its topics and try another broker.
-    pub(crate) fn learn(&self, response: &MetadataResponse) -> Result<()> {
+    pub(crate) fn update(&self, response: &MetadataResponse) -> Result<()> {
         let mut known = self.known();
         let code = match i32::from(response.error_code) {
             // A broker that is starting knows no brokers, and reports every topic as unknown.
@@ -93,8 +93,8 @@ impl Directory {
         };
         if code == REBOOTSTRAP_REQUIRED && self.rebootstraps && !known.brokers.is_empty() {
             tracing::info!("REBOOTSTRAP_REQUIRED: closing all connections and returning to the bootstrap servers");
-            *known = Known::default();
-            self.generation.fetch_add(1, Relaxed);
+            *known = KnownBrokers::default();
+            self.rebootstrap_count.fetch_add(1, Relaxed);
         }
         if code != 0 {
             let message = format!("fetching cluster metadata: {} ({code})", codes::name(code));

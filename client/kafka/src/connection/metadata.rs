@@ -63,29 +63,29 @@ impl Metadata {
         self.topics.get(name)
     }
 
-    pub(crate) fn forget(&mut self, name: &str) {
+    pub(crate) fn remove_topic(&mut self, name: &str) {
         self.topics.remove(name);
     }
 
     /// Adds a broker that another response, such as a leader hint, has named.
-    pub(crate) fn learn_node(&mut self, node: i32, host: &str, port: i32) {
+    pub(crate) fn add_node(&mut self, node: i32, host: &str, port: i32) {
         if let Ok(port) = u16::try_from(port) {
             self.nodes.insert(node, (host.into(), port));
         }
     }
 
-    pub(crate) fn learn_nodes(&mut self, response: &MetadataResponse) {
+    pub(crate) fn update_nodes(&mut self, response: &MetadataResponse) {
         if !response.brokers.is_empty() {
             self.nodes.clear();
         }
         for broker in &response.brokers {
-            self.learn_node(broker.node_id.0, &broker.host, broker.port);
+            self.add_node(broker.node_id.0, &broker.host, broker.port);
         }
     }
 
     /// Applies a Metadata response. Returns `false` if it is incomplete and must be refreshed soon.
-    pub(crate) fn learn(&mut self, response: &MetadataResponse, now: Instant) -> bool {
-        self.learn_nodes(response);
+    pub(crate) fn update(&mut self, response: &MetadataResponse, now: Instant) -> bool {
+        self.update_nodes(response);
         let mut complete = !response.brokers.is_empty();
         for described in &response.topics {
             let Some(name) = &described.name else { continue };
@@ -189,14 +189,14 @@ mod tests {
     fn stale_leader_is_ignored_unless_the_topic_id_changed() {
         let now = Instant::now();
         let mut metadata = Metadata::default();
-        assert!(metadata.learn(&response(7, &[(1, 5)], 0), now));
-        assert!(metadata.learn(&response(7, &[(2, 4)], 0), now));
+        assert!(metadata.update(&response(7, &[(1, 5)], 0), now));
+        assert!(metadata.update(&response(7, &[(2, 4)], 0), now));
         let first = Leader {
             node: Some(1),
             epoch: 5,
         };
         assert_eq!(leader(&metadata), first);
-        assert!(metadata.learn(&response(8, &[(2, 0)], 0), now));
+        assert!(metadata.update(&response(8, &[(2, 0)], 0), now));
         assert_eq!(
             leader(&metadata),
             Leader {
@@ -205,7 +205,7 @@ mod tests {
             }
         );
         assert!(
-            !metadata.learn(&response(8, &[(-1, 1)], 0), now),
+            !metadata.update(&response(8, &[(-1, 1)], 0), now),
             "refreshed until there is a leader"
         );
         assert_eq!(leader(&metadata), Leader { node: None, epoch: 1 });
@@ -216,10 +216,10 @@ mod tests {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
         let mut metadata = Metadata::default();
-        assert!(!metadata.learn(&response(0, &[], 3), now));
-        assert!(!metadata.learn(&response(0, &[], 3), later));
+        assert!(!metadata.update(&response(0, &[], 3), now));
+        assert!(!metadata.update(&response(0, &[], 3), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, Some(now));
-        assert!(metadata.learn(&response(1, &[(1, 0)], 0), later));
+        assert!(metadata.update(&response(1, &[(1, 0)], 0), later));
         assert_eq!(metadata.topic("t").unwrap().unknown_since, None);
     }
 }

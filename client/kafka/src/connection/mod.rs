@@ -34,8 +34,8 @@ pub(crate) use frame::Frame;
 #[cfg(test)]
 pub(crate) use frame::framed;
 use millstream_cluster::Result;
-pub(crate) use open::{Connection, Parts};
-pub(crate) use properties::{Properties, names_of};
+pub(crate) use open::{Connection, ConnectionParts};
+pub(crate) use properties::{Properties, name_with_aliases};
 pub use properties::{Verdict, judge};
 pub(crate) use request::Request;
 #[cfg(feature = "msk-iam")]

@@ -23,7 +23,7 @@ use super::{
     errors::{fatal, malformed, retry},
     frame::{encode, framed},
     sasl,
-    tls::explained,
+    tls::explain_tls_error,
 };
 
 /// A larger response indicates a corrupt stream or a server that is not Kafka.
@@ -48,8 +48,8 @@ pub(crate) struct Connection {
     client_id: StrBytes,
     correlation: i32,
     settings: Settings,
-    /// The value of `Directory::generation` when the connection was opened.
-    generation: u64,
+    /// The value of `Directory::rebootstrap_count` when the connection was opened.
+    rebootstrap_count: u64,
     /// Whether the broker has served a request that requires authentication.
     is_accepted: bool,
     last_used: Instant,
@@ -61,7 +61,7 @@ pub(crate) struct Connection {
 }
 
 /// The parts of an open connection, for a caller that frames its own requests.
-pub(crate) struct Parts {
+pub(crate) struct ConnectionParts {
     pub(crate) transport: Transport,
     pub(crate) api_versions: ApiVersions,
     /// `host:port`, for error messages.
@@ -81,7 +81,7 @@ impl Connection {
         match opened {
             Ok(connection) => {
                 rejections.accepted(&broker);
-                settings.directory.reached(broker);
+                settings.directory.mark_reachable(broker);
                 Ok(connection)
             }
             Err(error) => {
@@ -117,7 +117,7 @@ impl Connection {
             client_id: StrBytes::from_string(client_id.to_string()),
             correlation: 0,
             settings: settings.clone(),
-            generation: settings.directory.generation(),
+            rebootstrap_count: settings.directory.rebootstrap_count(),
             is_accepted: true,
             last_used: Instant::now(),
             throttled_until: None,
@@ -198,16 +198,16 @@ impl Connection {
 
     /// Returns whether the connection is reusable: it has not been idle too long, its SASL session is valid, and the
     /// broker has not closed it.
-    pub(crate) fn is_fresh(&mut self) -> bool {
+    pub(crate) fn is_reusable(&mut self) -> bool {
         self.last_used.elapsed() < self.settings.max_idle
             && self.reusable_until.is_none_or(|until| Instant::now() < until)
-            && self.generation == self.settings.directory.generation()
-            && self.transport.is_quiet()
+            && self.rebootstrap_count == self.settings.directory.rebootstrap_count()
+            && self.transport.is_open_and_idle()
     }
 
     /// Hands the socket to a caller that polls it directly. No request may be in flight.
-    pub(crate) fn into_parts(self) -> Parts {
-        Parts {
+    pub(crate) fn into_parts(self) -> ConnectionParts {
+        ConnectionParts {
             transport: self.transport,
             api_versions: self.api_versions,
             address: self.address,
@@ -266,7 +266,7 @@ impl Connection {
             Ok(response) => response,
             Err(error) => {
                 self.settings.directory.failed((self.host.clone(), self.port));
-                return Err(self.explained(error).await);
+                return Err(self.diagnose_missing_sasl(error).await);
             }
         };
         let header = ResponseHeader::decode(&mut response, frame.response_header).map_err(|_| malformed("header"))?;
@@ -284,7 +284,7 @@ impl Connection {
     /// Sends a request and reads its response. `limit` bounds the wait for the first bytes, and each later gap.
     async fn round_trip(&mut self, out: &[u8], limit: Duration) -> Result<Bytes> {
         let address = &self.address;
-        let lost = |error: std::io::Error| match explained(&error) {
+        let lost = |error: std::io::Error| match explain_tls_error(&error) {
             // A broker may reject the client certificate after the client has completed the handshake.
             Some(why) => fatal(TLS, format!("the broker at {address} {why}")),
             None => retry(LOST, format!("connection to {address} lost: {error}")),
@@ -321,7 +321,7 @@ impl Connection {
     }
 
     /// Detects missing SASL settings: the broker closes an unauthenticated connection at its first real request.
-    async fn explained(&self, error: ClusterError) -> ClusterError {
+    async fn diagnose_missing_sasl(&self, error: ClusterError) -> ClusterError {
         if self.is_accepted || error.code != LOST {
             return error;
         }

@@ -36,7 +36,7 @@ pub fn judge(name: &str, value: &str) -> Verdict {
 }
 
 /// Formats a property name for messages, with its Java aliases.
-pub(crate) fn names_of(name: &str) -> String {
+pub(crate) fn name_with_aliases(name: &str) -> String {
     match find(name).map_or("", |row| row.aliases) {
         "" => name.to_owned(),
         java => format!("{name} ({})", java.replace(' ', ", ")),
@@ -99,7 +99,7 @@ impl Properties {
     }
 
     /// Returns whether a two-valued property is set to `other`. Any third value counts as `default`, with a warning.
-    pub(crate) fn is_switched(&self, name: &str, default: &str, other: &str) -> bool {
+    pub(crate) fn is_set_to_other(&self, name: &str, default: &str, other: &str) -> bool {
         let value = self.non_empty(name).unwrap_or(default).trim();
         if !value.eq_ignore_ascii_case(default) && !value.eq_ignore_ascii_case(other) {
             tracing::warn!("invalid {name}: expected `{default}` or `{other}`; using `{default}`");

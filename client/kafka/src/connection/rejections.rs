@@ -20,13 +20,13 @@ pub(super) struct Rejections {
     has_worked: bool,
     /// The first and the latest rejection. Tracked per broker, so that healthy brokers do not hide one that always
     /// rejects.
-    series: FxHashMap<Address, (Instant, Instant)>,
+    rejection_spans: FxHashMap<Address, (Instant, Instant)>,
 }
 
 impl Rejections {
     pub(super) fn accepted(&mut self, broker: &Address) {
         self.has_worked = true;
-        self.series.remove(broker);
+        self.rejection_spans.remove(broker);
     }
 
     /// Returns the error to report for a connection that could not be opened.
@@ -36,8 +36,8 @@ impl Rejections {
         }
         // The reason may contain a request ID, so it cannot be the key of the log throttle.
         let key = format!("rejected by {broker:?}");
-        self.series.retain(|_, (_, latest)| now - *latest < RETRY_FOR);
-        let (first, latest) = self.series.entry(broker).or_insert((now, now));
+        self.rejection_spans.retain(|_, (_, latest)| now - *latest < RETRY_FOR);
+        let (first, latest) = self.rejection_spans.entry(broker).or_insert((now, now));
         *latest = now;
         if now - *first >= RETRY_FOR {
             return error;

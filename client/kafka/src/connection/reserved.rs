@@ -4,7 +4,7 @@ use millstream_cluster::{ClusterError, ErrorClass, Result};
 use super::table::{Effect, effect};
 
 /// Rejects reserved properties, listing all of them in one error.
-pub(crate) fn refuse(properties: &[(String, String)]) -> Result<()> {
+pub(crate) fn reject(properties: &[(String, String)]) -> Result<()> {
     let mut rejected = Vec::new();
     for (name, _) in properties {
         let unprefixed = unprefixed_name(name);
@@ -39,7 +39,7 @@ mod tests {
             ("group.id", "x"),
         ];
         let set = set.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let error = super::refuse(&set).expect_err("reserved");
+        let error = super::reject(&set).expect_err("reserved");
         assert!(
             error
                 .message

@@ -3,7 +3,7 @@
 //! Group and admin connections are native with either client, so a restriction that only librdkafka enforces is not enough.
 use millstream_cluster::Result;
 
-use super::{Properties, errors::fatal, names_of, reserved::unprefixed_name, tls::policy};
+use super::{Properties, errors::fatal, name_with_aliases, reserved::unprefixed_name, tls::policy};
 
 /// Name prefixes that show the intent to use TLS.
 const TLS_PREFIXES: [&str; 9] = [
@@ -69,7 +69,7 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
     names.sort_unstable();
     names.dedup();
     for name in names.into_iter().filter(|name| is_security(unprefixed_name(name))) {
-        let (value, shown) = (properties.get(name).unwrap_or_default(), spellings(name));
+        let (value, shown) = (properties.get(name).unwrap_or_default(), name_with_java_source(name));
         if name != unprefixed_name(name) {
             if !repeats_common_value(properties, unprefixed_name(name), value) {
                 wrong.push(format!(
@@ -109,7 +109,7 @@ pub(super) fn check(bootstrap: &str, properties: &Properties, encrypted: bool, a
 /// serves several environments that differ only in the protocol or mechanism.
 pub(super) fn warn_of_unused(properties: &Properties) {
     for name in properties.unused().into_iter().filter(|name| is_security(name)) {
-        let shown = spellings(name);
+        let shown = name_with_java_source(name);
         tracing::warn!("{shown} has no effect with this security.protocol and the other security settings");
     }
 }
@@ -130,12 +130,15 @@ fn repeats_common_value(properties: &Properties, name: &str, value: &str) -> boo
 }
 
 /// Formats a translated name together with the Java property that it may have come from.
-pub(super) fn spellings(name: &str) -> String {
+pub(super) fn name_with_java_source(name: &str) -> String {
     let unprefixed = unprefixed_name(name);
     let prefix = name.strip_suffix(unprefixed).unwrap_or_default();
     match unprefixed {
         "ssl.certificate.location" | "ssl.key.location" => format!("{name} ({prefix}ssl.keystore.location)"),
         _ if SASL_CREDENTIALS.contains(&unprefixed) => format!("{name} ({prefix}sasl.jaas.config)"),
-        _ => format!("{prefix}{}", names_of(unprefixed).replace('(', &format!("({prefix}"))),
+        _ => format!(
+            "{prefix}{}",
+            name_with_aliases(unprefixed).replace('(', &format!("({prefix}"))
+        ),
     }
 }

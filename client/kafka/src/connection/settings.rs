@@ -90,7 +90,7 @@ impl Settings {
             tracing::warn!("connections.max.idle.ms is limited to {}", MAX_IDLE.as_millis());
         }
         let idle = idle.filter(|idle| !idle.is_zero());
-        let rebootstraps = !properties.is_switched("metadata.recovery.strategy", "rebootstrap", "none");
+        let rebootstraps = !properties.is_set_to_other("metadata.recovery.strategy", "rebootstrap", "none");
         Ok(Self {
             directory: Arc::new(Directory::new(bootstrap.clone(), rebootstraps)),
             bootstrap,

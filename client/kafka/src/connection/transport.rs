@@ -22,7 +22,7 @@ use super::{
     counted::Counted,
     diagnosis,
     errors::{fatal, retry},
-    tls::{Tls, explained},
+    tls::{Tls, explain_tls_error},
 };
 
 /// TCP keepalive detects a dead peer after this idle time and three probes.
@@ -58,7 +58,7 @@ impl Transport {
                 return Err(retry(NOT_SENT, message));
             }
         };
-        if let Some(why) = explained(&broken) {
+        if let Some(why) = explain_tls_error(&broken) {
             return Err(fatal(TLS, format!("the broker at {host}:{port} {why}")));
         }
         // A plaintext listener closes the connection, but so does a broker that is shutting down.
@@ -74,7 +74,7 @@ impl Transport {
     }
 
     /// Returns whether the connection is open and has no unread bytes.
-    pub(super) fn is_quiet(&mut self) -> bool {
+    pub(super) fn is_open_and_idle(&mut self) -> bool {
         let mut byte = [0];
         let mut context = Context::from_waker(Waker::noop());
         Pin::new(self)

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use self::Action::{Fail, OutOfRange, Refresh, Retry};
 use super::{
-    partition::{Assigned, Next},
+    partition::{AssignedPartition, NextFetch},
     tests::{error_response, key},
 };
 use crate::{
@@ -113,13 +113,13 @@ pub(super) fn topic(id: u128, error: i16) -> Topic {
 }
 
 /// Checks every error code against `table`. `respond` applies a code and returns whether the metadata is refreshed.
-fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Instant) -> bool) {
+fn compare(table: &[Row], next: NextFetch, respond: impl Fn(&mut AssignedPartition, i16, Instant) -> bool) {
     let now = Instant::now();
     for code in (-1..200).filter(|code| *code != 0) {
         let matches_code = |row: &&Row| row.0.is_empty() || row.0.iter().any(|error| error.code() == code);
         let (_, java, ours) = table.iter().find(matches_code).unwrap();
         let (expected, why) = ours.unwrap_or((*java, "as in Java"));
-        let mut assigned = Assigned::new(1, next);
+        let mut assigned = AssignedPartition::new(1, next);
         assigned.waiting_since = Some(now);
         let refreshes = respond(&mut assigned, code, now);
         let action = match assigned.take(&key(), 1, &mut Decompressor::default()) {
@@ -132,7 +132,7 @@ fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Insta
         if matches!(action, Retry | Refresh) {
             assert!(respond(&mut assigned, code, now), "error {code} repeats");
             let (failures, later) = (ReadFailures::default(), now + Duration::from_secs(60));
-            assigned.report(&key(), &failures, later);
+            assigned.report_health(&key(), &failures, later);
             assert!(failures.unreadable(later)[0].last_error.ends_with(&format!("({code})")));
         }
     }
@@ -140,7 +140,7 @@ fn compare(table: &[Row], next: Next, respond: impl Fn(&mut Assigned, i16, Insta
 
 #[test]
 fn fetch_errors() {
-    compare(FETCH, Next::At(7), |assigned, code, now| {
+    compare(FETCH, NextFetch::At(7), |assigned, code, now| {
         assigned.handle_response(&key(), Isolation::ReadCommitted, error_response(code), now)
     });
 }
@@ -148,17 +148,17 @@ fn fetch_errors() {
 #[test]
 fn list_offsets_errors() {
     let response = |code| ListOffsetsPartitionResponse::default().with_error_code(code);
-    compare(LIST_OFFSETS, Next::Find(-1), |assigned, code, now| {
+    compare(LIST_OFFSETS, NextFetch::Find(-1), |assigned, code, now| {
         assigned.handle_list_offsets(&key(), &response(code), now)
     });
-    let mut assigned = Assigned::new(1, Next::Find(-1));
+    let mut assigned = AssignedPartition::new(1, NextFetch::Find(-1));
     assigned.handle_list_offsets(&key(), &response(0).with_offset(-1), Instant::now());
-    assert_eq!(assigned.next, Next::Find(-1), "an unknown offset is no position");
+    assert_eq!(assigned.next, NextFetch::Find(-1), "an unknown offset is no position");
 }
 
 #[test]
 fn metadata_errors() {
-    compare(METADATA, Next::At(7), |assigned, code, now| {
+    compare(METADATA, NextFetch::At(7), |assigned, code, now| {
         let _ = assigned.check_metadata(&key(), &topic(9, code), now);
         let result = assigned.check_metadata(&key(), &topic(9, code), now + Duration::from_secs(10));
         result.map_err(|error| assigned.fail(error)) == Ok(false)

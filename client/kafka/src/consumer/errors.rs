@@ -13,7 +13,7 @@ pub(super) enum ErrorAction {
     /// An operator must intervene.
     Fail,
     /// Retry; refresh the metadata as well if the partition fails again.
-    Wait,
+    Retry,
 }
 
 pub(super) fn error_action(code: impl Into<ErrorCode>) -> ErrorAction {
@@ -33,7 +33,7 @@ pub(super) fn error_action(code: impl Into<ErrorCode>) -> ErrorAction {
         | INVALID_TOPIC_EXCEPTION
         | UNSUPPORTED_VERSION
         | INVALID_REQUEST => ErrorAction::Fail,
-        _ => ErrorAction::Wait,
+        _ => ErrorAction::Retry,
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
             (&[1], ErrorAction::OutOfRange),
             (&[3, 5, 6, 9, 56, 74, 75, 78, 100, 103], ErrorAction::RefreshMetadata),
             (&[17, 29, 31, 35, 42], ErrorAction::Fail),
-            (&[-1, 2, 7, 13], ErrorAction::Wait),
+            (&[-1, 2, 7, 13], ErrorAction::Retry),
         ];
         for (codes, expected) in table {
             for code in codes {

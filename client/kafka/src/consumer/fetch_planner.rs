@@ -7,8 +7,8 @@ use millstream_cluster::{ClusterError, TopicPartition, codes::UNKNOWN_TOPIC_OR_P
 use super::{
     NativeConsumer, RequestTag,
     errors::describe,
-    partition::{Assigned, Next, UNREACHABLE_AFTER},
-    requests::{self, FetchPosition, LIST_OFFSETS, WITH_DIVERGENCE_CHECK},
+    partition::{AssignedPartition, NextFetch, UNREACHABLE_AFTER},
+    requests::{self, FIRST_VERSION_WITH_DIVERGENCE, FetchPosition, LIST_OFFSETS},
 };
 use crate::{
     connection::Request,
@@ -40,16 +40,16 @@ impl NativeConsumer {
         if partitions >= MANY_PARTITIONS {
             self.plan_at = now + PLANNING_DELAY_PER_PARTITION * partitions;
         }
-        let mut wanted = self.wanted(now);
+        let mut wanted = self.partitions_to_request(now);
         // Group by broker, with the least served partitions first.
-        wanted.sort_by_key(|(node, finds_ends, served, _)| (*node, *finds_ends, *served));
+        wanted.sort_by_key(|(node, needs_list_offsets, served_count, _)| (*node, *needs_list_offsets, *served_count));
         let mut any = false;
         for group in wanted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)) {
-            let Some(&(node, finds_ends, ..)) = group.first() else {
+            let Some(&(node, needs_list_offsets, ..)) = group.first() else {
                 continue;
             };
             let requested: Vec<FetchPosition> = group.iter().map(|(.., requested)| requested.clone()).collect();
-            any |= if finds_ends {
+            any |= if needs_list_offsets {
                 self.send_list_offsets(node, requested, now)
             } else {
                 self.send_fetch(node, requested, now)
@@ -61,13 +61,13 @@ impl NativeConsumer {
     /// Returns the fetch size per partition. It is half of a partition's share of the budget, because as much again may
     /// be buffered.
     pub(super) fn partition_bytes(&self) -> usize {
-        let share = self.settings.budget / (2 * self.partitions.len().max(1));
+        let share = self.settings.max_buffered_bytes / (2 * self.partitions.len().max(1));
         share.max(MIN_PARTITION_BYTES).min(self.settings.partition_bytes)
     }
 
     /// Returns how many bytes a partition may have buffered and still be fetched.
-    fn room(&mut self) -> usize {
-        if self.brokers.response_bytes() <= self.settings.budget {
+    fn buffer_limit(&mut self) -> usize {
+        if self.brokers.response_bytes() <= self.settings.max_buffered_bytes {
             return self.partition_bytes();
         }
         // The records of a paused partition keep their whole response in memory.
@@ -78,12 +78,12 @@ impl NativeConsumer {
     }
 
     /// Returns the partitions to request, as (broker, needs ListOffsets, responses with records so far, position).
-    fn wanted(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
+    fn partitions_to_request(&mut self, now: Instant) -> Vec<(i32, bool, u64, FetchPosition)> {
         let mut wanted = Vec::new();
-        let room = self.room();
+        let buffer_limit = self.buffer_limit();
         let mut needs_refresh = false;
         for (key, assigned) in &mut self.partitions {
-            if !assigned.is_wanted(room) {
+            if !assigned.needs_fetch(buffer_limit) {
                 assigned.unsent_since = None;
                 assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.is_in_flight);
                 continue;
@@ -97,9 +97,9 @@ impl NativeConsumer {
                 LeaderLookup::Leader(node, requested) => {
                     needs_refresh |= assigned.check_unreachable(node, now);
                     self.brokers.wake_at(now + UNREACHABLE_AFTER, now);
-                    let finds_ends = matches!(assigned.next, Next::Find(_));
-                    let node = assigned.replica(now).filter(|_| !finds_ends).unwrap_or(node);
-                    wanted.push((node, finds_ends, assigned.served, requested));
+                    let needs_list_offsets = matches!(assigned.next, NextFetch::Find(_));
+                    let node = assigned.replica(now).filter(|_| !needs_list_offsets).unwrap_or(node);
+                    wanted.push((node, needs_list_offsets, assigned.served_count, requested));
                 }
                 LeaderLookup::Pending => {}
                 LeaderLookup::RefreshMetadata => {
@@ -126,15 +126,15 @@ impl NativeConsumer {
                 .iter()
                 .filter_map(|requested| self.partitions.get(&requested.partition))
         };
-        let (any_new, all_at_end) = (
-            partitions().any(Assigned::is_new),
-            partitions().all(Assigned::is_at_end),
+        let (any_end_unknown, all_at_end) = (
+            partitions().any(AssignedPartition::is_log_end_unknown),
+            partitions().all(AssignedPartition::is_at_end),
         );
         let avoids_followers = partitions().any(|assigned| assigned.avoids_followers(now));
         let Some(lane) = self.free_lane(node, all_at_end, now) else {
             return false;
         };
-        let wait = if any_new {
+        let wait = if any_end_unknown {
             Duration::ZERO
         } else {
             self.max_wait(node, lane, now)
@@ -147,15 +147,15 @@ impl NativeConsumer {
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {
             return false;
         };
-        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(WITH_DIVERGENCE_CHECK) {
+        if channel.api_versions().version(FetchRequest::KEY, versions) < Some(FIRST_VERSION_WITH_DIVERGENCE) {
             requests::clear_epochs(&mut request);
         }
         let keys: Vec<TopicPartition> = requested.iter().map(|requested| requested.partition.clone()).collect();
-        if let Err(error) = channel.request(&request, versions, RequestTag::Records(requested), now) {
+        if let Err(error) = channel.request(&request, versions, RequestTag::Fetch(requested), now) {
             self.brokers.report_error(error);
             return false;
         }
-        self.lanes.insert((node, lane), now);
+        self.lane_last_used.insert((node, lane), now);
         self.mark_in_flight(&keys);
         true
     }
@@ -171,7 +171,7 @@ impl NativeConsumer {
                 false if lane == LAST_LANE && all_at_end => Some(LANE_DELAY * 2),
                 false => None,
             };
-            let until = pause.and_then(|pause| Some(*self.lanes.get(&(node, lane))? + pause));
+            let until = pause.and_then(|pause| Some(*self.lane_last_used.get(&(node, lane))? + pause));
             if let Some(until) = until.filter(|until| now < *until) {
                 self.brokers.wake_at(until, now);
                 return None;
@@ -189,7 +189,7 @@ impl NativeConsumer {
     /// waits only briefly, to stay available for partitions with a backlog.
     fn max_wait(&self, node: i32, lane: u8, now: Instant) -> Duration {
         let longest = Duration::from_millis(self.settings.wait_ms.unsigned_abs().into());
-        let first = self.lanes.get(&(node, 0)).copied().unwrap_or(now);
+        let first = self.lane_last_used.get(&(node, 0)).copied().unwrap_or(now);
         let max_wait = match lane {
             0 => longest,
             LAST_LANE => LANE_DELAY,
@@ -205,7 +205,7 @@ impl NativeConsumer {
         let keys: Vec<TopicPartition> = requested.iter().map(|requested| requested.partition.clone()).collect();
         // Each partition has its own timestamp, so one request can mix earliest and latest.
         let request = requests::list_offsets(&requested, self.isolation);
-        if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::Ends(requested), now) {
+        if let Err(error) = channel.request(&request, LIST_OFFSETS, RequestTag::ListOffsets(requested), now) {
             self.brokers.report_error(error);
             return false;
         }
@@ -236,7 +236,7 @@ enum LeaderLookup {
 fn find_leader(
     brokers: &Brokers<RequestTag>,
     key: &TopicPartition,
-    assigned: &mut Assigned,
+    assigned: &mut AssignedPartition,
     now: Instant,
 ) -> LeaderLookup {
     let Some(topic) = brokers.topic(&key.topic) else {
@@ -253,7 +253,7 @@ fn find_leader(
         assigned.last_error = Some("the partition has no leader (LEADER_NOT_AVAILABLE)".into());
         return LeaderLookup::Pending;
     };
-    let (Next::At(offset) | Next::Find(offset)) = assigned.next;
+    let (NextFetch::At(offset) | NextFetch::Find(offset)) = assigned.next;
     let requested = FetchPosition {
         partition: key.clone(),
         topic_id: topic.id,

@@ -5,19 +5,19 @@ use bytes::{Buf, Bytes};
 use uuid::Uuid;
 
 use crate::{
-    batch::fetched::Aborted,
+    batch::fetched::AbortedTransaction,
     protocol::primitives::{
         Decoded, Malformed, get_i16, get_i32, get_i64, get_nullable_array, get_nullable_string, get_varint, skip_tags,
     },
 };
 
-const WITH_LOG_START: i16 = 5;
-const WITH_SESSIONS: i16 = 7;
-const WITH_READ_REPLICA: i16 = 11;
+const FIRST_VERSION_WITH_LOG_START: i16 = 5;
+const FIRST_VERSION_WITH_SESSIONS: i16 = 7;
+const FIRST_VERSION_WITH_READ_REPLICA: i16 = 11;
 /// The first version with compact lengths and tagged fields.
-const FLEXIBLE: i16 = 12;
+const FIRST_FLEXIBLE_VERSION: i16 = 12;
 /// The first version that identifies topics by ID.
-pub(super) const WITH_IDS: i16 = 13;
+pub(super) const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 /// The tagged field that reports where the leader's log diverges from the fetched records.
 const DIVERGING_EPOCH: u32 = 0;
 
@@ -43,7 +43,7 @@ pub(super) struct Partition {
     pub(super) high_watermark: i64,
     pub(super) last_stable_offset: i64,
     pub(super) log_start: i64,
-    pub(super) aborted: Vec<Aborted>,
+    pub(super) aborted: Vec<AbortedTransaction>,
     /// The preferred read replica (KIP-392).
     pub(super) replica: Option<i32>,
     pub(super) records: Bytes,
@@ -54,13 +54,13 @@ pub(super) struct Partition {
 impl Response {
     pub(super) fn read(from: &mut Bytes, version: i16) -> Decoded<Self> {
         let throttle_ms = get_i32(from)?;
-        let (error, _session) = if version < WITH_SESSIONS {
+        let (error, _session) = if version < FIRST_VERSION_WITH_SESSIONS {
             (0, 0)
         } else {
             (get_i16(from)?, get_i32(from)?)
         };
         let topics = array(from, version, |from| topic(from, version))?.ok_or(Malformed)?;
-        end(from, version)?;
+        skip_tagged_fields(from, version)?;
         Ok(Self {
             throttle_ms,
             error,
@@ -70,13 +70,13 @@ impl Response {
 }
 
 fn topic(from: &mut Bytes, version: i16) -> Decoded<Topic> {
-    let (name, id) = if version < WITH_IDS {
+    let (name, id) = if version < FIRST_VERSION_WITH_TOPIC_IDS {
         (Some(name(from, version)?), Uuid::nil())
     } else {
         (None, Uuid::from_u128(from.try_get_u128().map_err(|_| Malformed)?))
     };
     let partitions = array(from, version, |from| partition(from, version))?.ok_or(Malformed)?;
-    end(from, version)?;
+    skip_tagged_fields(from, version)?;
     Ok(Topic { name, id, partitions })
 }
 
@@ -86,29 +86,37 @@ fn partition(from: &mut Bytes, version: i16) -> Decoded<Partition> {
         error: get_i16(from)?,
         high_watermark: get_i64(from)?,
         last_stable_offset: get_i64(from)?,
-        log_start: if version < WITH_LOG_START { -1 } else { get_i64(from)? },
+        log_start: if version < FIRST_VERSION_WITH_LOG_START {
+            -1
+        } else {
+            get_i64(from)?
+        },
         aborted: array(from, version, |from| aborted(from, version))?.unwrap_or_default(),
-        replica: if version < WITH_READ_REPLICA {
+        replica: if version < FIRST_VERSION_WITH_READ_REPLICA {
             None
         } else {
             Some(get_i32(from)?).filter(|node| *node >= 0)
         },
         records: bytes(from, version)?,
-        diverges_at: if version < FLEXIBLE { None } else { diverges_at(from)? },
+        diverges_at: if version < FIRST_FLEXIBLE_VERSION {
+            None
+        } else {
+            diverges_at(from)?
+        },
     })
 }
 
-fn aborted(from: &mut Bytes, version: i16) -> Decoded<Aborted> {
+fn aborted(from: &mut Bytes, version: i16) -> Decoded<AbortedTransaction> {
     let (producer_id, first_offset) = (get_i64(from)?, get_i64(from)?);
-    end(from, version)?;
-    Ok(Aborted {
+    skip_tagged_fields(from, version)?;
+    Ok(AbortedTransaction {
         producer_id,
         first_offset,
     })
 }
 
 fn array<T>(from: &mut Bytes, version: i16, mut get: impl FnMut(&mut Bytes) -> Decoded<T>) -> Decoded<Option<Vec<T>>> {
-    if version >= FLEXIBLE {
+    if version >= FIRST_FLEXIBLE_VERSION {
         return get_nullable_array(from, get);
     }
     match usize::try_from(get_i32(from)?) {
@@ -119,7 +127,7 @@ fn array<T>(from: &mut Bytes, version: i16, mut get: impl FnMut(&mut Bytes) -> D
 }
 
 fn name(from: &mut Bytes, version: i16) -> Decoded<String> {
-    if version >= FLEXIBLE {
+    if version >= FIRST_FLEXIBLE_VERSION {
         return get_nullable_string(from)?.ok_or(Malformed);
     }
     let length = usize::try_from(get_i16(from)?).map_err(|_| Malformed)?;
@@ -127,7 +135,7 @@ fn name(from: &mut Bytes, version: i16) -> Decoded<String> {
 }
 
 fn bytes(from: &mut Bytes, version: i16) -> Decoded<Bytes> {
-    let length = match version >= FLEXIBLE {
+    let length = match version >= FIRST_FLEXIBLE_VERSION {
         true => get_varint(from)?.saturating_sub(1) as usize,
         // A length of -1 means null.
         false => usize::try_from(get_i32(from)?).unwrap_or_default(),
@@ -143,8 +151,12 @@ fn split(from: &mut Bytes, length: usize) -> Decoded<Bytes> {
 }
 
 /// Skips the tagged fields at the end of a struct.
-fn end(from: &mut Bytes, version: i16) -> Decoded<()> {
-    if version < FLEXIBLE { Ok(()) } else { skip_tags(from) }
+fn skip_tagged_fields(from: &mut Bytes, version: i16) -> Decoded<()> {
+    if version < FIRST_FLEXIBLE_VERSION {
+        Ok(())
+    } else {
+        skip_tags(from)
+    }
 }
 
 /// Reads the tagged fields of a partition, and returns the end offset of the diverging epoch.

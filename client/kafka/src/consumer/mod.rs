@@ -27,7 +27,7 @@ use rustc_hash::FxHashMap;
 
 pub(crate) use self::settings::Settings;
 use self::{
-    partition::{Assigned, Next},
+    partition::{AssignedPartition, NextFetch},
     requests::FetchPosition,
 };
 use crate::{batch::compression::Decompressor, connection::Shared, polled::brokers::Brokers, wire::WireClient};
@@ -36,8 +36,8 @@ const BOUNDS_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// Identifies the request that a response belongs to.
 enum RequestTag {
-    Records(Vec<FetchPosition>),
-    Ends(Vec<FetchPosition>),
+    Fetch(Vec<FetchPosition>),
+    ListOffsets(Vec<FetchPosition>),
 }
 
 /// A consumer of assigned partitions.
@@ -45,7 +45,7 @@ pub(crate) struct NativeConsumer {
     brokers: Brokers<RequestTag>,
     isolation: Isolation,
     settings: Settings,
-    partitions: FxHashMap<TopicPartition, Assigned>,
+    partitions: FxHashMap<TopicPartition, AssignedPartition>,
     decompressor: Decompressor,
     last_assignment_id: u64,
     /// Whether some partition may need a request.
@@ -58,7 +58,7 @@ pub(crate) struct NativeConsumer {
     /// Whether data has arrived for other partitions, so that the caller must be woken to fetch them.
     others_ready: bool,
     /// When each fetch connection, keyed by broker and lane, was last used.
-    lanes: FxHashMap<(i32, u8), Instant>,
+    lane_last_used: FxHashMap<(i32, u8), Instant>,
     /// The admin client for `bounds`, which blocks. It connects on first use.
     admin: Box<dyn Admin>,
     failures: ReadFailures,
@@ -82,7 +82,7 @@ impl NativeConsumer {
             last_assignment_id: 0,
             needs_requests: false,
             plan_at: Instant::now(),
-            lanes: FxHashMap::default(),
+            lane_last_used: FxHashMap::default(),
         }
     }
 
@@ -106,11 +106,11 @@ impl NativeConsumer {
         }
     }
 
-    fn start(&mut self, partition: &TopicPartition, next: Next) {
+    fn start(&mut self, partition: &TopicPartition, next: NextFetch) {
         self.last_assignment_id += 1;
-        self.brokers.follow(&partition.topic, Instant::now());
+        self.brokers.track_topic(&partition.topic, Instant::now());
         self.partitions
-            .insert(partition.clone(), Assigned::new(self.last_assignment_id, next));
+            .insert(partition.clone(), AssignedPartition::new(self.last_assignment_id, next));
         self.needs_requests = true;
         self.poll_brokers(None);
     }
@@ -124,10 +124,10 @@ impl Consumer for NativeConsumer {
 
     fn unassign(&mut self, partition: &TopicPartition) {
         if let Some(assigned) = self.partitions.remove(partition) {
-            assigned.report(partition, &self.failures, Instant::now());
+            assigned.report_health(partition, &self.failures, Instant::now());
         }
         if !self.partitions.keys().any(|other| other.topic == partition.topic) {
-            self.brokers.unfollow(&partition.topic);
+            self.brokers.untrack_topic(&partition.topic);
         }
     }
 
@@ -139,7 +139,7 @@ impl Consumer for NativeConsumer {
             );
             return Err(ClusterError::new(ErrorClass::Fatal, 42, message).at(partition.clone()));
         }
-        self.start(partition, Next::At(offset));
+        self.start(partition, NextFetch::At(offset));
         Ok(())
     }
 
@@ -148,13 +148,13 @@ impl Consumer for NativeConsumer {
             return Ok(Fetched::Nothing);
         };
         self.poll_brokers(Some(assignment_id));
-        let room = self.partition_bytes();
+        let buffer_limit = self.partition_bytes();
         let Some(assigned) = self.partitions.get_mut(partition) else {
             return Ok(Fetched::Nothing);
         };
-        let was_wanted = assigned.is_wanted(room);
+        let needed_fetch = assigned.needs_fetch(buffer_limit);
         let taken = assigned.take(partition, max_records, &mut self.decompressor);
-        if !was_wanted && assigned.is_wanted(room) {
+        if !needed_fetch && assigned.needs_fetch(buffer_limit) {
             // Send the next request before the caller processes these records.
             self.needs_requests = true;
             self.poll_brokers(Some(assignment_id));
@@ -171,7 +171,7 @@ impl Consumer for NativeConsumer {
         if now >= self.report_at {
             self.report_at = now + REPORT_INTERVAL;
             for (partition, assigned) in &self.partitions {
-                assigned.report(partition, &self.failures, now);
+                assigned.report_health(partition, &self.failures, now);
             }
         }
         let Some(error) = self.brokers.take_error() else {

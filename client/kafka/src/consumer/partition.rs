@@ -18,7 +18,7 @@ use crate::{
     batch::{
         Corruption,
         compression::Decompressor,
-        fetched::{Chunk, Records, extent, record_epochs},
+        fetched::{Chunk, Records, record_epochs, summarize},
     },
     connection::{backoff::Backoff, metadata::Topic},
     leader_epochs::LeaderEpochs,
@@ -27,14 +27,14 @@ use crate::{
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// How many times a corrupt batch is fetched before it is reported, in case it was corrupted in transit.
-const ATTEMPTS: u32 = 3;
+const MAX_CORRUPT_FETCHES: u32 = 3;
 /// How long a preferred read replica is used before the leader is consulted again.
-const REPLICA_FOR: Duration = Duration::from_secs(300);
+const READ_REPLICA_TTL: Duration = Duration::from_secs(300);
 /// How long to read from the leader after a follower has failed. The leader keeps recommending that follower while it
 /// is in sync.
 const LEADER_ONLY_FOR: Duration = Duration::from_secs(15);
 /// How long a new topic may take to propagate to all brokers.
-const PROPAGATION: Duration = Duration::from_secs(3);
+const TOPIC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a partition waits for a connection before its broker counts as unreachable.
 pub(super) const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// How long a fetch may wait for a response before it is reported as failing. It exceeds any `fetch.wait.max.ms`.
@@ -42,13 +42,13 @@ const RESPONSE_OVERDUE: Duration = Duration::from_secs(10);
 
 /// The position of the next fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum NextFetch {
     At(i64),
     /// The start or end of the log, which must be looked up. Holds the ListOffsets timestamp that selects it.
     Find(i64),
 }
 
-impl From<StartOffset> for Next {
+impl From<StartOffset> for NextFetch {
     fn from(start: StartOffset) -> Self {
         match start {
             StartOffset::At(offset) => Self::At(offset),
@@ -59,19 +59,19 @@ impl From<StartOffset> for Next {
 }
 
 /// An assigned partition.
-pub(super) struct Assigned {
+pub(super) struct AssignedPartition {
     /// An ID that changes with each assignment or seek, so that responses to earlier requests are ignored.
     pub(super) assignment_id: u64,
     /// The ID of the topic in which the partition was first found.
     pub(super) topic_id: Option<TopicId>,
     pub(super) truncated_at: Option<i64>,
     pub(super) epochs: LeaderEpochs,
-    pub(super) next: Next,
+    pub(super) next: NextFetch,
     /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
     pub(super) is_in_flight: bool,
     /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
-    pub(super) served: u64,
+    pub(super) served_count: u64,
     pub(super) not_before: Option<Instant>,
     /// When the partition was first found to be missing from the metadata.
     missing_since: Option<Instant>,
@@ -92,14 +92,14 @@ pub(super) struct Assigned {
     reported_end: Option<i64>,
     /// The end of the log under this isolation level, as of the last response.
     pub(super) log_end: Option<i64>,
-    attempts: u32,
+    corrupt_fetches: u32,
     /// Whether the buffered batches are followed by a corrupt one.
     is_corrupt: bool,
     failure: Option<ClusterError>,
 }
 
-impl Assigned {
-    pub(super) fn new(assignment_id: u64, next: Next) -> Self {
+impl AssignedPartition {
+    pub(super) fn new(assignment_id: u64, next: NextFetch) -> Self {
         Self {
             assignment_id,
             topic_id: None,
@@ -108,7 +108,7 @@ impl Assigned {
             next,
             last_epoch: -1,
             is_in_flight: false,
-            served: 0,
+            served_count: 0,
             not_before: None,
             missing_since: None,
             waiting_since: None,
@@ -118,36 +118,36 @@ impl Assigned {
             replica: None,
             backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             position: match next {
-                Next::At(offset) => offset,
-                Next::Find(_) => 0,
+                NextFetch::At(offset) => offset,
+                NextFetch::Find(_) => 0,
             },
             chunks: VecDeque::new(),
             end: None,
             reported_end: None,
             log_end: None,
-            attempts: 0,
+            corrupt_fetches: 0,
             is_corrupt: false,
             failure: None,
         }
     }
 
-    /// Returns whether the next request should include the partition. It is omitted while more than `room` bytes are
-    /// buffered.
-    pub(super) fn is_wanted(&self, room: usize) -> bool {
+    /// Returns whether the next request should include the partition. It is omitted while more than `buffer_limit`
+    /// bytes are buffered.
+    pub(super) fn needs_fetch(&self, buffer_limit: usize) -> bool {
         !self.is_in_flight
             && !self.is_corrupt
             && self.failure.is_none()
-            && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= room
+            && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= buffer_limit
     }
 
     /// Returns whether the end of the log is still unknown, in which case the fetch must not wait for records.
-    pub(super) fn is_new(&self) -> bool {
+    pub(super) fn is_log_end_unknown(&self) -> bool {
         self.log_end.is_none()
     }
 
     /// Returns whether the fetch position has reached the end of the log, as of the last response.
     pub(super) fn is_at_end(&self) -> bool {
-        matches!((self.next, self.log_end), (Next::At(next), Some(end)) if next >= end)
+        matches!((self.next, self.log_end), (NextFetch::At(next), Some(end)) if next >= end)
     }
 
     /// Returns whether the next `fetch` may return records, an end or an error.
@@ -210,7 +210,7 @@ impl Assigned {
         if topic.unknown_since.is_some() || !is_listed {
             // Other errors do not show whether the partition exists.
             let is_missing = matches!(topic.error.into(), 0 | UNKNOWN_TOPIC_OR_PARTITION);
-            if is_missing && now >= *self.missing_since.get_or_insert(now) + PROPAGATION {
+            if is_missing && now >= *self.missing_since.get_or_insert(now) + TOPIC_PROPAGATION_TIMEOUT {
                 return Err(rejected(key, UNKNOWN_TOPIC_OR_PARTITION));
             }
             self.last_error = Some(describe(
@@ -226,7 +226,7 @@ impl Assigned {
         self.missing_since = None;
         // During a rolling upgrade some brokers know the ID and others do not.
         match (self.topic_id, TopicId::new(topic.id.as_u128()), self.next) {
-            (Some(known), Some(id), Next::At(offset)) if known != id => return Err(recreated(key, offset)),
+            (Some(known), Some(id), NextFetch::At(offset)) if known != id => return Err(recreated(key, offset)),
             (known, id, _) => self.topic_id = id.or(known),
         }
         Ok(true)
@@ -242,7 +242,7 @@ impl Assigned {
         self.is_in_flight = false;
         match response.error_code {
             0 if response.offset >= 0 => {
-                self.next = Next::At(response.offset);
+                self.next = NextFetch::At(response.offset);
                 self.position = response.offset;
                 self.last_epoch = response.leader_epoch;
                 return false;
@@ -261,20 +261,20 @@ impl Assigned {
 
     /// Restarts under a new assignment ID, so that every accepted response has been validated against this epoch.
     pub(super) fn validate(&mut self, assignment_id: u64, leader_epoch: i32) {
-        if let (Next::At(_), position @ 1..) = (self.next, self.position) {
-            *self = Self::new(assignment_id, Next::At(position));
+        if let (NextFetch::At(_), position @ 1..) = (self.next, self.position) {
+            *self = Self::new(assignment_id, NextFetch::At(position));
             self.last_epoch = leader_epoch;
             self.epochs.record(position - 1..position, leader_epoch);
         }
     }
 
-    pub(super) fn report(&self, key: &TopicPartition, failures: &ReadFailures, now: Instant) {
+    pub(super) fn report_health(&self, key: &TopicPartition, failures: &ReadFailures, now: Instant) {
         match (self.waiting_since, &self.last_error) {
             (Some(since), Some(error)) => failures.failed(key, error, since, now),
             (Some(since), None) if now >= since + RESPONSE_OVERDUE => {
                 failures.failed(key, "no response from the brokers", since, now);
             }
-            (_, None) if !self.is_new() => failures.recovered(key),
+            (_, None) if !self.is_log_end_unknown() => failures.recovered(key),
             _ => {}
         }
     }
@@ -288,39 +288,39 @@ impl Assigned {
         now: Instant,
     ) -> bool {
         self.is_in_flight = false;
-        let Next::At(offset) = self.next else { return false };
+        let NextFetch::At(offset) = self.next else { return false };
         if response.error != 0 {
-            return self.failed(key, offset, &response, now);
+            return self.handle_fetch_error(key, offset, &response, now);
         }
         self.not_before = None;
         if let Some(end) = response.diverges_at {
-            self.diverged(key, offset, end, now);
+            self.handle_divergence(key, offset, end, now);
             return false;
         }
         if let Some(node) = response.replica {
-            self.replica = Some((node, now + REPLICA_FOR));
+            self.replica = Some((node, now + READ_REPLICA_TTL));
             return false;
         }
         self.backoff.succeeded();
         self.waiting_since = None;
         self.last_error = None;
-        let extent = extent(&response.records);
-        let next = extent.next.unwrap_or(offset).max(offset);
-        if self.epochs.last() == Some(extent.leader_epoch) {
-            self.epochs.record(offset..next, extent.leader_epoch);
+        let summary = summarize(&response.records);
+        let next = summary.next.unwrap_or(offset).max(offset);
+        if self.epochs.last() == Some(summary.leader_epoch) {
+            self.epochs.record(offset..next, summary.leader_epoch);
         } else {
             record_epochs(&response.records, &mut self.epochs);
         }
-        if extent.next.is_some() || extent.is_corrupt {
-            self.served += 1;
+        if summary.next.is_some() || summary.is_corrupt {
+            self.served_count += 1;
             self.chunks
                 .push_back(Chunk::new(response.records, offset, response.aborted));
         }
-        if extent.next.is_some() {
-            self.next = Next::At(next);
-            self.last_epoch = extent.leader_epoch;
+        if summary.next.is_some() {
+            self.next = NextFetch::At(next);
+            self.last_epoch = summary.leader_epoch;
         }
-        self.is_corrupt = extent.is_corrupt;
+        self.is_corrupt = summary.is_corrupt;
         let end = match isolation {
             Isolation::ReadCommitted if response.last_stable_offset >= 0 => response.last_stable_offset,
             _ => response.high_watermark,
@@ -331,7 +331,7 @@ impl Assigned {
     }
 
     /// Handles a diverging epoch reported for a fetch at `offset`. The log matches the fetched records up to `end`.
-    fn diverged(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
+    fn handle_divergence(&mut self, key: &TopicPartition, offset: i64, end: i64, now: Instant) {
         if self.replica.is_some() {
             // A follower that is only lagging responds in the same way.
             self.retry(format!("the log of the follower diverges at offset {end}"), now);
@@ -344,7 +344,7 @@ impl Assigned {
         }
     }
 
-    fn failed(
+    fn handle_fetch_error(
         &mut self,
         key: &TopicPartition,
         offset: i64,
@@ -374,7 +374,7 @@ impl Assigned {
                 false
             }
             ErrorAction::RefreshMetadata => true,
-            ErrorAction::Wait => {
+            ErrorAction::Retry => {
                 let (topic, partition) = (&*key.topic, key.partition);
                 if let Some(left_out) = log_throttle::left_out(&format!("{topic} {error}")) {
                     tracing::warn!(topic, partition, error, left_out, "could not fetch; retrying");
@@ -393,7 +393,7 @@ impl Assigned {
     ) -> Result<Fetched> {
         while let Some(chunk) = self.chunks.front_mut() {
             match chunk.take(max, decompressor) {
-                Ok(Some(records)) => return Ok(self.lend(records)),
+                Ok(Some(records)) => return Ok(self.deliver(records)),
                 Ok(None) => {
                     self.chunks.pop_front();
                 }
@@ -413,9 +413,9 @@ impl Assigned {
         }
     }
 
-    fn lend(&mut self, records: Records) -> Fetched {
+    fn deliver(&mut self, records: Records) -> Fetched {
         self.position = records.next_offset();
-        self.attempts = 0;
+        self.corrupt_fetches = 0;
         Fetched::Records(Box::new(records))
     }
 
@@ -424,12 +424,12 @@ impl Assigned {
         self.chunks.clear();
         self.end = None;
         self.is_corrupt = false;
-        self.next = Next::At(self.position);
+        self.next = NextFetch::At(self.position);
         self.last_epoch = -1;
-        self.attempts += 1;
+        self.corrupt_fetches += 1;
         let error = corrupt_batch(key, corruption);
-        if corruption.is_final || self.attempts >= ATTEMPTS {
-            self.attempts = 0;
+        if corruption.is_permanent || self.corrupt_fetches >= MAX_CORRUPT_FETCHES {
+            self.corrupt_fetches = 0;
             return Err(error);
         }
         tracing::warn!(%error, "fetching a corrupt batch again");

@@ -12,13 +12,13 @@ use kafka_protocol::messages::{
 use millstream_cluster::{Isolation, TopicPartition};
 use uuid::Uuid;
 
-use super::{Settings, fetch_response::WITH_IDS};
+use super::{Settings, fetch_response::FIRST_VERSION_WITH_TOPIC_IDS};
 use crate::connection::metadata::topic_name;
 
 /// Version 13 and later identify topics by ID.
 const FETCH: (i16, i16) = (4, 17);
 /// The first version in which the broker detects log divergence.
-pub(super) const WITH_DIVERGENCE_CHECK: i16 = 12;
+pub(super) const FIRST_VERSION_WITH_DIVERGENCE: i16 = 12;
 pub(super) const LIST_OFFSETS: (i16, i16) = (2, 9);
 
 /// A partition in a request, kept to match it with the response.
@@ -42,7 +42,7 @@ fn by_topic(requested: &[FetchPosition]) -> impl Iterator<Item = &[FetchPosition
 /// `inter.broker.protocol.version` is too old for topics to have one.
 pub(super) fn fetch_versions(requested: &[FetchPosition]) -> (i16, i16) {
     if requested.iter().any(|requested| requested.topic_id.is_nil()) {
-        (FETCH.0, WITH_IDS - 1)
+        (FETCH.0, FIRST_VERSION_WITH_TOPIC_IDS - 1)
     } else {
         FETCH
     }

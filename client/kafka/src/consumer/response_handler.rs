@@ -9,24 +9,24 @@ use super::{
     NativeConsumer, RequestTag,
     errors::describe,
     fetch_response::Response,
-    partition::{Assigned, Next},
+    partition::{AssignedPartition, NextFetch},
     requests::FetchPosition,
 };
 use crate::{
     connection::errors::{malformed, retry},
-    polled::brokers::Event,
+    polled::brokers::BrokerResponse,
 };
 
 impl NativeConsumer {
-    pub(super) fn handle_response(&mut self, event: Event<RequestTag>, now: Instant) {
-        let Event {
+    pub(super) fn handle_response(&mut self, event: BrokerResponse<RequestTag>, now: Instant) {
+        let BrokerResponse {
             node,
             purpose,
             response,
         } = event;
         let (version, body) = (response.version, response.body);
         let outcome = match &response.tag {
-            RequestTag::Records(requested) => body.and_then(|mut body| {
+            RequestTag::Fetch(requested) => body.and_then(|mut body| {
                 let response = Response::read(&mut body, version).map_err(|_| malformed("Fetch"))?;
                 if let Ok(throttle @ 1..) = u64::try_from(response.throttle_ms) {
                     self.brokers
@@ -34,16 +34,18 @@ impl NativeConsumer {
                 }
                 self.handle_fetch(requested, response, now)
             }),
-            RequestTag::Ends(requested) => body.and_then(|mut body| {
+            RequestTag::ListOffsets(requested) => body.and_then(|mut body| {
                 let response = ListOffsetsResponse::decode(&mut body, version).map_err(|_| malformed("ListOffsets"))?;
                 self.handle_list_offsets(requested, &response, now);
                 Ok(())
             }),
         };
-        let (RequestTag::Records(requested) | RequestTag::Ends(requested)) = response.tag;
+        let (RequestTag::Fetch(requested) | RequestTag::ListOffsets(requested)) = response.tag;
         // Retry the partitions that the response did not cover.
         for requested in &requested {
-            if let Some(assigned) = current(&mut self.partitions, requested).filter(|assigned| assigned.is_in_flight) {
+            if let Some(assigned) =
+                current_assignment(&mut self.partitions, requested).filter(|assigned| assigned.is_in_flight)
+            {
                 let reason = outcome
                     .as_ref()
                     .err()
@@ -79,10 +81,10 @@ impl NativeConsumer {
                 };
                 next = at + 1;
                 let Some(requested) = requested.get(at) else { continue };
-                let Some(assigned) = current(&mut self.partitions, requested) else {
+                let Some(assigned) = current_assignment(&mut self.partitions, requested) else {
                     continue;
                 };
-                if assigned.next == Next::At(requested.offset) {
+                if assigned.next == NextFetch::At(requested.offset) {
                     needs_refresh |= assigned.handle_response(&requested.partition, self.isolation, partition, now);
                     self.others_ready |= assigned.is_ready() && self.fetching != Some(assigned.assignment_id);
                 } else {
@@ -106,7 +108,7 @@ impl NativeConsumer {
                 let Some(requested) = requested.iter().find(of) else {
                     continue;
                 };
-                let Some(assigned) = current(&mut self.partitions, requested) else {
+                let Some(assigned) = current_assignment(&mut self.partitions, requested) else {
                     continue;
                 };
                 if assigned.handle_list_offsets(&requested.partition, partition, now) {
@@ -119,10 +121,10 @@ impl NativeConsumer {
 }
 
 /// Returns the partition of a request, unless it has since been unassigned or repositioned.
-fn current<'a>(
-    partitions: &'a mut FxHashMap<TopicPartition, Assigned>,
+fn current_assignment<'a>(
+    partitions: &'a mut FxHashMap<TopicPartition, AssignedPartition>,
     requested: &FetchPosition,
-) -> Option<&'a mut Assigned> {
+) -> Option<&'a mut AssignedPartition> {
     partitions
         .get_mut(&requested.partition)
         .filter(|assigned| assigned.assignment_id == requested.assignment_id)

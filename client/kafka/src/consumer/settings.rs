@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     pub(super) response_bytes: usize,
     /// The memory limit for responses with unconsumed records. Above it, only partitions with an empty buffer are
     /// fetched.
-    pub(super) budget: usize,
+    pub(super) max_buffered_bytes: usize,
     /// The `client.rack`, or empty.
     pub(super) rack: StrBytes,
 }
@@ -34,7 +34,7 @@ impl Default for Settings {
             min_bytes: 1,
             partition_bytes: 1 << 20,
             response_bytes: 4 << 20,
-            budget: 64 << 20,
+            max_buffered_bytes: 64 << 20,
             rack: StrBytes::default(),
         }
     }
@@ -73,7 +73,7 @@ impl Settings {
             min_bytes: number("fetch.min.bytes", 1, default.min_bytes as usize)? as i32,
             partition_bytes: number("fetch.message.max.bytes", 1024, partition_bytes)?,
             response_bytes: number("fetch.max.bytes", 1024, default.response_bytes)?,
-            budget: number("queued.max.messages.kbytes", 1, default.budget >> 10)? << 10,
+            max_buffered_bytes: number("queued.max.messages.kbytes", 1, default.max_buffered_bytes >> 10)? << 10,
             rack: properties
                 .of("consumer.", "client.rack")
                 .map_or_else(StrBytes::default, |rack| StrBytes::from_string(rack.to_owned())),

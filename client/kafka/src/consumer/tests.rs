@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::{
     error_code_tests::topic,
     fetch_response::{Partition, Response},
-    partition::{Assigned, Next},
+    partition::{AssignedPartition, NextFetch},
 };
 use crate::{
     batch::{
@@ -52,14 +52,14 @@ pub(super) fn error_response(error: i16) -> Partition {
 }
 
 struct Reader {
-    assigned: Assigned,
+    assigned: AssignedPartition,
     now: Instant,
 }
 
 impl Reader {
     fn at(offset: i64) -> Self {
         Self {
-            assigned: Assigned::new(1, Next::At(offset)),
+            assigned: AssignedPartition::new(1, NextFetch::At(offset)),
             now: Instant::now(),
         }
     }
@@ -108,12 +108,12 @@ fn partition_with_a_full_buffer_is_not_fetched() {
     let mut reader = Reader::at(0);
     let bytes = batch(0, &["a", "b"]).bytes().len();
     reader.handle_response(partition_response(&[batch(0, &["a", "b"])], 9));
-    assert!(reader.assigned.is_wanted(bytes), "one response is prefetched");
+    assert!(reader.assigned.needs_fetch(bytes), "one response is prefetched");
     reader.handle_response(partition_response(&[batch(2, &["c", "d"])], 9));
-    assert!(!reader.assigned.is_wanted(bytes));
+    assert!(!reader.assigned.needs_fetch(bytes));
     reader.take(1).unwrap();
-    assert!(reader.assigned.is_wanted(bytes));
-    assert_eq!(reader.assigned.next, Next::At(4));
+    assert!(reader.assigned.needs_fetch(bytes));
+    assert_eq!(reader.assigned.next, NextFetch::At(4));
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn corrupt_batch_is_refetched_and_never_skipped() {
     assert_eq!(reader.take(10).unwrap(), Some(1));
     for _ in 0..2 {
         assert_eq!(reader.take(10).unwrap(), None);
-        assert_eq!(reader.assigned.next, Next::At(1));
+        assert_eq!(reader.assigned.next, NextFetch::At(1));
         reader.handle_response(corrupt(1));
     }
     let error = reader.take(10).unwrap_err();
@@ -145,7 +145,7 @@ fn corrupt_batch_is_refetched_and_never_skipped() {
             .contains("orders-3: the batch at offset 1 cannot be read: its checksum is wrong"),
         "{error}"
     );
-    assert_eq!(reader.assigned.next, Next::At(1));
+    assert_eq!(reader.assigned.next, NextFetch::At(1));
     reader.handle_response(partition_response(&[batch(1, &["b"])], 2));
     assert_eq!(
         (reader.take(10).unwrap(), reader.take(10).unwrap()),
@@ -158,7 +158,7 @@ fn corrupt_batch_is_refetched_and_never_skipped() {
 fn missing_offsets_are_reported_to_the_caller() {
     let mut reader = Reader::at(70);
     assert!(!reader.handle_response(error_response(1)));
-    assert!(!reader.assigned.is_wanted(100), "not until the error is reported");
+    assert!(!reader.assigned.needs_fetch(100), "not until the error is reported");
     let error = reader.take(10).unwrap_err();
     assert_eq!((error.class, error.partition), (ErrorClass::Corrupted, Some(key())));
     assert!(

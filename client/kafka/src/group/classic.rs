@@ -144,7 +144,7 @@ struct Member {
 impl Member {
     async fn respond(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
         let mut response = self.attempt(request).await;
-        self.coordinator.observe(&mut response);
+        self.coordinator.handle_result(&mut response);
         match &response {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
             Ok(ClassicResponse::Joined(group)) => self.member_id.clone_from(&group.member_id),

@@ -104,7 +104,7 @@ async fn respond(
     latest_endpoints: &Endpoints,
 ) -> Result<GroupResponse> {
     let mut response = attempt(coordinator, request, latest_endpoints).await;
-    coordinator.observe(&mut response);
+    coordinator.handle_result(&mut response);
     response
 }
 

@@ -19,7 +19,7 @@ pub(crate) use super::control::CoordinatorType;
 use super::{
     channel::{Channel, Response},
     control::Control,
-    frames::Frames,
+    frames::FramePool,
     links::{Link, LinkEvent},
     timer::Timer,
 };
@@ -43,7 +43,7 @@ pub(crate) enum Purpose {
 }
 
 /// A response and the connection that it came from.
-pub(crate) struct Event<T> {
+pub(crate) struct BrokerResponse<T> {
     pub(crate) node: i32,
     pub(crate) purpose: Purpose,
     pub(crate) response: Response<T>,
@@ -74,7 +74,7 @@ pub(crate) struct Brokers<T> {
     timer: Timer,
     control: Control,
     links: Vec<(i32, Purpose, Link<T>)>,
-    frames: Arc<Frames>,
+    frames: Arc<FramePool>,
 }
 
 impl<T> Brokers<T> {
@@ -103,12 +103,12 @@ impl<T> Brokers<T> {
     }
 
     /// Starts tracking the metadata of a topic for [`Self::topic`]. This never creates the topic.
-    pub(crate) fn follow(&mut self, topic: &str, now: Instant) {
-        self.control.follow(topic, now);
+    pub(crate) fn track_topic(&mut self, topic: &str, now: Instant) {
+        self.control.track_topic(topic, now);
     }
 
-    pub(crate) fn unfollow(&mut self, topic: &str) {
-        self.control.unfollow(topic);
+    pub(crate) fn untrack_topic(&mut self, topic: &str) {
+        self.control.untrack_topic(topic);
     }
 
     /// Returns the metadata of a tracked topic, or `None` before the first response.
@@ -123,8 +123,8 @@ impl<T> Brokers<T> {
     }
 
     /// Returns a counter that increases with each Metadata response.
-    pub(crate) fn version(&self) -> u64 {
-        self.control.version
+    pub(crate) fn metadata_version(&self) -> u64 {
+        self.control.metadata_version
     }
 
     /// Schedules a metadata refresh, after a leader has changed or a broker has failed.
@@ -139,7 +139,7 @@ impl<T> Brokers<T> {
 
     /// Takes the error of a coordinator lookup that failed permanently.
     pub(crate) fn take_rejected_lookup(&mut self) -> Option<ClusterError> {
-        self.control.rejected.take()
+        self.control.rejected_lookup.take()
     }
 
     /// Discards a coordinator that has moved or is not ready. It is looked up again after a backoff.
@@ -183,14 +183,14 @@ impl<T> Brokers<T> {
 
     /// Performs pending I/O and returns the next response. Call it until it returns `None`; only then is the waker
     /// registered.
-    pub(crate) fn poll(&mut self, now: Instant) -> Option<Event<T>> {
+    pub(crate) fn poll(&mut self, now: Instant) -> Option<BrokerResponse<T>> {
         // The caller may block inside a tokio task. Its cooperative budget is then never renewed, and once that is
         // spent, every socket would report that it is not ready.
         let poll = tokio::task::unconstrained(async { self.poll_links(now) });
         futures::FutureExt::now_or_never(poll).flatten()
     }
 
-    fn poll_links(&mut self, now: Instant) -> Option<Event<T>> {
+    fn poll_links(&mut self, now: Instant) -> Option<BrokerResponse<T>> {
         // Clear the flag before polling, so that any later event sets it again.
         self.notifier.notified.swap(false, AcqRel);
         if self.control.rebootstrap(now) {
@@ -201,7 +201,7 @@ impl<T> Brokers<T> {
             match link.poll(now, &mut context) {
                 None => {}
                 Some(LinkEvent::Response(response)) => {
-                    return Some(Event {
+                    return Some(BrokerResponse {
                         node: *node,
                         purpose: *purpose,
                         response,
@@ -209,7 +209,7 @@ impl<T> Brokers<T> {
                 }
                 Some(LinkEvent::Failed(error)) => {
                     // The broker's address may have changed.
-                    self.control.lost(*node, now);
+                    self.control.handle_unreachable(*node, now);
                     self.control.last_error = Some(error);
                 }
             }
@@ -225,7 +225,7 @@ impl<T> Brokers<T> {
 
     /// Returns the memory of the large responses that are still referenced. One slice keeps a whole response alive.
     pub(crate) fn response_bytes(&self) -> usize {
-        self.frames.alive_bytes()
+        self.frames.referenced_bytes()
     }
 
     /// Takes an error that is fatal, or that means that no broker is reachable. Individual connections are reopened

@@ -17,11 +17,11 @@ use millstream_cluster::{
 };
 
 use super::{
-    frames::Frames,
+    frames::FramePool,
     incoming::Incoming,
     outgoing::{Body, Outgoing},
 };
-use crate::connection::{ApiVersions, Frame, Parts, Request, errors::retry};
+use crate::connection::{ApiVersions, ConnectionParts, Frame, Request, errors::retry};
 
 /// How long before its SASL session expires a connection stops taking requests, up to a quarter of the session.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
@@ -37,7 +37,7 @@ struct InFlight<T> {
     timeout: Duration,
     /// The position of the request in the byte stream. It cannot have taken effect until the write has passed this
     /// position.
-    begins: u64,
+    start_position: u64,
 }
 
 /// The result of a request. Each request has exactly one.
@@ -53,13 +53,13 @@ pub(crate) struct Response<T> {
 
 /// A connection whose requests carry a tag of type `T`, which is returned with the response.
 pub(crate) struct Channel<T> {
-    parts: Parts,
+    parts: ConnectionParts,
     correlation: i32,
     outgoing: Outgoing,
     incoming: Incoming,
     pending: VecDeque<InFlight<T>>,
     /// When the connection must be replaced, because its SASL session is about to expire.
-    ends: Option<Instant>,
+    retire_at: Option<Instant>,
     /// The end of the broker's quota throttling.
     throttled_until: Option<Instant>,
     /// The earliest start of any request timeout. Neither throttling nor a frame in transit counts towards a timeout.
@@ -70,10 +70,10 @@ pub(crate) struct Channel<T> {
 }
 
 impl<T> Channel<T> {
-    pub(super) fn new(parts: Parts, frames: Arc<Frames>, now: Instant) -> Self {
+    pub(super) fn new(parts: ConnectionParts, frames: Arc<FramePool>, now: Instant) -> Self {
         let session = parts.session_end.map(|end| end.saturating_duration_since(now));
         Self {
-            ends: session.map(|session| now + (session - SESSION_EXPIRY_MARGIN.min(session / 4))),
+            retire_at: session.map(|session| now + (session - SESSION_EXPIRY_MARGIN.min(session / 4))),
             parts,
             correlation: 0,
             outgoing: Outgoing::default(),
@@ -107,8 +107,8 @@ impl<T> Channel<T> {
     }
 
     /// Returns whether the SASL session is about to expire, so that the channel must be replaced.
-    pub(super) fn is_ending(&self, now: Instant) -> bool {
-        self.ends.is_some_and(|ends| ends <= now)
+    pub(super) fn is_session_expiring(&self, now: Instant) -> bool {
+        self.retire_at.is_some_and(|retire_at| retire_at <= now)
     }
 
     /// Sends nothing before `until`.
@@ -152,7 +152,7 @@ impl<T> Channel<T> {
             frame,
             queued,
             timeout: deadline.saturating_duration_since(queued),
-            begins: self.outgoing.push(body)?,
+            start_position: self.outgoing.push(body)?,
         });
         Ok(())
     }
@@ -181,7 +181,7 @@ impl<T> Channel<T> {
         let failure = self.failure.as_ref()?;
         let request = self.pending.pop_front()?;
         let mut error = failure.clone();
-        if request.begins >= self.outgoing.written() {
+        if request.start_position >= self.outgoing.written() {
             error.code = NOT_SENT;
         }
         Some(Response {
@@ -226,7 +226,7 @@ impl<T> Channel<T> {
             self.outgoing.write(&mut self.parts.transport, context)?;
             // Only progress on the oldest request counts, because the socket accepts later ones even if the broker is
             // dead.
-            if self.outgoing.written() > before && self.pending.get(1).is_none_or(|next| before < next.begins) {
+            if self.outgoing.written() > before && self.pending.get(1).is_none_or(|next| before < next.start_position) {
                 self.timeouts_from = self.timeouts_from.max(now);
             }
         }

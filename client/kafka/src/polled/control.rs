@@ -27,7 +27,7 @@ use crate::{
 /// Version 10 and later include topic IDs.
 const METADATA: (i16, i16) = (4, 13);
 /// The first version whose leader epochs are reliable.
-const WITH_EPOCHS: i16 = 9;
+const FIRST_VERSION_WITH_EPOCHS: i16 = 9;
 const FIND_COORDINATOR: (i16, i16) = (3, 6);
 /// The refresh interval of metadata that shows no sign of being stale.
 const MAX_METADATA_AGE: Duration = Duration::from_secs(300);
@@ -58,8 +58,8 @@ enum RequestTag {
 /// Keeps metadata and coordinators current, trying one broker after another until one responds.
 pub(super) struct Control {
     directory: Arc<Directory>,
-    /// The value of `Directory::generation` that the connections and the metadata belong to.
-    generation: u64,
+    /// The value of `Directory::rebootstrap_count` that the connections and the metadata belong to.
+    rebootstrap_count: u64,
     link: Link<RequestTag>,
     /// The address that `link` connects to.
     address: Option<Address>,
@@ -67,7 +67,7 @@ pub(super) struct Control {
     failures: usize,
     pub(super) metadata: Metadata,
     /// Increases with each Metadata response.
-    pub(super) version: u64,
+    pub(super) metadata_version: u64,
     topics: Vec<Arc<str>>,
     /// When the next Metadata request is due, or `None` while one is in flight.
     refresh_at: Option<Instant>,
@@ -77,41 +77,41 @@ pub(super) struct Control {
     /// The latest error, until it is taken.
     pub(super) last_error: Option<ClusterError>,
     /// The error of a coordinator lookup that failed permanently.
-    pub(super) rejected: Option<ClusterError>,
-    budget: RetryBudget,
+    pub(super) rejected_lookup: Option<ClusterError>,
+    retry_budget: RetryBudget,
 }
 
 impl Control {
     pub(super) fn new(directory: Arc<Directory>, now: Instant) -> Self {
         Self {
-            generation: directory.generation(),
+            rebootstrap_count: directory.rebootstrap_count(),
             directory,
             link: Link::new(Arc::default()),
             address: None,
             failures: 0,
             metadata: Metadata::default(),
-            version: 0,
+            metadata_version: 0,
             topics: Vec::new(),
             refresh_at: Some(now),
             last_refresh: None,
             backoff: Backoff::BROKER,
             coordinators: Vec::new(),
             last_error: None,
-            rejected: None,
-            budget: RetryBudget::default(),
+            rejected_lookup: None,
+            retry_budget: RetryBudget::default(),
         }
     }
 
-    pub(super) fn follow(&mut self, topic: &str, now: Instant) {
+    pub(super) fn track_topic(&mut self, topic: &str, now: Instant) {
         if !self.topics.iter().any(|known| **known == *topic) {
             self.topics.push(topic.into());
             self.refresh_at = Some(now);
         }
     }
 
-    pub(super) fn unfollow(&mut self, topic: &str) {
+    pub(super) fn untrack_topic(&mut self, topic: &str) {
         self.topics.retain(|known| **known != *topic);
-        self.metadata.forget(topic);
+        self.metadata.remove_topic(topic);
     }
 
     /// Schedules a metadata refresh. It is rate-limited, because many partitions may detect the same change.
@@ -147,16 +147,16 @@ impl Control {
     }
 
     /// Handles an unreachable broker, whose coordinator roles may have moved.
-    pub(super) fn lost(&mut self, node: i32, now: Instant) {
-        self.forget(|known| known.node == Some(node), now);
+    pub(super) fn handle_unreachable(&mut self, node: i32, now: Instant) {
+        self.forget_coordinators_if(|known| known.node == Some(node), now);
         self.refresh(now);
     }
 
     pub(super) fn forget_coordinator(&mut self, of: CoordinatorType, key: &str, now: Instant) {
-        self.forget(|known| known.of == of && *known.key == *key, now);
+        self.forget_coordinators_if(|known| known.of == of && *known.key == *key, now);
     }
 
-    fn forget(&mut self, which: impl Fn(&Coordinator) -> bool, now: Instant) {
+    fn forget_coordinators_if(&mut self, which: impl Fn(&Coordinator) -> bool, now: Instant) {
         for known in self.coordinators.iter_mut().filter(|known| which(known)) {
             if known.node.take().is_some() {
                 known.not_before = Some(now + known.backoff.failed());
@@ -166,14 +166,14 @@ impl Control {
 
     /// Forgets all brokers if any client of the cluster has received REBOOTSTRAP_REQUIRED. Returns whether it did.
     pub(super) fn rebootstrap(&mut self, now: Instant) -> bool {
-        let generation = self.directory.generation();
-        if std::mem::replace(&mut self.generation, generation) == generation {
+        let rebootstrap_count = self.directory.rebootstrap_count();
+        if std::mem::replace(&mut self.rebootstrap_count, rebootstrap_count) == rebootstrap_count {
             return false;
         }
         self.address = None;
         self.link.close();
         self.metadata.forget_nodes();
-        self.forget(|_| true, now);
+        self.forget_coordinators_if(|_| true, now);
         self.refresh(now);
         true
     }
@@ -238,9 +238,9 @@ impl Control {
         let outcome = match tag {
             RequestTag::Metadata => {
                 let known = body.and_then(|body| decode_metadata(body, version));
-                let known = known.and_then(|response| self.directory.learn(&response).map(|()| response));
-                let complete = known.as_ref().is_ok_and(|response| self.metadata.learn(response, now));
-                self.version += u64::from(known.is_ok());
+                let known = known.and_then(|response| self.directory.update(&response).map(|()| response));
+                let complete = known.as_ref().is_ok_and(|response| self.metadata.update(response, now));
+                self.metadata_version += u64::from(known.is_ok());
                 let delay = if complete {
                     self.backoff.succeeded();
                     MAX_METADATA_AGE
@@ -257,7 +257,7 @@ impl Control {
                     let found = response.map(|response| coordinator::found(version, response));
                     found.map_err(|_| malformed("FindCoordinator"))
                 });
-                self.found(of, &key, found, now)
+                self.handle_find_coordinator(of, &key, found, now)
             }
         };
         match outcome {
@@ -266,7 +266,7 @@ impl Control {
         }
     }
 
-    fn found(
+    fn handle_find_coordinator(
         &mut self,
         of: CoordinatorType,
         key: &str,
@@ -284,18 +284,18 @@ impl Control {
             Some(found) if found.error_code == 0 => {
                 known.node = Some(found.node_id.0);
                 known.backoff.succeeded();
-                self.budget.succeeded();
-                self.metadata.learn_node(found.node_id.0, &found.host, found.port);
+                self.retry_budget.succeeded();
+                self.metadata.add_node(found.node_id.0, &found.host, found.port);
             }
             found => {
                 known.not_before = Some(now + known.backoff.failed());
                 let code = found.map_or(-1, |found| found.error_code);
                 let mut error = lookup_error(of, key, code);
                 if i32::from(code) == UNKNOWN_SERVER_ERROR {
-                    self.budget.failed(&mut error, now);
+                    self.retry_budget.failed(&mut error, now);
                 }
                 if error.class == ErrorClass::Fatal {
-                    self.rejected = Some(error);
+                    self.rejected_lookup = Some(error);
                 }
             }
         }
@@ -322,7 +322,7 @@ impl Control {
 
 fn decode_metadata(mut body: Bytes, version: i16) -> Result<MetadataResponse> {
     let mut response = MetadataResponse::decode(&mut body, version).map_err(|_| malformed("Metadata"))?;
-    if version < WITH_EPOCHS {
+    if version < FIRST_VERSION_WITH_EPOCHS {
         let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         partitions.for_each(|partition| partition.leader_epoch = -1);
     }

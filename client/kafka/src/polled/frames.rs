@@ -16,15 +16,15 @@ const MAX_FREE: usize = 4;
 
 /// The buffer pool of one client.
 #[derive(Default)]
-pub(super) struct Frames {
+pub(super) struct FramePool {
     free: Mutex<Vec<BytesMut>>,
-    alive: AtomicUsize,
+    referenced_bytes: AtomicUsize,
 }
 
 /// A buffer that returns to the pool when the last slice of it is dropped.
 struct PooledBuffer {
     buffer: BytesMut,
-    frames: Arc<Frames>,
+    frames: Arc<FramePool>,
 }
 
 impl AsRef<[u8]> for PooledBuffer {
@@ -35,7 +35,7 @@ impl AsRef<[u8]> for PooledBuffer {
 
 impl Drop for PooledBuffer {
     fn drop(&mut self) {
-        self.frames.alive.fetch_sub(self.buffer.len(), Relaxed);
+        self.frames.referenced_bytes.fetch_sub(self.buffer.len(), Relaxed);
         let mut free = self.frames.free.lock().unwrap_or_else(PoisonError::into_inner);
         if free.len() < MAX_FREE && POOLED_SIZES.contains(&self.buffer.capacity()) {
             free.push(std::mem::take(&mut self.buffer));
@@ -43,14 +43,14 @@ impl Drop for PooledBuffer {
     }
 }
 
-impl Frames {
+impl FramePool {
     /// Returns the total size of the frames that are still referenced.
-    pub(super) fn alive_bytes(&self) -> usize {
-        self.alive.load(Relaxed)
+    pub(super) fn referenced_bytes(&self) -> usize {
+        self.referenced_bytes.load(Relaxed)
     }
 
     /// Returns a free buffer that is large enough, or an empty one.
-    pub(super) fn spare(&self, length: usize) -> BytesMut {
+    pub(super) fn take_buffer(&self, length: usize) -> BytesMut {
         if !POOLED_SIZES.contains(&length) {
             return BytesMut::new();
         }
@@ -69,11 +69,11 @@ impl Frames {
         }
     }
 
-    pub(super) fn lend(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
+    pub(super) fn freeze(self: &Arc<Self>, buffer: BytesMut) -> Bytes {
         if buffer.len() < POOLED_SIZES.start {
             return buffer.freeze();
         }
-        self.alive.fetch_add(buffer.len(), Relaxed);
+        self.referenced_bytes.fetch_add(buffer.len(), Relaxed);
         Bytes::from_owner(PooledBuffer {
             buffer,
             frames: self.clone(),

@@ -10,7 +10,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::frames::Frames;
+use super::frames::FramePool;
 
 /// A larger response indicates a corrupt stream or a server that is not Kafka. Batches can be larger only if a topic is
 /// configured to allow it.
@@ -29,12 +29,12 @@ const COALESCE_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// The frame that is being received.
 pub(super) struct Incoming {
-    head: [u8; 4],
-    /// The number of bytes of the length prefix, `head`, that have been received.
-    head_bytes: usize,
+    length_prefix: [u8; 4],
+    /// The number of bytes of the length prefix, `length_prefix`, that have been received.
+    length_prefix_bytes: usize,
     length: usize,
     frame: BytesMut,
-    frames: Arc<Frames>,
+    frames: Arc<FramePool>,
     /// When bytes last arrived.
     last_read_at: Option<Instant>,
     /// Whether no waker is registered, so that the caller must poll again shortly.
@@ -44,10 +44,10 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    pub(super) fn new(frames: Arc<Frames>) -> Self {
+    pub(super) fn new(frames: Arc<FramePool>) -> Self {
         Self {
-            head: [0; 4],
-            head_bytes: 0,
+            length_prefix: [0; 4],
+            length_prefix_bytes: 0,
             length: 0,
             frame: BytesMut::new(),
             frames,
@@ -74,13 +74,16 @@ impl Incoming {
         context: &mut Context<'_>,
         now: Instant,
     ) -> std::io::Result<Option<Bytes>> {
-        while self.head_bytes < self.head.len() {
-            let mut rest = self.head.get_mut(self.head_bytes..).unwrap_or_default();
-            let Some(count) = ready(transport.read_buf(&mut rest), context)? else {
+        while self.length_prefix_bytes < self.length_prefix.len() {
+            let mut rest = self
+                .length_prefix
+                .get_mut(self.length_prefix_bytes..)
+                .unwrap_or_default();
+            let Some(count) = poll_read_once(transport.read_buf(&mut rest), context)? else {
                 return Ok(None);
             };
-            self.head_bytes += count;
-            if self.head_bytes == self.head.len() {
+            self.length_prefix_bytes += count;
+            if self.length_prefix_bytes == self.length_prefix.len() {
                 self.begin()?;
             }
         }
@@ -99,32 +102,32 @@ impl Incoming {
             // A reused buffer may be larger than the frame.
             let mut buffer = bytes::BufMut::limit(&mut self.frame, missing);
             let context = if self.is_coalescing { &mut quiet } else { &mut *context };
-            let Some(last_read_bytes) = ready(transport.read_buf(&mut buffer), context)? else {
+            let Some(last_read_bytes) = poll_read_once(transport.read_buf(&mut buffer), context)? else {
                 return Ok(None);
             };
             self.last_read_bytes = last_read_bytes;
             self.last_read_at = Some(now);
         }
         self.is_coalescing = false;
-        self.head_bytes = 0;
-        Ok(Some(self.frames.lend(std::mem::take(&mut self.frame))))
+        self.length_prefix_bytes = 0;
+        Ok(Some(self.frames.freeze(std::mem::take(&mut self.frame))))
     }
 
     fn begin(&mut self) -> std::io::Result<()> {
-        let length = usize::try_from(i32::from_be_bytes(self.head)).unwrap_or(usize::MAX);
+        let length = usize::try_from(i32::from_be_bytes(self.length_prefix)).unwrap_or(usize::MAX);
         if length > MAX_FRAME_BYTES {
             let why = "a response of impossible length: is this Kafka, and without TLS?";
             return Err(Error::new(ErrorKind::InvalidData, why));
         }
         self.length = length;
-        self.frame = self.frames.spare(length);
+        self.frame = self.frames.take_buffer(length);
         Ok(())
     }
 }
 
 /// Polls one read, and returns `None` if it is pending. The end of the stream is an error, because a response is
 /// expected.
-fn ready(
+fn poll_read_once(
     read: impl Future<Output = std::io::Result<usize>>,
     context: &mut Context<'_>,
 ) -> std::io::Result<Option<usize>> {
@@ -169,7 +172,7 @@ mod tests {
             assert_eq!(*read, frame(length)[4..], "length {length}");
             addresses.push(read.as_ptr());
             assert_eq!(
-                incoming.frames.alive_bytes() >= 70_000,
+                incoming.frames.referenced_bytes() >= 70_000,
                 length >= 70_000,
                 "length {length}"
             );
@@ -209,7 +212,7 @@ mod tests {
         ] {
             let mut incoming = Incoming::new(Default::default());
             incoming.length = 1 << 20;
-            incoming.head_bytes = incoming.head.len();
+            incoming.length_prefix_bytes = incoming.length_prefix.len();
             let mut stream = Pieces(vec![0, piece, piece]);
             let mut context = Context::from_waker(Waker::noop());
             let read = incoming.read(&mut stream, &mut context, Instant::now());

@@ -11,14 +11,14 @@ use tokio::sync::oneshot;
 
 use super::{
     channel::{Channel, Response},
-    frames::Frames,
+    frames::FramePool,
 };
 pub(super) use crate::connection::Address;
-use crate::connection::{Connection, Parts, Shared, backoff::Backoff};
+use crate::connection::{Connection, ConnectionParts, Shared, backoff::Backoff};
 
 enum State<T> {
     Closed { until: Option<Instant> },
-    Opening(oneshot::Receiver<Result<Parts>>),
+    Opening(oneshot::Receiver<Result<ConnectionParts>>),
     Open(Box<Channel<T>>),
 }
 
@@ -26,9 +26,9 @@ enum State<T> {
 pub(super) struct Link<T> {
     state: State<T>,
     /// A channel whose SASL session is expiring, kept until its requests have completed.
-    ending: Option<Box<Channel<T>>>,
+    expiring: Option<Box<Channel<T>>>,
     backoff: Backoff,
-    frames: Arc<Frames>,
+    frames: Arc<FramePool>,
 }
 
 /// The result of polling a link.
@@ -40,10 +40,10 @@ pub(super) enum LinkEvent<T> {
 
 impl<T> Link<T> {
     /// Creates a closed link. `frames` supplies the response buffers of its channels.
-    pub(super) fn new(frames: Arc<Frames>) -> Self {
+    pub(super) fn new(frames: Arc<FramePool>) -> Self {
         Self {
             state: State::Closed { until: None },
-            ending: None,
+            expiring: None,
             backoff: Backoff::BROKER,
             frames,
         }
@@ -59,11 +59,11 @@ impl<T> Link<T> {
         now: Instant,
     ) -> bool {
         if let State::Open(channel) = &self.state
-            && channel.is_ending(now)
-            && self.ending.is_none()
+            && channel.is_session_expiring(now)
+            && self.expiring.is_none()
             && let State::Open(channel) = std::mem::replace(&mut self.state, State::Closed { until: None })
         {
-            self.ending = Some(channel);
+            self.expiring = Some(channel);
         }
         let begins = matches!(self.state, State::Closed { until } if until.is_none_or(|until| until <= now));
         if begins {
@@ -81,12 +81,12 @@ impl<T> Link<T> {
 
     /// Returns the next event. Call it until it returns `None`.
     pub(super) fn poll(&mut self, now: Instant, context: &mut Context<'_>) -> Option<LinkEvent<T>> {
-        if let Some(channel) = &mut self.ending {
+        if let Some(channel) = &mut self.expiring {
             if let Some(response) = channel.poll(now, context) {
                 return Some(LinkEvent::Response(response));
             }
             if channel.in_flight() == 0 {
-                self.ending = None;
+                self.expiring = None;
             }
         }
         if let State::Opening(receiver) = &mut self.state {
@@ -126,7 +126,7 @@ impl<T> Link<T> {
 
     /// Closes the link's connections. [`Self::poll`] returns the failures of the requests in flight.
     pub(super) fn close(&mut self) {
-        if let Some(channel) = &mut self.ending {
+        if let Some(channel) = &mut self.expiring {
             channel.close();
         }
         match &mut self.state {
@@ -144,17 +144,17 @@ impl<T> Link<T> {
 
     /// Returns when the link must be polled even if nothing arrives.
     pub(super) fn wake_at(&self) -> Option<Instant> {
-        let ending = self.ending.as_ref().and_then(|channel| channel.wake_at());
+        let expiring = self.expiring.as_ref().and_then(|channel| channel.wake_at());
         let own = match &self.state {
             State::Closed { until } => *until,
             State::Opening(_) => None,
             State::Open(channel) => channel.wake_at(),
         };
-        [ending, own].into_iter().flatten().min()
+        [expiring, own].into_iter().flatten().min()
     }
 }
 
-fn open(shared: &Arc<Shared>, client_id: &str, (host, port): &Address) -> oneshot::Receiver<Result<Parts>> {
+fn open(shared: &Arc<Shared>, client_id: &str, (host, port): &Address) -> oneshot::Receiver<Result<ConnectionParts>> {
     let (sender, receiver) = oneshot::channel();
     let (settings, client_id, host, port) = (shared.settings.clone(), client_id.to_owned(), host.clone(), *port);
     shared.spawn(async move {

@@ -23,7 +23,7 @@ const MAX_SLICES: usize = 32;
 pub(crate) struct Body {
     small: BytesMut,
     /// Shared buffers, each with the position in `small` at which it belongs.
-    lent: Vec<(usize, Bytes)>,
+    shared: Vec<(usize, Bytes)>,
 }
 
 impl Body {
@@ -38,7 +38,7 @@ impl Body {
             .with_client_id(Some(client_id.clone()));
         let mut body = Self {
             small,
-            lent: Vec::new(),
+            shared: Vec::new(),
         };
         body.encode(&header, frame.request_header)?;
         Ok(body)
@@ -57,9 +57,9 @@ impl Body {
     }
 
     /// Appends bytes without copying them.
-    pub(crate) fn lend(&mut self, bytes: Bytes) {
+    pub(crate) fn push_shared(&mut self, bytes: Bytes) {
         if !bytes.is_empty() {
-            self.lent.push((self.small.len(), bytes));
+            self.shared.push((self.small.len(), bytes));
         }
     }
 }
@@ -88,15 +88,15 @@ impl Outgoing {
 
     /// Appends a complete request, and returns its position in the byte stream.
     pub(crate) fn push(&mut self, body: Body) -> Result<u64> {
-        let Body { mut small, lent } = body;
-        let total = small.len() + lent.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
+        let Body { mut small, shared } = body;
+        let total = small.len() + shared.iter().map(|(_, bytes)| bytes.len()).sum::<usize>();
         let length = i32::try_from(total - 4).map_err(|_| fatal(MESSAGE_TOO_LARGE, "a request is too large".into()))?;
         small[..4].copy_from_slice(&length.to_be_bytes());
-        let begins = self.written + self.waiting as u64;
+        let start_position = self.written + self.waiting as u64;
         self.waiting += total;
         let mut small = small.freeze();
         let mut taken = 0;
-        for (position, bytes) in lent {
+        for (position, bytes) in shared {
             if position > taken {
                 self.pieces.push_back(small.split_to(position - taken));
                 taken = position;
@@ -106,7 +106,7 @@ impl Outgoing {
         if !small.is_empty() {
             self.pieces.push_back(small);
         }
-        Ok(begins)
+        Ok(start_position)
     }
 
     /// Writes as much as the socket accepts.

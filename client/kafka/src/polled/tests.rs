@@ -24,7 +24,7 @@ use millstream_cluster::{
     codes::{LOST, NOT_SENT, TIMED_OUT},
 };
 
-use super::brokers::{Brokers, CoordinatorType, Event, Purpose};
+use super::brokers::{BrokerResponse, Brokers, CoordinatorType, Purpose};
 use crate::{
     connection::{Settings, Shared},
     tests::{listen, read_request},
@@ -118,12 +118,12 @@ impl Client {
         let shared = Shared::start(Settings::from_properties(&bootstrap.join(","), &[]).unwrap()).unwrap();
         let notifier = Arc::new(Notifier(std::thread::current()));
         let mut brokers = Brokers::new(shared, "c", notifier);
-        brokers.follow("t", Instant::now());
+        brokers.track_topic("t", Instant::now());
         Self { brokers }
     }
 
     /// Polls until `found` returns a value. It parks between polls, so a missing wake-up fails the test.
-    fn until<R>(&mut self, mut found: impl FnMut(&mut Brokers<u32>, Option<Event<u32>>) -> Option<R>) -> R {
+    fn until<R>(&mut self, mut found: impl FnMut(&mut Brokers<u32>, Option<BrokerResponse<u32>>) -> Option<R>) -> R {
         let start = Instant::now();
         loop {
             let event = self.brokers.poll(Instant::now());
@@ -153,7 +153,7 @@ impl Client {
                 let deadline = now + Duration::from_millis(*limit);
                 let written = channel.write(frame, tag as u32, deadline, |body| {
                     body.small().extend_from_slice(b"small");
-                    body.lend(vec![0; 100_000].into());
+                    body.push_shared(vec![0; 100_000].into());
                     body.small().extend_from_slice(b"and small again");
                     Ok(())
                 });

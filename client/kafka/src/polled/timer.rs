@@ -7,7 +7,7 @@ use crate::connection::Shared;
 pub(crate) struct Timer {
     shared: Arc<Shared>,
     waker: Waker,
-    set: Option<Instant>,
+    deadline: Option<Instant>,
 }
 
 impl Timer {
@@ -15,16 +15,16 @@ impl Timer {
         Self {
             shared,
             waker,
-            set: None,
+            deadline: None,
         }
     }
 
     /// Schedules a wake-up, unless an earlier one is pending. The client sets its next timer when that one fires.
     pub(crate) fn set(&mut self, at: Instant, now: Instant) {
-        if self.set.is_some_and(|set| now < set && set <= at) {
+        if self.deadline.is_some_and(|set| now < set && set <= at) {
             return;
         }
-        self.set = Some(at);
+        self.deadline = Some(at);
         let waker = self.waker.clone();
         self.shared.spawn(async move {
             tokio::time::sleep_until(at.into()).await;

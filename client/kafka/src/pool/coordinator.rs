@@ -27,9 +27,9 @@ pub(crate) struct Coordinator {
     pub(crate) group_id: String,
     pool: Pool,
     address: Option<Address>,
-    /// The value of `Directory::generation` when `address` was found.
-    generation: u64,
-    budget: RetryBudget,
+    /// The value of `Directory::rebootstrap_count` when `address` was found.
+    rebootstrap_count: u64,
+    retry_budget: RetryBudget,
     backoff: Backoff,
     not_before: Instant,
 }
@@ -40,8 +40,8 @@ impl Coordinator {
             group_id: group_id.into(),
             pool,
             address: None,
-            generation: 0,
-            budget: RetryBudget::default(),
+            rebootstrap_count: 0,
+            retry_budget: RetryBudget::default(),
             backoff: Backoff::BROKER,
             not_before: Instant::now(),
         }
@@ -49,49 +49,49 @@ impl Coordinator {
 
     /// Returns the connection, looking up the coordinator and connecting if necessary.
     pub(crate) async fn connection(&mut self) -> Result<&mut Connection> {
-        let generation = self.pool.directory().generation();
+        let rebootstrap_count = self.pool.directory().rebootstrap_count();
         let address = match &self.address {
-            Some(address) if self.generation == generation => address.clone(),
+            Some(address) if self.rebootstrap_count == rebootstrap_count => address.clone(),
             _ => {
                 sleep_until(self.not_before).await;
                 let mut found = find_coordinator(&mut self.pool, &self.group_id).await;
                 self.limit_retries(&mut found);
-                let found = found.map_err(unsent)?;
+                let found = found.map_err(as_not_sent)?;
                 if !self.pool.directory().knows_brokers() {
                     // Learn the other brokers for a later failover, when the bootstrap servers may be gone.
                     let _ = self.pool.metadata([]).await;
                 }
-                self.generation = generation;
+                self.rebootstrap_count = rebootstrap_count;
                 self.address = Some(found.clone());
                 found
             }
         };
-        self.pool.at(&address).await.map_err(unsent)
+        self.pool.connection_to(&address).await.map_err(as_not_sent)
     }
 
     fn limit_retries<T>(&mut self, response: &mut Result<T>) {
         if let Err(error) = response
             && (error.class, error.code) == (ErrorClass::Retry, UNKNOWN_SERVER_ERROR)
         {
-            self.budget.failed(error, Instant::now().into_std());
+            self.retry_budget.failed(error, Instant::now().into_std());
         }
     }
 
     /// Discards the address or connection that an error invalidates, and backs off. An error that persists may become
     /// `Fatal`.
-    pub(crate) fn observe<T>(&mut self, response: &mut Result<T>) {
+    pub(crate) fn handle_result<T>(&mut self, response: &mut Result<T>) {
         self.limit_retries(response);
         let code = match response {
             Ok(_) => {
                 self.backoff.succeeded();
-                self.budget.succeeded();
+                self.retry_budget.succeeded();
                 return;
             }
             Err(error) => error.code,
         };
         if [NOT_SENT, LOST, TIMED_OUT, MALFORMED].contains(&code) {
             if let Some(address) = self.address.take() {
-                self.pool.forget(&address);
+                self.pool.close_connection(&address);
             }
         } else if coordinator_may_have_moved(code) {
             self.address = None;
@@ -108,7 +108,7 @@ impl Coordinator {
 }
 
 /// Marks a failure to reach the coordinator as `NOT_SENT`, because the caller's request was never written.
-fn unsent(error: ClusterError) -> ClusterError {
+fn as_not_sent(error: ClusterError) -> ClusterError {
     match error.class {
         ErrorClass::Retry if error.code < 0 => retry(NOT_SENT, error.message),
         _ => error,
@@ -117,9 +117,9 @@ fn unsent(error: ClusterError) -> ClusterError {
 
 /// Returns the address of a group's coordinator.
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
-    let any = pool.any().await?;
-    let response = request_coordinator(pool.at(&any).await?, group_id).await;
-    let found = response.inspect_err(|_| pool.forget(&any))?;
+    let any = pool.any_broker().await?;
+    let response = request_coordinator(pool.connection_to(&any).await?, group_id).await;
+    let found = response.inspect_err(|_| pool.close_connection(&any))?;
     if found.error_code != 0 {
         let what = format!("finding the coordinator of group {group_id}");
         return Err(broker_error(

@@ -41,8 +41,8 @@ impl Pool {
     }
 
     /// Returns the connection to an address, opening it if necessary.
-    pub(crate) async fn at(&mut self, address: &Address) -> Result<&mut Connection> {
-        if !self.open.get_mut(address).is_some_and(Connection::is_fresh) {
+    pub(crate) async fn connection_to(&mut self, address: &Address) -> Result<&mut Connection> {
+        if !self.open.get_mut(address).is_some_and(Connection::is_reusable) {
             self.open.remove(address);
             let connection = Connection::open(&self.config, &self.client_id, &address.0, address.1).await?;
             self.open.insert(address.clone(), connection);
@@ -54,13 +54,13 @@ impl Pool {
 
     /// Connects to any broker and returns its address. Prefers an open connection, then a known broker, then a
     /// bootstrap server.
-    pub(crate) async fn any(&mut self) -> Result<Address> {
-        self.open.retain(|_, connection| connection.is_fresh());
+    pub(crate) async fn any_broker(&mut self) -> Result<Address> {
+        self.open.retain(|_, connection| connection.is_reusable());
         let mut candidates = self.directory().candidates();
         candidates.sort_by_key(|address| !self.open.contains_key(address));
         let mut last = None;
         for address in &candidates {
-            match self.at(address).await {
+            match self.connection_to(address).await {
                 Ok(_) => return Ok(address.clone()),
                 // Another address will not help with wrong credentials or a rejected handshake.
                 Err(error) if error.class == millstream_cluster::ErrorClass::Fatal => return Err(error),
@@ -70,7 +70,7 @@ impl Pool {
         Err(last.unwrap_or_else(|| retry(NOT_SENT, "no broker is known".into())))
     }
 
-    pub(crate) fn forget(&mut self, address: &Address) {
+    pub(crate) fn close_connection(&mut self, address: &Address) {
         self.open.remove(address);
     }
 
@@ -92,7 +92,7 @@ impl Pool {
         match self.brokers.node(controller) {
             Some(address) => Ok(address.clone()),
             // During an election the response is NOT_CONTROLLER, which is retried.
-            None => self.any().await,
+            None => self.any_broker().await,
         }
     }
 
@@ -107,15 +107,15 @@ impl Pool {
     }
 
     pub(crate) async fn request_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
-        let address = self.any().await?;
-        let response = self.at(&address).await?.request(&request, METADATA).await;
-        let response = response.inspect_err(|_| self.forget(&address))?;
-        if let Err(error) = self.directory().learn(&response) {
-            self.forget(&address);
+        let address = self.any_broker().await?;
+        let response = self.connection_to(&address).await?.request(&request, METADATA).await;
+        let response = response.inspect_err(|_| self.close_connection(&address))?;
+        if let Err(error) = self.directory().update(&response) {
+            self.close_connection(&address);
             self.directory().failed(address);
             return Err(error);
         }
-        self.brokers.learn_nodes(&response);
+        self.brokers.update_nodes(&response);
         Ok(response)
     }
 }

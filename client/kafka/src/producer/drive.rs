@@ -8,25 +8,25 @@ use super::{
     accumulator::{InFlightBatch, Reply},
     errors::{Call, error},
     requests,
-    transaction::{AccumulatorState, Ended, Transaction},
+    transaction::{AccumulatorState, OperationResult, Transaction},
 };
 use crate::polled::brokers::{CoordinatorType, Purpose};
 
 /// How often the delivery timeout is checked.
-const CHECK_DELIVERY: Duration = Duration::from_millis(100);
+const DELIVERY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Identifies the request that a response belongs to.
 pub(super) enum Tag {
     Produce(Vec<InFlightBatch>),
     /// InitProducerId without a transactional ID.
-    Identify,
-    /// A coordinator request, with the number of its transaction (`Transaction::round`).
-    Coordinate(Call, u32),
+    InitProducerId,
+    /// A coordinator request, with the number of its transaction (`Transaction::number`).
+    Coordinator(Call, u32),
 }
 
 impl NativeProducer {
     /// Sends requests and handles responses until there are none left.
     pub(super) fn advance(&mut self, now: Instant) {
-        self.accumulator.tick(now);
+        self.accumulator.set_now(now);
         loop {
             while let Some(event) = self.brokers.poll(now) {
                 self.handle_response(event, now);
@@ -45,12 +45,12 @@ impl NativeProducer {
             }
         }
         if now >= self.check_delivery_at {
-            self.check_delivery_at = now + CHECK_DELIVERY;
+            self.check_delivery_at = now + DELIVERY_CHECK_INTERVAL;
             self.accumulator.expire(now);
             self.report_failure(None);
         }
         let backoffs = self.transaction.as_ref().and_then(Transaction::wake_at);
-        let identify = (!self.accumulator.is_empty()).then_some(self.identify_at);
+        let identify = (!self.accumulator.is_empty()).then_some(self.request_producer_id_at);
         let times = [backoffs, identify, self.accumulator.wake_at(now)];
         let at = times.into_iter().flatten().filter(|at| *at > now).min();
         if let Some(at) = at {
@@ -60,11 +60,11 @@ impl NativeProducer {
 
     /// Applies new metadata to the accumulator.
     fn apply_metadata(&mut self, now: Instant) {
-        if self.seen_version == self.brokers.version() {
+        if self.applied_metadata_version == self.brokers.metadata_version() {
             return;
         }
-        self.seen_version = self.brokers.version();
-        for (number, name) in (0..).zip(&self.names) {
+        self.applied_metadata_version = self.brokers.metadata_version();
+        for (number, name) in (0..).zip(&self.topic_names) {
             let Some(topic) = self.brokers.topic(name) else {
                 continue;
             };
@@ -73,7 +73,7 @@ impl NativeProducer {
             let gone = topic
                 .unknown_since
                 .is_some_and(|since| now >= since + DELETED_TOPIC_TIMEOUT);
-            if gone && self.accumulator.waits_for(number) {
+            if gone && self.accumulator.has_records_for(number) {
                 let message = format!("records for topic {name} cannot be delivered: it does not exist any more");
                 self.failed.get_or_insert(error(ErrorClass::Fatal, 3, message, None));
             }
@@ -88,16 +88,16 @@ impl NativeProducer {
         let mut queued = false;
         if self.transaction.is_some() {
             while let Some(call) = self.due(now) {
-                if !self.coordinate(call, now)? {
+                if !self.send_to_coordinator(call, now)? {
                     break;
                 }
                 queued = true;
             }
-            let records = self.records();
+            let records = self.accumulator_state();
             if let Some(transaction) = &mut self.transaction
                 && transaction.end_locally(records)
             {
-                self.ended = Some(Ended::Completed);
+                self.ended = Some(OperationResult::Completed);
             }
             if let Some(transaction) = &mut self.transaction
                 && transaction.abandon_if_unsafe(records)
@@ -106,8 +106,11 @@ impl NativeProducer {
                      ends the transaction";
                 self.failed = Some(error(ErrorClass::Unknown, 0, message.into(), None));
             }
-        } else if !self.identifying && now >= self.identify_at && self.accumulator.identity().is_none() {
-            queued = self.identify(now)?;
+        } else if !self.is_requesting_producer_id
+            && now >= self.request_producer_id_at
+            && self.accumulator.identity().is_none()
+        {
+            queued = self.request_producer_id(now)?;
         }
         if self.transaction.as_ref().is_none_or(Transaction::may_send) {
             queued |= self.produce(now)?;
@@ -115,25 +118,25 @@ impl NativeProducer {
         Ok(queued)
     }
 
-    fn records(&self) -> AccumulatorState {
+    fn accumulator_state(&self) -> AccumulatorState {
         let explicit = self
             .transaction
             .as_ref()
             .is_some_and(|transaction| !transaction.is_implicit());
         AccumulatorState {
-            to_add: explicit && !self.accumulator.to_add().is_empty(),
+            has_partitions_to_add: explicit && !self.accumulator.partitions_to_add().is_empty(),
             all_acknowledged: self.accumulator.is_empty(),
-            quiet: self.accumulator.is_quiet(),
-            lost: self.accumulator.may_be_written_late(),
+            nothing_in_flight: self.accumulator.nothing_in_flight(),
+            has_lost_response: self.accumulator.may_be_written_late(),
         }
     }
 
     fn due(&self, now: Instant) -> Option<Call> {
-        self.transaction.as_ref()?.due(self.records(), now)
+        self.transaction.as_ref()?.due(self.accumulator_state(), now)
     }
 
     /// Requests a producer ID. Any broker can serve this, so it uses one that will receive records.
-    fn identify(&mut self, now: Instant) -> Result<bool> {
+    fn request_producer_id(&mut self, now: Instant) -> Result<bool> {
         let Some(node) = self.accumulator.any_leader() else {
             return Ok(false);
         };
@@ -141,8 +144,8 @@ impl NativeProducer {
             return Ok(false);
         };
         let request = requests::initialise(None, self.transaction_timeout_ms, None);
-        channel.request(&request, requests::INITIALISE_IDEMPOTENT, Tag::Identify, now)?;
-        self.identifying = true;
+        channel.request(&request, requests::INITIALISE_IDEMPOTENT, Tag::InitProducerId, now)?;
+        self.is_requesting_producer_id = true;
         Ok(true)
     }
 
@@ -172,7 +175,7 @@ impl NativeProducer {
                 return Ok(queued);
             };
             let frame = channel.frame::<kafka_protocol::messages::ProduceRequest>(versions)?;
-            let (names, id) = (&self.names, self.transactional_id.as_deref());
+            let (names, id) = (&self.topic_names, self.transactional_id.as_deref());
             let timeout = self.produce_timeout;
             // The broker's replication timeout is slightly shorter, so that its error arrives before the client times
             // out.
@@ -184,14 +187,14 @@ impl NativeProducer {
             })?;
             if let Some(transaction) = &mut self.transaction {
                 transaction.batch_sent();
-                self.hold.sent(now);
+                self.first_send_delay.sent(now);
             }
             queued = true;
         }
     }
 
     /// Sends a request to a coordinator. Returns `false` while the coordinator is being looked up or connected to.
-    fn coordinate(&mut self, call: Call, now: Instant) -> Result<bool> {
+    fn send_to_coordinator(&mut self, call: Call, now: Instant) -> Result<bool> {
         let (Some(transaction), Some(id)) = (&mut self.transaction, self.transactional_id.as_deref()) else {
             return Ok(false);
         };
@@ -215,7 +218,7 @@ impl NativeProducer {
                 && api_versions.version(28, requests::COMMIT_OFFSETS_IMPLICIT).is_some();
             transaction.set_implicit(versions && api_versions.finalized("transaction.version") >= Some(2));
         }
-        let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinate(call, transaction.round()));
+        let (implicit, tag) = (transaction.is_implicit(), Tag::Coordinator(call, transaction.number()));
         let either = |new, old| if implicit { new } else { old };
         let identity = transaction.identity();
         match (call, identity) {
@@ -224,10 +227,10 @@ impl NativeProducer {
                 channel.request(&request, requests::INITIALISE, tag, now)?;
             }
             (Call::AddPartitions, Some(producer)) => {
-                let names = &self.names;
+                let names = &self.topic_names;
                 let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
-                self.adding = self.accumulator.to_add();
-                let request = requests::add_partitions(id, producer, &self.adding, name);
+                self.partitions_being_added = self.accumulator.partitions_to_add();
+                let request = requests::add_partitions(id, producer, &self.partitions_being_added, name);
                 channel.request(&request, requests::ADD_PARTITIONS, tag, now)?;
             }
             (Call::AddOffsets, Some(producer)) => {
@@ -243,7 +246,7 @@ impl NativeProducer {
                 channel.request(&request, versions, tag, now)?;
             }
             (Call::End, Some(producer)) => {
-                let request = requests::end(id, producer, transaction.commits());
+                let request = requests::end(id, producer, transaction.is_committing());
                 channel.request(
                     &request,
                     either(requests::END_IMPLICIT, requests::END_EXPLICIT),

@@ -33,7 +33,7 @@ impl Call {
 
 /// The producer's reaction to an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ErrorAction {
     Done,
     /// Retry after a backoff.
     Retry,
@@ -46,11 +46,11 @@ pub(crate) enum Verdict {
     Failed(ErrorClass),
 }
 
-pub(crate) fn verdict(call: Call, code: impl Into<ErrorCode>) -> Verdict {
+pub(crate) fn error_action(call: Call, code: impl Into<ErrorCode>) -> ErrorAction {
     let code = code.into();
     use Call as C;
+    use ErrorAction::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
     use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
-    use Verdict::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
     match (call, code) {
         // A duplicate sequence number means that the batch was written earlier.
         (_, 0) | (C::Produce, DUPLICATE_SEQUENCE_NUMBER) => Done,
@@ -136,12 +136,12 @@ pub(super) fn error(class: ErrorClass, code: i32, message: String, partition: Op
 mod tests {
     use millstream_cluster::ErrorClass;
 
-    use super::{Call, Verdict, verdict};
+    use super::{Call, ErrorAction, error_action};
 
     #[test]
     fn each_code_of_each_call_maps_to_its_verdict() {
+        use ErrorAction::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
         use ErrorClass::{AbortTransaction, Fatal, Migrated, Unknown};
-        use Verdict::{Ambiguous, Done, Failed, Rediscover, Retry, Split};
         let table = [
             (Call::Produce, 0, Done),
             (Call::Produce, 46, Done),
@@ -167,7 +167,7 @@ mod tests {
             (Call::End, 90, Failed(Migrated)),
         ];
         for (call, code, expected) in table {
-            assert_eq!(verdict(call, code), expected, "{call:?} {code}");
+            assert_eq!(error_action(call, code), expected, "{call:?} {code}");
         }
     }
 }

@@ -6,7 +6,7 @@
 mod accumulator;
 mod drive;
 pub(crate) mod errors;
-mod hold;
+mod first_send_delay;
 mod rejected;
 mod requests;
 mod response_handler;
@@ -18,10 +18,10 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use accumulator::{Pushed, RecordAccumulator};
+use accumulator::{PushResult, RecordAccumulator};
 use drive::Tag;
 use errors::{describe, error};
-use hold::Hold;
+use first_send_delay::FirstSendDelay;
 use millstream_cluster::{
     ClusterError, ErrorClass, GroupIdentity, OffsetToCommit, Producer, ProducerConfig, ProducerRecord, RecordSize,
     RefusedRecord, Result, Sent, Step, TopicHandle, TopicPartition, Waker,
@@ -29,7 +29,7 @@ use millstream_cluster::{
 };
 use rustc_hash::FxHashMap;
 pub(crate) use settings::Settings;
-use transaction::{Ended, Transaction};
+use transaction::{OperationResult, Transaction};
 
 use crate::{
     batch::size::RecordSizer,
@@ -52,23 +52,23 @@ pub(crate) struct NativeProducer {
     transactional_id: Option<String>,
     transaction_timeout_ms: i32,
     produce_timeout: Duration,
-    hold: Hold,
-    budget: RetryBudget,
-    names: Vec<Arc<str>>,
-    numbers: FxHashMap<Arc<str>, u32>,
+    first_send_delay: FirstSendDelay,
+    retry_budget: RetryBudget,
+    topic_names: Vec<Arc<str>>,
+    topic_numbers: FxHashMap<Arc<str>, u32>,
     /// The metadata version that the accumulator has seen.
-    seen_version: u64,
+    applied_metadata_version: u64,
     /// Whether an InitProducerId request without a transactional ID is in flight.
-    identifying: bool,
+    is_requesting_producer_id: bool,
     /// The earliest time for the next InitProducerId request without a transactional ID.
-    identify_at: Instant,
+    request_producer_id_at: Instant,
     /// The maximum record size, for error messages.
     request_bytes: usize,
     sizer: RecordSizer,
     check_delivery_at: Instant,
     /// The partitions of the AddPartitionsToTxn request in flight.
-    adding: Vec<(u32, i32)>,
-    ended: Option<Ended>,
+    partitions_being_added: Vec<(u32, i32)>,
+    ended: Option<OperationResult>,
     /// The rejected records that caused `failed`.
     refused: Vec<RefusedRecord>,
     /// The error that made this producer unusable.
@@ -96,17 +96,17 @@ impl NativeProducer {
             transactional_id: config.transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
             produce_timeout,
-            hold: Hold::new(),
-            budget: RetryBudget::default(),
-            names: Vec::new(),
-            numbers: FxHashMap::default(),
-            seen_version: 0,
-            identifying: false,
-            identify_at: now,
+            first_send_delay: FirstSendDelay::new(),
+            retry_budget: RetryBudget::default(),
+            topic_names: Vec::new(),
+            topic_numbers: FxHashMap::default(),
+            applied_metadata_version: 0,
+            is_requesting_producer_id: false,
+            request_producer_id_at: now,
             request_bytes: limits.request_bytes,
             sizer: RecordSizer::native(limits.request_bytes, limits.codec, limits.level),
             check_delivery_at: now,
-            adding: Vec::new(),
+            partitions_being_added: Vec::new(),
             ended: None,
             refused: Vec::new(),
             failed: None,
@@ -115,7 +115,10 @@ impl NativeProducer {
 
     fn partition(&self, topic: u32, partition: i32) -> TopicPartition {
         TopicPartition::new(
-            self.names.get(topic as usize).cloned().unwrap_or_else(|| "?".into()),
+            self.topic_names
+                .get(topic as usize)
+                .cloned()
+                .unwrap_or_else(|| "?".into()),
             partition,
         )
     }
@@ -146,7 +149,7 @@ impl NativeProducer {
     /// Blocks until the partition count of a topic is known. Metadata with the version `outdated` is not accepted.
     fn count_partitions(&mut self, topic: TopicHandle, outdated: Option<u64>) -> Result<i32> {
         let start = Instant::now();
-        let Some(name) = self.names.get(topic.0 as usize).cloned() else {
+        let Some(name) = self.topic_names.get(topic.0 as usize).cloned() else {
             return Err(wrong_state("a topic handle of another producer"));
         };
         loop {
@@ -154,7 +157,7 @@ impl NativeProducer {
             self.advance(now);
             let known = self.brokers.topic(&name);
             let count = known.map_or(0, |known| known.leaders.len());
-            if count > 0 && outdated != Some(self.brokers.version()) {
+            if count > 0 && outdated != Some(self.brokers.metadata_version()) {
                 return Ok(i32::try_from(count).unwrap_or(i32::MAX));
             }
             let refused = known.map(|known| (known.error, known.unknown_since));
@@ -186,11 +189,11 @@ impl NativeProducer {
 
     /// Builds the error for a record that cannot be sent. The producer remains usable.
     #[cold]
-    fn refused(&self, record: &ProducerRecord<'_>, pushed: Pushed) -> ClusterError {
+    fn refusal_error(&self, record: &ProducerRecord<'_>, pushed: PushResult) -> ClusterError {
         let partition = self.partition(record.topic.0, record.partition);
         let to = format!("{}-{}", partition.topic, partition.partition);
         let (code, message) = match pushed {
-            Pushed::TooLarge(bytes) => {
+            PushResult::TooLarge(bytes) => {
                 let limit = self.request_bytes;
                 let what = format!("a record of {bytes} bytes for {to} is larger than max.request.size, {limit} bytes");
                 (MESSAGE_TOO_LARGE, what)
@@ -212,14 +215,14 @@ fn wall_ms() -> i64 {
 
 impl Producer for NativeProducer {
     fn topic(&mut self, name: &str) -> Result<TopicHandle> {
-        if let Some(&number) = self.numbers.get(name) {
+        if let Some(&number) = self.topic_numbers.get(name) {
             return Ok(TopicHandle(number));
         }
-        self.brokers.follow(name, Instant::now());
+        self.brokers.track_topic(name, Instant::now());
         let number = self.accumulator.add_topic();
         let name: Arc<str> = name.into();
-        self.names.push(name.clone());
-        self.numbers.insert(name, number);
+        self.topic_names.push(name.clone());
+        self.topic_numbers.insert(name, number);
         Ok(TopicHandle(number))
     }
 
@@ -229,7 +232,7 @@ impl Producer for NativeProducer {
 
     fn partition_count_now(&mut self, topic: TopicHandle) -> Result<i32> {
         self.brokers.refresh(Instant::now());
-        self.count_partitions(topic, Some(self.brokers.version()))
+        self.count_partitions(topic, Some(self.brokers.metadata_version()))
     }
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
@@ -243,26 +246,26 @@ impl Producer for NativeProducer {
         }
         if self.accumulator.is_empty() {
             // An idle producer may not have been served for longer than the delivery timeout.
-            self.accumulator.tick(Instant::now());
+            self.accumulator.set_now(Instant::now());
         }
         let timestamp = record.timestamp.unwrap_or_else(wall_ms);
         match self.accumulator.push(record, timestamp) {
-            Pushed::Taken => Ok(Sent::Queued),
-            Pushed::BatchReady => {
+            PushResult::Appended => Ok(Sent::Queued),
+            PushResult::BatchReady => {
                 // The record was accepted, so `serve` reports any error.
                 self.advance(Instant::now());
                 Ok(Sent::Queued)
             }
-            Pushed::Full => Ok(Sent::Full),
-            Pushed::NoSuchPartition if self.accumulator.partitions(record.topic.0) == 0 => {
+            PushResult::Full => Ok(Sent::Full),
+            PushResult::NoSuchPartition if self.accumulator.partitions(record.topic.0) == 0 => {
                 self.partition_count(record.topic)?;
                 match self.accumulator.push(record, timestamp) {
-                    Pushed::Taken | Pushed::BatchReady => Ok(Sent::Queued),
-                    Pushed::Full => Ok(Sent::Full),
-                    refused => Err(self.refused(record, refused)),
+                    PushResult::Appended | PushResult::BatchReady => Ok(Sent::Queued),
+                    PushResult::Full => Ok(Sent::Full),
+                    refused => Err(self.refusal_error(record, refused)),
                 }
             }
-            refused => Err(self.refused(record, refused)),
+            refused => Err(self.refusal_error(record, refused)),
         }
     }
 
@@ -288,7 +291,7 @@ impl Producer for NativeProducer {
         }
         transaction.initialise();
         self.step()?;
-        Ok(self.outcome())
+        Ok(self.poll_operation())
     }
 
     fn begin_transaction(&mut self) -> Result<()> {
@@ -302,7 +305,7 @@ impl Producer for NativeProducer {
             ));
         }
         transaction.begin();
-        self.accumulator.forget_added();
+        self.accumulator.clear_transaction_partitions();
         self.ended = None;
         Ok(())
     }
@@ -331,7 +334,7 @@ impl Producer for NativeProducer {
         transaction.commit(offsets, group);
         self.accumulator.close_all();
         self.step()?;
-        Ok(self.outcome())
+        Ok(self.poll_operation())
     }
 
     fn is_settled(&self) -> bool {
@@ -352,7 +355,7 @@ impl Producer for NativeProducer {
             self.failed = None;
         }
         self.step()?;
-        Ok(self.outcome())
+        Ok(self.poll_operation())
     }
 
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {

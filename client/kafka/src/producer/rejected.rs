@@ -7,7 +7,7 @@ use millstream_cluster::{
 
 use crate::batch::{
     decode::{NULL, record},
-    opened,
+    decompress_batch,
 };
 
 /// Returns whether the error concerns a record, as opposed to its topic or the producer.
@@ -24,10 +24,10 @@ pub(super) fn rejected_records(
     partition: &TopicPartition,
     message: &str,
 ) -> Vec<RefusedRecord> {
-    let prints = prints(batch, limit).unwrap_or_default();
-    let alone = prints.len() == 1;
+    let fingerprints = fingerprints(batch, limit).unwrap_or_default();
+    let alone = fingerprints.len() == 1;
     let is_named = |at: &i32| named.is_empty() || named.contains(at);
-    let records = (0..).zip(prints).filter(|(at, _)| alone || is_named(at));
+    let records = (0..).zip(fingerprints).filter(|(at, _)| alone || is_named(at));
     let records = records.map(|(_, print)| {
         let record = RefusedRecord::new(partition.clone(), print, message);
         if alone || !named.is_empty() {
@@ -39,9 +39,9 @@ pub(super) fn rejected_records(
     records.collect()
 }
 
-fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
-    let (header, records) = opened(batch, limit)?;
-    let (mut prints, mut at) = (Vec::new(), 0);
+fn fingerprints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
+    let (header, records) = decompress_batch(batch, limit)?;
+    let (mut fingerprints, mut at) = (Vec::new(), 0);
     while at < records.len() {
         let (parsed, next) = record(&records, at)?;
         let part = |(at, length): (u32, u32)| match length {
@@ -49,10 +49,10 @@ fn prints(batch: &[u8], limit: usize) -> Option<Vec<RecordPrint>> {
             length => records.get(at as usize..)?.get(..length as usize),
         };
         let timestamp = header.base_timestamp.wrapping_add(parsed.timestamp_delta);
-        prints.push(RecordPrint::of(part(parsed.key), part(parsed.value), Some(timestamp)));
+        fingerprints.push(RecordPrint::of(part(parsed.key), part(parsed.value), Some(timestamp)));
         at = next;
     }
-    Some(prints)
+    Some(fingerprints)
 }
 
 #[cfg(test)]

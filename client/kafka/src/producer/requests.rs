@@ -31,7 +31,7 @@ pub(super) const PRODUCE: (i16, i16) = (7, 12);
 pub(super) const PRODUCE_IMPLICIT: (i16, i16) = (12, 12);
 pub(super) const PRODUCE_EXPLICIT: (i16, i16) = (7, 11);
 /// The first Produce version with compact lengths and tagged fields.
-const FLEXIBLE: i16 = 9;
+const FIRST_FLEXIBLE_VERSION: i16 = 9;
 /// Versions of InitProducerId. From version 3, the request may include the current producer ID and epoch.
 pub(super) const INITIALISE: (i16, i16) = (3, 5);
 /// Versions of InitProducerId for a non-transactional producer, which always requests a new identity.
@@ -70,7 +70,7 @@ pub(super) fn produce<'a>(
         for (flight, batch) in topic {
             body.small().put_i32(flight.partition);
             put_length(body.small(), version, batch.len());
-            body.lend(batch.clone());
+            body.push_shared(batch.clone());
             put_end(body.small(), version);
         }
         put_end(body.small(), version);
@@ -80,7 +80,7 @@ pub(super) fn produce<'a>(
 
 fn put_name(out: &mut BytesMut, version: i16, name: Option<&str>) {
     match name {
-        name if version >= FLEXIBLE => put_nullable_string(out, name),
+        name if version >= FIRST_FLEXIBLE_VERSION => put_nullable_string(out, name),
         Some(name) => {
             out.put_i16(name.len() as i16);
             out.put_slice(name.as_bytes());
@@ -91,7 +91,7 @@ fn put_name(out: &mut BytesMut, version: i16, name: Option<&str>) {
 
 /// Writes the length of an array or a byte string.
 fn put_length(out: &mut BytesMut, version: i16, length: usize) {
-    match version >= FLEXIBLE {
+    match version >= FIRST_FLEXIBLE_VERSION {
         true => put_varint(out, length as u32 + 1),
         false => out.put_i32(length as i32),
     }
@@ -99,7 +99,7 @@ fn put_length(out: &mut BytesMut, version: i16, length: usize) {
 
 /// Writes the tagged fields at the end of a struct.
 fn put_end(out: &mut BytesMut, version: i16) {
-    if version >= FLEXIBLE {
+    if version >= FIRST_FLEXIBLE_VERSION {
         put_tags(out);
     }
 }
@@ -247,18 +247,24 @@ pub(super) fn decode_coordinator_response(
         Call::AddPartitions => AddPartitionsToTxnResponse::decode(body, version).map(|response| {
             let topics = response.results_by_topic_v3_and_below.iter();
             let partitions = topics.flat_map(|topic| &topic.results_by_partition);
-            (worst(partitions.map(|partition| partition.partition_error_code)), None)
+            (
+                primary_error_code(partitions.map(|partition| partition.partition_error_code)),
+                None,
+            )
         }),
         Call::Produce | Call::CommitOffsets => TxnOffsetCommitResponse::decode(body, version).map(|response| {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            (worst(partitions.map(|partition| partition.error_code)), None)
+            (
+                primary_error_code(partitions.map(|partition| partition.error_code)),
+                None,
+            )
         }),
     };
     response.map_err(|_| malformed(&format!("{call:?}")))
 }
 
 /// Returns the first error code, preferring the cause to the OPERATION_NOT_ATTEMPTED of the other partitions.
-fn worst(codes: impl Iterator<Item = i16>) -> i16 {
+fn primary_error_code(codes: impl Iterator<Item = i16>) -> i16 {
     codes
         .filter(|code| *code != 0)
         .min_by_key(|code| i32::from(*code) == OPERATION_NOT_ATTEMPTED)

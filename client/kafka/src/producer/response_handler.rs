@@ -11,15 +11,15 @@ use super::{
     NativeProducer,
     accumulator::{InFlightBatch, Reply},
     drive::Tag,
-    errors::{Call, Verdict, describe, error, verdict},
+    errors::{Call, ErrorAction, describe, error, error_action},
     rejected::{is_record_error, rejected_records},
     requests::{self, ErrorDetail},
-    transaction::{Ended, Outcome, Transaction},
+    transaction::{OperationResult, RequestOutcome, Transaction},
 };
 use crate::{
     connection::codes::{is_retriable, warn_of_retry},
     polled::{
-        brokers::{CoordinatorType, Event, Purpose},
+        brokers::{BrokerResponse, CoordinatorType, Purpose},
         channel::Response,
     },
 };
@@ -28,19 +28,19 @@ use crate::{
 const INIT_BACKOFF: Duration = Duration::from_millis(20);
 
 impl NativeProducer {
-    pub(super) fn handle_response(&mut self, event: Event<Tag>, now: Instant) {
-        let Event { node, response, .. } = event;
+    pub(super) fn handle_response(&mut self, event: BrokerResponse<Tag>, now: Instant) {
+        let BrokerResponse { node, response, .. } = event;
         let Response { tag, version, body } = response;
         match tag {
             Tag::Produce(flights) => self.handle_produce_response(node, &flights, version, body, now),
-            Tag::Identify => {
-                self.identifying = false;
-                self.identify_at = now + INIT_BACKOFF;
+            Tag::InitProducerId => {
+                self.is_requesting_producer_id = false;
+                self.request_producer_id_at = now + INIT_BACKOFF;
                 let read = body.and_then(|body| requests::decode_coordinator_response(Call::Initialise, body, version));
                 match read.inspect(|(code, _)| self.limit_retries(Call::Initialise, *code, now)) {
-                    Ok((_, Some(identity))) => self.accumulator.identify(identity),
+                    Ok((_, Some(identity))) => self.accumulator.set_identity(identity),
                     Ok((code, None)) => {
-                        if let Verdict::Failed(class) = verdict(Call::Initialise, code) {
+                        if let ErrorAction::Failed(class) = error_action(Call::Initialise, code) {
                             let message = format!("no producer id: {}", describe(code.into()));
                             self.failed.get_or_insert(error(class, code.into(), message, None));
                         }
@@ -48,7 +48,9 @@ impl NativeProducer {
                     Err(error) => tracing::debug!(%error, "retrying the request for a producer ID"),
                 }
             }
-            Tag::Coordinate(call, round) => self.handle_coordinator_response(call, round, version, body, now),
+            Tag::Coordinator(call, transaction_number) => {
+                self.handle_coordinator_response(call, transaction_number, version, body, now)
+            }
         }
     }
 
@@ -56,12 +58,12 @@ impl NativeProducer {
     /// persists.
     fn limit_retries(&mut self, call: Call, code: i16, now: Instant) {
         if code == 0 {
-            self.budget.succeeded();
-        } else if verdict(call, code) == Verdict::Retry && !is_retriable(code) {
+            self.retry_budget.succeeded();
+        } else if error_action(call, code) == ErrorAction::Retry && !is_retriable(code) {
             let id = self.transactional_id.as_deref().unwrap_or("an idempotent producer");
             let message = format!("{} of {id}: {}", call.activity(), describe(code.into()));
             let mut error = error(ErrorClass::Retry, code.into(), message, None);
-            self.budget.failed(&mut error, now);
+            self.retry_budget.failed(&mut error, now);
             if error.class == ErrorClass::Fatal {
                 self.failed.get_or_insert(error);
             }
@@ -76,8 +78,8 @@ impl NativeProducer {
         body: Result<bytes::Bytes>,
         now: Instant,
     ) {
-        self.hold.handle_response(now);
-        let (names, accumulator) = (&self.names, &mut self.accumulator);
+        self.first_send_delay.handle_response(now);
+        let (names, accumulator) = (&self.topic_names, &mut self.accumulator);
         let name = |topic: u32| names.get(topic as usize).map_or("", |name| &**name);
         let (mut moved, mut ambiguous, mut explanation) = (false, false, None);
         let mut each = |flight: InFlightBatch, reply: Reply, detail: Option<ErrorDetail>| {
@@ -91,8 +93,8 @@ impl NativeProducer {
                 ));
             }
             match accumulator.handle_response(flight, reply, now) {
-                Some(Verdict::Rediscover) => moved = true,
-                Some(Verdict::Ambiguous) => ambiguous = true,
+                Some(ErrorAction::Rediscover) => moved = true,
+                Some(ErrorAction::Ambiguous) => ambiguous = true,
                 _ => {}
             }
             if accumulator.failure().is_some() && explanation.is_none() {
@@ -163,9 +165,9 @@ impl NativeProducer {
             let batch = self.accumulator.failed_batch().unwrap_or_default();
             self.refused = rejected_records(batch, self.accumulator.largest_batch(), &records, &partition, &message);
         }
-        let class = match i16::try_from(failure.code).map(|code| verdict(Call::Produce, code)) {
-            Ok(Verdict::Failed(class)) => class,
-            Ok(Verdict::Split) => ErrorClass::Fatal,
+        let class = match i16::try_from(failure.code).map(|code| error_action(Call::Produce, code)) {
+            Ok(ErrorAction::Failed(class)) => class,
+            Ok(ErrorAction::Split) => ErrorClass::Fatal,
             _ => ErrorClass::AbortTransaction,
         };
         self.failed = Some(error(class, failure.code, message, Some(partition)));
@@ -174,7 +176,7 @@ impl NativeProducer {
     fn handle_coordinator_response(
         &mut self,
         call: Call,
-        round: u32,
+        transaction_number: u32,
         version: i16,
         body: Result<bytes::Bytes>,
         now: Instant,
@@ -185,17 +187,17 @@ impl NativeProducer {
             return;
         };
         let (response, code) = match read {
-            Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (Outcome::Lost, 0),
-            Ok((code, identity)) => match verdict(call, code) {
-                Verdict::Done => (Outcome::Succeeded(identity), 0),
-                verdict => (Outcome::Rejected(verdict), code),
+            Ok((code, _)) if i32::from(code) == UNKNOWN_SERVER_ERROR => (RequestOutcome::Lost, 0),
+            Ok((code, identity)) => match error_action(call, code) {
+                ErrorAction::Done => (RequestOutcome::Succeeded(identity), 0),
+                action => (RequestOutcome::Rejected(action), code),
             },
-            Err(error) if error.code == NOT_SENT => (Outcome::NotSent, 0),
-            Err(_) => (Outcome::Lost, 0),
+            Err(error) if error.code == NOT_SENT => (RequestOutcome::NotSent, 0),
+            Err(_) => (RequestOutcome::Lost, 0),
         };
         if matches!(
             response,
-            Outcome::Rejected(Verdict::Rediscover) | Outcome::NotSent | Outcome::Lost
+            RequestOutcome::Rejected(ErrorAction::Rediscover) | RequestOutcome::NotSent | RequestOutcome::Lost
         ) {
             let group = transaction.offsets().map(|(_, group)| group.group_id.clone());
             match (call, group) {
@@ -208,15 +210,17 @@ impl NativeProducer {
                 }
             }
         }
-        let ended = transaction.handle_response(call, round, response, now);
+        let ended = transaction.handle_response(call, transaction_number, response, now);
         match (call, response) {
-            (Call::AddPartitions, Outcome::Succeeded(_)) => self.accumulator.added(&std::mem::take(&mut self.adding)),
-            (Call::CommitOffsets, Outcome::Succeeded(_)) => {
+            (Call::AddPartitions, RequestOutcome::Succeeded(_)) => self
+                .accumulator
+                .mark_in_transaction(&std::mem::take(&mut self.partitions_being_added)),
+            (Call::CommitOffsets, RequestOutcome::Succeeded(_)) => {
                 fail_point("commit.offsets_sent");
                 // The offsets were accepted, so the previous transaction is complete and records need no more delay.
                 self.accumulator.hold_until(now);
             }
-            (_, Outcome::Rejected(Verdict::Ambiguous)) => self.accumulator.discard(),
+            (_, RequestOutcome::Rejected(ErrorAction::Ambiguous)) => self.accumulator.discard(),
             _ => {}
         }
         if let Some(ended) = ended {
@@ -224,22 +228,22 @@ impl NativeProducer {
         }
     }
 
-    fn end(&mut self, call: Call, ended: Ended, code: i16, now: Instant) {
+    fn end(&mut self, call: Call, ended: OperationResult, code: i16, now: Instant) {
         if let Some(identity) = self.transaction.as_ref().and_then(Transaction::identity) {
-            self.accumulator.identify(identity);
+            self.accumulator.set_identity(identity);
         }
         match ended {
-            Ended::Completed => {
+            OperationResult::Completed => {
                 if call == Call::End {
-                    self.accumulator.hold_until(self.hold.ended(now));
+                    self.accumulator.hold_until(self.first_send_delay.ended(now));
                 }
                 self.ended = Some(ended);
             }
-            Ended::TimedOut => {
+            OperationResult::TimedOut => {
                 let message = "the transaction has timed out (transaction.timeout.ms) and was aborted";
                 self.failed = Some(error(ErrorClass::AbortTransaction, 47, message.into(), None));
             }
-            Ended::Failed(class) => {
+            OperationResult::Failed(class) => {
                 let id = self.transactional_id.as_deref().unwrap_or_default();
                 let what = call.activity();
                 let message = format!("{what} of {id}: {}", describe(code.into()));
@@ -249,7 +253,7 @@ impl NativeProducer {
     }
 
     /// Returns whether the operation that the caller is polling has completed.
-    pub(super) fn outcome(&mut self) -> Step<()> {
+    pub(super) fn poll_operation(&mut self) -> Step<()> {
         match self.ended.take() {
             Some(_) => Step::Done(()),
             None => Step::Pending,

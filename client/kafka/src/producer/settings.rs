@@ -6,7 +6,7 @@ use millstream_cluster::Result;
 use super::accumulator::Limits;
 use crate::{
     batch::compression::Codec,
-    connection::{Properties, errors::fatal, names_of},
+    connection::{Properties, errors::fatal, name_with_aliases},
 };
 
 const KIB: usize = 1 << 10;
@@ -42,7 +42,7 @@ impl<'a> PropertyReader<'a> {
                 0,
                 format!(
                     "{} is not a number from {} to {}",
-                    names_of(name),
+                    name_with_aliases(name),
                     range.start(),
                     range.end()
                 ),
@@ -93,7 +93,7 @@ impl<'a> PropertyReader<'a> {
                 0,
                 format!(
                     "{} is not a level from {} to {}",
-                    names_of(name),
+                    name_with_aliases(name),
                     levels.start(),
                     levels.end()
                 ),
@@ -121,7 +121,7 @@ impl Settings {
         if !matches!(codec, Codec::Gzip | Codec::Zstd) && reader.text(&["compression.level"]).is_some() {
             tracing::warn!(
                 "{} has no effect unless compression.type is gzip or zstd",
-                names_of("compression.level")
+                name_with_aliases("compression.level")
             );
         }
         let linger = reader.linger()?;
@@ -133,7 +133,7 @@ impl Settings {
                 linger: Duration::ZERO,
                 request_bytes,
                 memory_bytes,
-                delivery: Duration::from_millis(match delivery_ms {
+                delivery_timeout: Duration::from_millis(match delivery_ms {
                     None => 120_000,
                     Some(0) => FOREVER_MS,
                     Some(ms) => ms,
@@ -153,8 +153,8 @@ impl Settings {
         let linger_ms = if transaction.is_some() { 50 } else { 5 };
         Limits {
             linger: self.linger.unwrap_or(Duration::from_millis(linger_ms)),
-            delivery: transaction.map_or(self.limits.delivery, |transaction| {
-                transaction.min(self.limits.delivery)
+            delivery_timeout: transaction.map_or(self.limits.delivery_timeout, |transaction| {
+                transaction.min(self.limits.delivery_timeout)
             }),
             ..self.limits
         }
@@ -211,7 +211,7 @@ mod tests {
     fn size_limit_matches_java_and_transaction_timeout_caps_delivery() {
         let limits = of(&[]).unwrap().limits(Some(Duration::from_secs(10)));
         assert_eq!(limits.request_bytes, 1_048_576);
-        assert_eq!(limits.delivery, Duration::from_secs(10));
+        assert_eq!(limits.delivery_timeout, Duration::from_secs(10));
     }
 
     #[test]

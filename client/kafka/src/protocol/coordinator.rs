@@ -6,7 +6,7 @@ pub(crate) use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 pub(crate) const VERSIONS: (i16, i16) = (3, 4);
-const WITH_LISTS: i16 = 4;
+const FIRST_VERSION_WITH_LISTS: i16 = 4;
 /// The key type of a group.
 pub(crate) const GROUP: i8 = 0;
 
@@ -15,7 +15,7 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
         Request::default().with_key_type(key_type),
         StrBytes::from_string(key.to_owned()),
     );
-    match version >= WITH_LISTS {
+    match version >= FIRST_VERSION_WITH_LISTS {
         true => request.with_coordinator_keys(vec![key]),
         false => request.with_key(key),
     }
@@ -23,7 +23,7 @@ pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
 
 /// Returns the coordinator in a response of any version, or `None` if it lists none.
 pub(crate) fn found(version: i16, response: Response) -> Option<Found> {
-    if version >= WITH_LISTS {
+    if version >= FIRST_VERSION_WITH_LISTS {
         return response.coordinators.into_iter().next();
     }
     let only = Found::default()

@@ -16,7 +16,7 @@ use crate::{
 /// Streams groups reject commits before version 9, and later versions need topic IDs. Version 7 adds `require_stable`.
 pub(crate) const VERSIONS: (i16, i16) = (7, 9);
 /// The first OffsetFetch version that takes a list of groups.
-const WITH_GROUPS: i16 = 8;
+const FIRST_VERSION_WITH_GROUPS: i16 = 8;
 const NO_EPOCH: i32 = -1;
 
 pub(crate) fn commit_request(identity: &GroupIdentity, offsets: &[OffsetToCommit]) -> OffsetCommitRequest {
@@ -69,7 +69,7 @@ pub(crate) fn fetch_request(
     });
     let group_id = GroupId(text(group_id));
     let request = OffsetFetchRequest::default().with_require_stable(require_stable);
-    if version < WITH_GROUPS {
+    if version < FIRST_VERSION_WITH_GROUPS {
         let topics = topics.map(|topics| {
             let topic = |(name, indexes)| {
                 let topic = OffsetFetchRequestTopic::default().with_name(name);
@@ -97,7 +97,7 @@ pub(crate) fn fetch_request(
 
 /// Extracts the single requested group, converting older versions to the current form.
 fn only_group(version: i16, response: OffsetFetchResponse) -> Option<OffsetFetchResponseGroup> {
-    if version >= WITH_GROUPS {
+    if version >= FIRST_VERSION_WITH_GROUPS {
         return response.groups.into_iter().next();
     }
     let topics = response.topics.into_iter().map(|topic| {

@@ -9,7 +9,7 @@ use millstream_cluster::ErrorClass;
 use crate::{
     polled::control::{self, CoordinatorType},
     pool::{errors as wire, errors::Call},
-    producer::{errors as producer, errors::Verdict},
+    producer::{errors as producer, errors::ErrorAction},
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -81,13 +81,13 @@ fn of_class(class: ErrorClass) -> Action {
 }
 
 fn of_producer(call: producer::Call) -> impl Fn(i16) -> Action {
-    move |code| match producer::verdict(call, code) {
-        Verdict::Done => Done,
-        Verdict::Retry => Retry,
-        Verdict::Rediscover => Reroute,
-        Verdict::Split => Split,
-        Verdict::Ambiguous => Resolve,
-        Verdict::Failed(class) => of_class(class),
+    move |code| match producer::error_action(call, code) {
+        ErrorAction::Done => Done,
+        ErrorAction::Retry => Retry,
+        ErrorAction::Rediscover => Reroute,
+        ErrorAction::Split => Split,
+        ErrorAction::Ambiguous => Resolve,
+        ErrorAction::Failed(class) => of_class(class),
     }
 }
 

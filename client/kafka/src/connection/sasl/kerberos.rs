@@ -10,7 +10,7 @@ use libgssapi::{
 };
 use millstream_cluster::Result;
 
-use super::{Mechanism, missing, send_message, unexpected};
+use super::{Mechanism, credentials_unavailable, protocol_violation, send_message};
 use crate::connection::Connection;
 
 /// The service and client principals.
@@ -59,7 +59,7 @@ pub(super) async fn authenticate(
     .await?;
     if offered.is_none_or(|layers| layers & UNPROTECTED == 0) {
         let what = "a demand to encrypt by Kerberos (sasl.qop); SASL_SSL encrypts";
-        return Err(unexpected(connection.address(), what));
+        return Err(protocol_violation(connection.address(), what));
     }
     send_message(connection, mechanism, Bytes::copy_from_slice(&choice), TICKET).await
 }
@@ -94,7 +94,7 @@ async fn call_gssapi<T: Send + 'static>(
     let response = response.unwrap_or_else(|ended| Err(ended.to_string()));
     response.map_err(|why| {
         let service = &kerberos.service;
-        missing(format!(
+        credentials_unavailable(format!(
             "no Kerberos ticket for {service}/{host}: {}; get one with kinit, or name a keytab in KRB5_CLIENT_KTNAME",
             why.trim_end()
         ))

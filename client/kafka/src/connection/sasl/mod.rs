@@ -71,10 +71,10 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
             let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
             let scram = scram::Scram::new(credentials, nonce);
             let challenge = send_message(connection, mechanism, scram.first_message(), CREDENTIALS).await?;
-            let violation = |what: String| unexpected(connection.address(), &what);
+            let violation = |what: String| protocol_violation(connection.address(), &what);
             let (proof, expected) = scram.prove(&challenge.auth_bytes).map_err(violation)?;
             let last = send_message(connection, mechanism, proof, CREDENTIALS).await?;
-            let violation = |what: String| unexpected(connection.address(), &what);
+            let violation = |what: String| protocol_violation(connection.address(), &what);
             expected.check(&last.auth_bytes).map_err(violation)?;
             last
         }
@@ -82,11 +82,11 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
             let token = tokens.current().await;
             let token = token.map_err(|why| match why.starts_with(oauth::REJECTED) {
                 true => fatal(AUTHENTICATION, why),
-                false => missing(format!("no token for SASL OAUTHBEARER: {why}")),
+                false => credentials_unavailable(format!("no token for SASL OAUTHBEARER: {why}")),
             })?;
             let result = bearer(connection, mechanism, &token).await;
             if result.is_err() {
-                tokens.forget().await;
+                tokens.invalidate().await;
             }
             result?
         }
@@ -98,7 +98,7 @@ pub(super) async fn authenticate(connection: &mut Connection, mechanism: &Mechan
 }
 
 /// Returns the mechanisms that the broker offers, or `None` if the listener does not use SASL.
-pub(super) async fn offered(connection: &mut Connection) -> Result<Option<String>> {
+pub(super) async fn offered_mechanisms(connection: &mut Connection) -> Result<Option<String>> {
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
     let response = connection.request(&request, (1, 1)).await?;
     let offers = || {
@@ -168,7 +168,7 @@ async fn exchange(
     );
     // MSK reports its connection rate limit as a failed login, also for the first one.
     if reason.contains("Too many connects") {
-        return Err(missing(format!(
+        return Err(credentials_unavailable(format!(
             "the broker at {address} limits the rate of logins: Too many connects"
         )));
     }
@@ -199,7 +199,7 @@ async fn bearer(
     }
     // The response is an error challenge. The broker sends the error code only after the client acknowledges it.
     exchange(connection, mechanism, "\u{1}", TOKEN, &token.value).await?;
-    Err(unexpected(
+    Err(protocol_violation(
         connection.address(),
         "an error challenge followed by success",
     ))
@@ -207,14 +207,14 @@ async fn bearer(
 
 /// Returns a retriable error for credentials that are not available yet. Logs it, because connections otherwise retry
 /// silently.
-fn missing(what: String) -> millstream_cluster::ClusterError {
+fn credentials_unavailable(what: String) -> millstream_cluster::ClusterError {
     if let Some(left_out) = log_throttle::left_out(&what) {
         tracing::warn!(left_out, "{what}");
     }
     retry(NOT_SENT, what)
 }
 
-fn unexpected(address: &str, what: &str) -> millstream_cluster::ClusterError {
+fn protocol_violation(address: &str, what: &str) -> millstream_cluster::ClusterError {
     let message = format!("the broker at {address} violated the SASL protocol: it sent {what}");
     fatal(AUTHENTICATION, message)
 }

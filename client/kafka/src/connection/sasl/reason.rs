@@ -1,7 +1,7 @@
 //! Makes a server's reason for a rejected login safe to log.
 
 /// A reason that repeats this many consecutive bytes of a secret is withheld.
-const FRAGMENT: usize = 12;
+const SECRET_FRAGMENT_BYTES: usize = 12;
 /// The longest word that is shown. Longer words are tokens or signed URLs.
 const MAX_WORD: usize = 120;
 const MAX_CHARS: usize = 400;
@@ -11,7 +11,7 @@ const MAX_CHARS: usize = 400;
 pub(super) fn quoted(reason: &str, secrets: &[&str]) -> String {
     let reason: String = reason.chars().take(MAX_CHARS + MAX_WORD).collect();
     let repeats = |secret: &&str| {
-        let length = secret.len().clamp(1, FRAGMENT);
+        let length = secret.len().clamp(1, SECRET_FRAGMENT_BYTES);
         let mut fragments = secret.as_bytes().windows(length);
         fragments.any(|fragment| reason.as_bytes().windows(length).any(|part| part == fragment))
     };

@@ -90,7 +90,7 @@ pub(super) struct Scram<'a> {
 }
 
 /// The server signature that proves that the broker knows the password.
-pub(super) struct Expected(Vec<u8>);
+pub(super) struct ServerSignature(Vec<u8>);
 
 impl<'a> Scram<'a> {
     /// `nonce` must be printable, contain no comma and never be reused.
@@ -110,7 +110,7 @@ impl<'a> Scram<'a> {
     ///
     /// # Errors
     /// A description of the invalid challenge.
-    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, Expected), String> {
+    pub(super) fn prove(&self, challenge: &[u8]) -> Result<(String, ServerSignature), String> {
         let challenge = std::str::from_utf8(challenge).map_err(|_| "a challenge that is not UTF-8")?;
         let fields = fields(challenge);
         if fields.contains_key("m") {
@@ -137,17 +137,17 @@ impl<'a> Scram<'a> {
             .ok_or_else(|| "no proof".into())
     }
 
-    fn signatures(&self, salted: &[u8], signed: &[u8]) -> Option<(Vec<u8>, Expected)> {
+    fn signatures(&self, salted: &[u8], signed: &[u8]) -> Option<(Vec<u8>, ServerSignature)> {
         let hash = self.credentials.hash;
         let client_key = hash.mac(salted, b"Client Key")?;
         let signature = hash.mac(&hash.digest(&client_key), signed)?;
         let proof = client_key.iter().zip(&signature).map(|(a, b)| a ^ b).collect();
         let server_key = hash.mac(salted, b"Server Key")?;
-        Some((proof, Expected(hash.mac(&server_key, signed)?)))
+        Some((proof, ServerSignature(hash.mac(&server_key, signed)?)))
     }
 }
 
-impl Expected {
+impl ServerSignature {
     /// Verifies the server signature in the broker's final message.
     ///
     /// # Errors

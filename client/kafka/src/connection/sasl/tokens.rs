@@ -82,7 +82,7 @@ impl Tokens {
     }
 
     /// Discards the cached token after a broker has rejected it.
-    pub(super) async fn forget(&self) {
+    pub(super) async fn invalidate(&self) {
         self.state.lock().await.token = None;
     }
 }
@@ -129,7 +129,7 @@ mod tests {
             assert_eq!(long.current().await.expect("a token").value, "token 0");
         }
         assert_eq!(calls.load(Ordering::SeqCst), 1);
-        long.forget().await;
+        long.invalidate().await;
         assert_eq!(long.current().await.expect_err("none"), "the second one is missing");
         assert_eq!(long.current().await.expect("a token").value, "token 2");
 

@@ -13,13 +13,13 @@ use super::{
     files, policy, provider,
     revocation::Revocation,
     store_types::Identity,
-    verify::{Check, Verifier},
+    verify::{Verification, Verifier},
 };
 use crate::connection::Properties;
 
 pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String> {
     let (check, revoked) = (check(properties), properties.non_empty("ssl.crl.location"));
-    if revoked.is_some() && check == Check::Nothing {
+    if revoked.is_some() && check == Verification::Nothing {
         return Err("ssl.crl.location has no effect with enable.ssl.certificate.verification=false: remove one".into());
     }
     let mut provider = Arc::unwrap_or_clone(provider::provider().map_err(|error| error.message)?);
@@ -27,7 +27,7 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
     let provider = Arc::new(provider);
     let identity = files::identity(properties)?;
     let (roots, trusted) = match check {
-        Check::Nothing => (RootCertStore::empty(), Vec::new()),
+        Verification::Nothing => (RootCertStore::empty(), Vec::new()),
         _ => trust_anchors(properties)?,
     };
     let revocation = |path| Revocation::new(path, Arc::new(roots.clone()), provider.clone());
@@ -54,16 +54,16 @@ pub(super) fn load(properties: &Properties) -> Result<Arc<ClientConfig>, String>
     Ok(Arc::new(config))
 }
 
-fn check(properties: &Properties) -> Check {
-    if properties.is_switched("enable.ssl.certificate.verification", "true", "false") {
+fn check(properties: &Properties) -> Verification {
+    if properties.is_set_to_other("enable.ssl.certificate.verification", "true", "false") {
         tracing::warn!(
             "enable.ssl.certificate.verification=false: brokers are not authenticated and can be impersonated"
         );
-        Check::Nothing
-    } else if properties.is_switched("ssl.endpoint.identification.algorithm", "https", "none") {
-        Check::Authority
+        Verification::Nothing
+    } else if properties.is_set_to_other("ssl.endpoint.identification.algorithm", "https", "none") {
+        Verification::Authority
     } else {
-        Check::Full
+        Verification::Full
     }
 }
 

@@ -8,7 +8,7 @@ const REISSUE: &str = "reissue it with `openssl x509 -req -in broker.csr -CA ca.
     broker.pem -extfile <(echo subjectAltName=DNS:HOST)`";
 
 /// Returns the text that follows "the broker at X". Returns `None` for a plain I/O error, which may be transient.
-pub(crate) fn explained(error: &std::io::Error) -> Option<String> {
+pub(crate) fn explain_tls_error(error: &std::io::Error) -> Option<String> {
     let error = error.get_ref()?.downcast_ref::<Error>()?;
     Some(match error {
         Error::InvalidCertificate(why) => {

@@ -11,7 +11,7 @@ use super::{
     pem::blocks,
     store_types::{Certificates, Identity, Password},
 };
-use crate::connection::{Properties, security::spellings};
+use crate::connection::{Properties, security::name_with_java_source};
 
 /// The properties that name certificate and key files for broker connections.
 pub(super) const LOCATIONS: [&str; 3] = ["ssl.ca.location", "ssl.certificate.location", "ssl.key.location"];
@@ -40,7 +40,10 @@ impl<'a> Source<'a> {
             Self::File(property, path) => match fs::read(path).map(String::from_utf8) {
                 Ok(Ok(text)) => Ok(Content::Pem(text)),
                 Ok(Err(binary)) => Ok(Content::Store(binary.into_bytes())),
-                Err(error) => Err(format!("{}: {path} cannot be read: {error}", spellings(property))),
+                Err(error) => Err(format!(
+                    "{}: {path} cannot be read: {error}",
+                    name_with_java_source(property)
+                )),
             },
         }
     }
@@ -48,7 +51,7 @@ impl<'a> Source<'a> {
     fn named(self, what: &str) -> String {
         match self {
             Self::Text(property, _) => format!("{property}: {what}"),
-            Self::File(property, path) => format!("{}: {path} holds {what}", spellings(property)),
+            Self::File(property, path) => format!("{}: {path} holds {what}", name_with_java_source(property)),
         }
     }
 }
@@ -64,7 +67,7 @@ pub(crate) fn binary_store(properties: &Properties) -> Option<String> {
         let content = properties.non_empty(name).map(|path| Source::File(name, path).read());
         matches!(content, Some(Ok(Content::Store(_))))
     };
-    LOCATIONS.into_iter().find(is_store).map(spellings)
+    LOCATIONS.into_iter().find(is_store).map(name_with_java_source)
 }
 
 /// Reads CA certificates, given the properties for PEM text, a path and a password. Returns `None` if the system's

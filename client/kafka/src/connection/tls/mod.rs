@@ -22,7 +22,7 @@ use std::{
     time::SystemTime,
 };
 
-pub(crate) use explain::explained;
+pub(crate) use explain::explain_tls_error;
 use millstream_cluster::{Result, codes::TLS, log_throttle};
 pub use provider::provider as crypto_provider;
 use rustls::{ClientConfig, pki_types::ServerName};

@@ -53,7 +53,7 @@ fn rejection(tls: &Tls, name: &str) -> Option<String> {
     while client.is_handshaking() {
         assert!(client.read_tls(&mut wire).unwrap() > 0);
         if let Err(error) = client.process_new_packets() {
-            return explained(&io::Error::other(error));
+            return explain_tls_error(&io::Error::other(error));
         }
     }
     None

@@ -13,7 +13,7 @@ use rustls::{
 use super::revocation::Revocation;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Check {
+pub(crate) enum Verification {
     /// Verifies the certificate chain and the host name.
     Full,
     /// Verifies only the certificate chain (`ssl.endpoint.identification.algorithm=none`).
@@ -28,7 +28,7 @@ pub(super) struct Verifier {
     /// The certificates that the user configured explicitly.
     pub(super) trusted: Vec<CertificateDer<'static>>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
-    pub(super) check: Check,
+    pub(super) check: Verification,
     pub(super) revocation: Option<Revocation>,
 }
 
@@ -41,7 +41,7 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.check == Check::Nothing {
+        if self.check == Verification::Nothing {
             return Ok(ServerCertVerified::assertion());
         }
         let parsed = ParsedCertificate::try_from(certificate)?;
@@ -64,7 +64,7 @@ impl ServerCertVerifier for Verifier {
                 Err(error) => return Err(error),
             }
         }
-        if self.check == Check::Full {
+        if self.check == Verification::Full {
             verify_server_name(&parsed, name)?;
         }
         Ok(ServerCertVerified::assertion())

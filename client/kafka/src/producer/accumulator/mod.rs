@@ -4,7 +4,7 @@
 //! [`RecordAccumulator::next_request`] drains the ready batches for one broker, and
 //! [`RecordAccumulator::handle_response`] accepts responses in any order. Every accepted record is either acknowledged,
 //! once and in order, or covered by the single failure that is reported.
-mod slot;
+mod queue;
 #[cfg(test)]
 mod tests;
 
@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millstream_cluster::{ProducerRecord, codes::*};
-pub(super) use slot::InFlightBatch;
-use slot::{Batch, IN_FLIGHT, Slot};
+pub(super) use queue::InFlightBatch;
+use queue::{Batch, MAX_IN_FLIGHT, PartitionQueue};
 
-use super::errors::{Call, Verdict, verdict};
+use super::errors::{Call, ErrorAction, error_action};
 use crate::batch::{
     compression::{Codec, Compressor},
     encode::{Builder, ProducerIdentity, RECORD_OVERHEAD, headers_length},
@@ -34,7 +34,7 @@ pub(crate) struct Limits {
     /// The maximum size of all unacknowledged records.
     pub(crate) memory_bytes: usize,
     /// The time within which an accepted record must be acknowledged.
-    pub(crate) delivery: Duration,
+    pub(crate) delivery_timeout: Duration,
     pub(crate) codec: Codec,
     pub(crate) level: Option<i32>,
 }
@@ -52,8 +52,8 @@ impl Limits {
 
 /// The result of appending a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pushed {
-    Taken,
+pub(super) enum PushResult {
+    Appended,
     /// The record was accepted and closed a full batch, which may now be sent.
     BatchReady,
     Full,
@@ -98,27 +98,27 @@ pub(super) struct RecordAccumulator {
     /// A scratch buffer for the compressor.
     spare: Vec<u8>,
     /// Indexed by topic and partition.
-    topics: Vec<Vec<Slot>>,
+    topics: Vec<Vec<PartitionQueue>>,
     /// The partitions that have unacknowledged records.
-    busy: Vec<(u32, i32)>,
-    /// The index in `busy` at which the next request starts. It rotates so that no partition starves.
+    non_empty: Vec<(u32, i32)>,
+    /// The index in `non_empty` at which the next request starts. It rotates so that no partition starves.
     next_start: usize,
     /// The number of requests in flight, by broker.
     in_flight: Vec<(i32, usize)>,
     buffers: Vec<Vec<u8>>,
-    /// The total size of the open batches. `waiting_bytes` is the total size of the closed ones.
+    /// The total size of the open batches. `closed_bytes` is the total size of the closed ones.
     open_bytes: usize,
-    waiting_bytes: usize,
+    closed_bytes: usize,
     identity: Option<ProducerIdentity>,
     /// Nothing is sent before this time.
     held_until: Option<Instant>,
     /// Batches that were opened by this time do not linger.
     flushed_at: Option<Instant>,
     /// Whether a response was lost and some records have been unacknowledged ever since.
-    lost: bool,
+    has_lost_response: bool,
     /// Whether any partition has an offset for `take_acknowledged`. It avoids a scan, as a commit calls that per task.
     has_acknowledged: bool,
-    round: u32,
+    discard_count: u32,
     now: Instant,
     failure: Option<Failure>,
 }
@@ -131,18 +131,18 @@ impl RecordAccumulator {
             compressor: Compressor::new(limits.codec, limits.level),
             spare: Vec::new(),
             topics: Vec::new(),
-            busy: Vec::new(),
+            non_empty: Vec::new(),
             next_start: 0,
             in_flight: Vec::new(),
             buffers: Vec::new(),
             open_bytes: 0,
-            waiting_bytes: 0,
+            closed_bytes: 0,
             identity: None,
             held_until: None,
             flushed_at: None,
-            lost: false,
+            has_lost_response: false,
             has_acknowledged: false,
-            round: 0,
+            discard_count: 0,
             now,
             failure: None,
         }
@@ -153,7 +153,7 @@ impl RecordAccumulator {
         self.topics.len() as u32 - 1
     }
 
-    fn slot(&self, topic: u32, partition: i32) -> Option<&Slot> {
+    fn queue(&self, topic: u32, partition: i32) -> Option<&PartitionQueue> {
         self.topics.get(topic as usize)?.get(usize::try_from(partition).ok()?)
     }
 
@@ -163,20 +163,20 @@ impl RecordAccumulator {
 
     /// Updates the leaders of a topic's partitions, and adds any new partitions.
     pub(super) fn set_leader(&mut self, topic: u32, leaders: impl Iterator<Item = Option<i32>>) {
-        let Some(slots) = self.topics.get_mut(topic as usize) else {
+        let Some(queues) = self.topics.get_mut(topic as usize) else {
             return;
         };
         for (at, leader) in leaders.enumerate() {
-            match slots.get_mut(at) {
-                Some(slot) => slot.set_leader(leader),
-                None => slots.push(Slot::new(leader)),
+            match queues.get_mut(at) {
+                Some(queue) => queue.set_leader(leader),
+                None => queues.push(PartitionQueue::new(leader)),
             }
         }
     }
 
     /// Sets the producer ID and epoch for later batches. A different identity restarts the sequence numbers.
-    pub(super) fn identify(&mut self, identity: ProducerIdentity) {
-        self.lost &= self.identity == Some(identity);
+    pub(super) fn set_identity(&mut self, identity: ProducerIdentity) {
+        self.has_lost_response &= self.identity == Some(identity);
         self.identity = Some(identity);
     }
 
@@ -189,74 +189,74 @@ impl RecordAccumulator {
     }
 
     /// Sets the arrival time for the records that follow.
-    pub(super) fn tick(&mut self, now: Instant) {
+    pub(super) fn set_now(&mut self, now: Instant) {
         self.now = now;
     }
 
     #[inline]
-    pub(super) fn push(&mut self, record: &ProducerRecord<'_>, timestamp: i64) -> Pushed {
-        let Some(slot) = slot_of(&mut self.topics, record.topic.0, record.partition) else {
-            return Pushed::NoSuchPartition;
+    pub(super) fn push(&mut self, record: &ProducerRecord<'_>, timestamp: i64) -> PushResult {
+        let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) else {
+            return PushResult::NoSuchPartition;
         };
         let size = record.key.map_or(0, <[u8]>::len)
             + record.value.map_or(0, <[u8]>::len)
             + record.headers.map_or(0, headers_length)
             + RECORD_OVERHEAD;
-        if let Some((builder, _)) = &mut slot.open
-            && builder.len() + size <= self.limits.batch_bytes.min(slot.size_limit)
-            && self.open_bytes + self.waiting_bytes + size <= self.limits.memory_bytes
+        if let Some((builder, _)) = &mut queue.open
+            && builder.len() + size <= self.limits.batch_bytes.min(queue.size_limit)
+            && self.open_bytes + self.closed_bytes + size <= self.limits.memory_bytes
         {
             let before = builder.len();
             builder.push(timestamp, record.key, record.value, record.headers);
             self.open_bytes += builder.len() - before;
-            return Pushed::Taken;
+            return PushResult::Appended;
         }
         self.push_into_new(record, timestamp, size)
     }
 
     #[inline(never)]
-    fn push_into_new(&mut self, record: &ProducerRecord<'_>, timestamp: i64, size: usize) -> Pushed {
+    fn push_into_new(&mut self, record: &ProducerRecord<'_>, timestamp: i64, size: usize) -> PushResult {
         if size > self.limits.request_bytes {
-            return Pushed::TooLarge(size);
+            return PushResult::TooLarge(size);
         }
-        let used = self.open_bytes + self.waiting_bytes;
+        let used = self.open_bytes + self.closed_bytes;
         if used > 0 && used + size > self.limits.memory_bytes {
             // A caller that waits for memory must not also wait for the linger time.
-            if self.waiting_bytes < used / 2 {
+            if self.closed_bytes < used / 2 {
                 self.close_all();
             }
-            return Pushed::Full;
+            return PushResult::Full;
         }
         let closed_batch = self.close(record.topic.0, record.partition);
         let mut builder = Builder::new(self.buffers.pop().unwrap_or_default());
         builder.push(timestamp, record.key, record.value, record.headers);
         self.open_bytes += builder.len();
         let now = self.now;
-        if let Some(slot) = slot_of(&mut self.topics, record.topic.0, record.partition) {
-            slot.open = Some((builder, now));
-            if !std::mem::replace(&mut slot.listed, true) {
-                self.busy.push((record.topic.0, record.partition));
+        if let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) {
+            queue.open = Some((builder, now));
+            if !std::mem::replace(&mut queue.is_listed_non_empty, true) {
+                self.non_empty.push((record.topic.0, record.partition));
             }
         }
         if closed_batch {
-            Pushed::BatchReady
+            PushResult::BatchReady
         } else {
-            Pushed::Taken
+            PushResult::Appended
         }
     }
 
     /// Closes the open batch of a partition. Returns `false` if there is none.
     fn close(&mut self, topic: u32, partition: i32) -> bool {
-        let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
+        let Some(queue) = queue_mut(&mut self.topics, topic, partition) else {
             return false;
         };
-        let Some((builder, since)) = slot.open.take() else {
+        let Some((builder, since)) = queue.open.take() else {
             return false;
         };
         self.open_bytes -= builder.len();
         let sealed = builder.seal(&mut self.compressor, &mut self.spare);
-        self.waiting_bytes += sealed.bytes.len();
-        slot.enqueue(Batch::new(sealed, since));
+        self.closed_bytes += sealed.bytes.len();
+        queue.enqueue(Batch::new(sealed, since));
         true
     }
 
@@ -269,8 +269,8 @@ impl RecordAccumulator {
     /// Closes all open batches, so that they are sent without lingering.
     pub(super) fn close_all(&mut self) {
         if self.open_bytes > 0 {
-            for at in 0..self.busy.len() {
-                let (topic, partition) = self.busy[at];
+            for at in 0..self.non_empty.len() {
+                let (topic, partition) = self.non_empty[at];
                 self.close(topic, partition);
             }
         }
@@ -278,52 +278,55 @@ impl RecordAccumulator {
 
     /// Returns whether every accepted record has been acknowledged.
     pub(super) fn is_empty(&self) -> bool {
-        self.open_bytes + self.waiting_bytes == 0
+        self.open_bytes + self.closed_bytes == 0
     }
 
     /// Returns whether no request is in flight, including those with discarded batches.
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(super) fn nothing_in_flight(&self) -> bool {
         self.in_flight.iter().all(|(_, requests)| *requests == 0)
     }
 
     /// Returns whether a request whose response was lost may still write records that have been discarded. Batches that
     /// were acknowledged since then are safe, because the broker deduplicates them.
     pub(super) fn may_be_written_late(&self) -> bool {
-        self.lost
+        self.has_lost_response
     }
 
     /// Returns the leader of any partition that has records.
     pub(super) fn any_leader(&self) -> Option<i32> {
-        self.busy
+        self.non_empty
             .iter()
-            .find_map(|&(topic, partition)| self.slot(topic, partition)?.leader)
+            .find_map(|&(topic, partition)| self.queue(topic, partition)?.leader)
     }
 
     /// Returns whether a topic has unacknowledged records.
-    pub(super) fn waits_for(&self, topic: u32) -> bool {
-        self.busy.iter().any(|(busy, _)| *busy == topic)
+    pub(super) fn has_records_for(&self, topic: u32) -> bool {
+        self.non_empty.iter().any(|(busy, _)| *busy == topic)
     }
 
     /// Returns the partitions that have records but have not been added to the transaction.
-    pub(super) fn to_add(&self) -> Vec<(u32, i32)> {
+    pub(super) fn partitions_to_add(&self) -> Vec<(u32, i32)> {
         let missing = |&(topic, partition): &(u32, i32)| {
-            self.slot(topic, partition)
-                .is_some_and(|slot| !slot.added && !slot.is_empty())
+            self.queue(topic, partition)
+                .is_some_and(|queue| !queue.is_in_transaction && !queue.is_empty())
         };
-        self.busy.iter().copied().filter(missing).collect()
+        self.non_empty.iter().copied().filter(missing).collect()
     }
 
-    pub(super) fn added(&mut self, partitions: &[(u32, i32)]) {
+    pub(super) fn mark_in_transaction(&mut self, partitions: &[(u32, i32)]) {
         for &(topic, partition) in partitions {
-            if let Some(slot) = slot_of(&mut self.topics, topic, partition) {
-                slot.added = true;
+            if let Some(queue) = queue_mut(&mut self.topics, topic, partition) {
+                queue.is_in_transaction = true;
             }
         }
     }
 
     /// Resets the added partitions for a new transaction.
-    pub(super) fn forget_added(&mut self) {
-        self.topics.iter_mut().flatten().for_each(|slot| slot.added = false);
+    pub(super) fn clear_transaction_partitions(&mut self) {
+        self.topics
+            .iter_mut()
+            .flatten()
+            .for_each(|queue| queue.is_in_transaction = false);
     }
 
     /// Drains the ready batches for one broker. Call it until it returns `None`.
@@ -345,20 +348,24 @@ impl RecordAccumulator {
         self.next_start = self.next_start.wrapping_add(1);
         let mut request: Option<Request> = None;
         let mut total = 0;
-        for step in 0..self.busy.len() {
-            let (topic, partition) = self.busy[(self.next_start + step) % self.busy.len()];
-            let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
+        for step in 0..self.non_empty.len() {
+            let (topic, partition) = self.non_empty[(self.next_start + step) % self.non_empty.len()];
+            let Some(queue) = queue_mut(&mut self.topics, topic, partition) else {
                 continue;
             };
-            let Some(leader) = slot.leader else { continue };
+            let Some(leader) = queue.leader else { continue };
             let other = request.as_ref().is_some_and(|request| request.node != leader);
-            if other || !slot.may_send(now) || added_only && !slot.added || is_full(&self.in_flight, leader) {
+            if other
+                || !queue.may_send(now)
+                || added_only && !queue.is_in_transaction
+                || is_full(&self.in_flight, leader)
+            {
                 continue;
             }
             let waited =
                 |(_, since): &(Builder, Instant)| now >= *since + self.limits.linger || Some(*since) <= self.flushed_at;
-            let has_closed = slot.next_length().is_some();
-            let is_ready = has_closed || slot.open.as_ref().is_some_and(waited);
+            let has_closed = queue.next_length().is_some();
+            let is_ready = has_closed || queue.open.as_ref().is_some_and(waited);
             if !is_ready || (request.is_none() && !reachable(leader)) {
                 continue;
             }
@@ -366,14 +373,14 @@ impl RecordAccumulator {
                 self.close(topic, partition);
             }
             self.split_oversized(topic, partition);
-            let Some(slot) = slot_of(&mut self.topics, topic, partition) else {
+            let Some(queue) = queue_mut(&mut self.topics, topic, partition) else {
                 continue;
             };
-            let length = slot.next_length().unwrap_or(0);
+            let length = queue.next_length().unwrap_or(0);
             if total > 0 && total + length > self.limits.combined_bytes() {
                 continue;
             }
-            let Some((bytes, sequence, first)) = slot.send(identity, self.transactional) else {
+            let Some((bytes, sequence, first)) = queue.send(identity, self.transactional) else {
                 continue;
             };
             total += length;
@@ -382,7 +389,7 @@ impl RecordAccumulator {
                 partition,
                 sequence,
                 first,
-                round: self.round,
+                discard_count: self.discard_count,
             };
             let request = request.get_or_insert_with(|| Request {
                 node: leader,
@@ -401,46 +408,46 @@ impl RecordAccumulator {
         Some(request)
     }
 
-    /// Applies the response for one batch. Returns the verdict if the producer must act on it beyond this partition.
-    pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<Verdict> {
-        self.lost |= matches!(reply, Reply::Lost)
+    /// Applies the response for one batch. Returns the action if it affects more than this partition.
+    pub(super) fn handle_response(&mut self, flight: InFlightBatch, reply: Reply, now: Instant) -> Option<ErrorAction> {
+        self.has_lost_response |= matches!(reply, Reply::Lost)
             || matches!(reply, Reply::Code(code, _) if i32::from(code) == UNKNOWN_SERVER_ERROR);
-        if flight.round != self.round {
+        if flight.discard_count != self.discard_count {
             return None;
         }
-        let slot = slot_of(&mut self.topics, flight.topic, flight.partition)?;
-        slot.request_completed();
-        let (verdict, code) = match reply {
-            Reply::Lost => (Verdict::Retry, 0),
+        let queue = queue_mut(&mut self.topics, flight.topic, flight.partition)?;
+        queue.request_completed();
+        let (action, code) = match reply {
+            Reply::Lost => (ErrorAction::Retry, 0),
             // An earlier batch was rejected, or is still in flight on another connection.
             Reply::Code(code, _) if i32::from(code) == OUT_OF_ORDER_SEQUENCE_NUMBER && !flight.first => {
-                (Verdict::Retry, 0)
+                (ErrorAction::Retry, 0)
             }
-            Reply::Code(code, _) => (verdict(Call::Produce, code), code),
+            Reply::Code(code, _) => (error_action(Call::Produce, code), code),
         };
-        match (verdict, reply) {
-            (Verdict::Done, Reply::Code(_, offset)) => {
-                if let Some(batch) = slot.written(flight, (offset >= 0).then_some(offset)) {
-                    self.waiting_bytes -= batch.length();
+        match (action, reply) {
+            (ErrorAction::Done, Reply::Code(_, offset)) => {
+                if let Some(batch) = queue.acknowledge(flight, (offset >= 0).then_some(offset)) {
+                    self.closed_bytes -= batch.length();
                     self.has_acknowledged = true;
                     self.recycle(batch);
-                    self.lost &= !self.is_empty();
+                    self.has_lost_response &= !self.is_empty();
                 }
             }
             // Only the oldest unacknowledged batch is handled. A later one fails again when it reaches the front.
-            (Verdict::Split, _) if slot.is_front(flight) => self.too_large(flight),
-            (Verdict::Failed(_), _) if slot.is_front(flight) => {
+            (ErrorAction::Split, _) if queue.is_front(flight) => self.split_rejected_batch(flight),
+            (ErrorAction::Failed(_), _) if queue.is_front(flight) => {
                 self.fail(flight.topic, flight.partition, code.into(), None)
             }
             _ => {
-                slot.last_error_code = Some(code);
-                slot.rewind();
+                queue.last_error_code = Some(code);
+                queue.rewind();
             }
         }
-        if let Some(slot) = slot_of(&mut self.topics, flight.topic, flight.partition) {
-            slot.finish_rewind(now);
+        if let Some(queue) = queue_mut(&mut self.topics, flight.topic, flight.partition) {
+            queue.finish_rewind(now);
         }
-        matches!(verdict, Verdict::Rediscover | Verdict::Ambiguous).then_some(verdict)
+        matches!(action, ErrorAction::Rediscover | ErrorAction::Ambiguous).then_some(action)
     }
 
     /// Completes a request, with or without a response, after [`Self::handle_response`] was called for each of its
@@ -450,19 +457,19 @@ impl RecordAccumulator {
             *requests = requests.saturating_sub(1);
         }
         let topics = &mut self.topics;
-        self.busy.retain(|&(topic, partition)| {
-            let Some(slot) = slot_of(topics, topic, partition) else {
+        self.non_empty.retain(|&(topic, partition)| {
+            let Some(queue) = queue_mut(topics, topic, partition) else {
                 return false;
             };
-            slot.listed = !slot.is_empty();
-            slot.listed
+            queue.is_listed_non_empty = !queue.is_empty();
+            queue.is_listed_non_empty
         });
     }
 
     /// Splits the oldest unacknowledged batch, which exceeds its topic's size limit. Fails if it cannot.
-    fn too_large(&mut self, flight: InFlightBatch) {
+    fn split_rejected_batch(&mut self, flight: InFlightBatch) {
         let InFlightBatch { topic, partition, .. } = flight;
-        let Some(front) = self.slot(topic, partition).and_then(Slot::front) else {
+        let Some(front) = self.queue(topic, partition).and_then(PartitionQueue::front) else {
             return;
         };
         let (length, count) = (front.length(), front.count());
@@ -470,17 +477,17 @@ impl RecordAccumulator {
             return self.fail(topic, partition, MESSAGE_TOO_LARGE, (count == 1).then_some(length));
         }
         // The rejected length exceeds `max.message.bytes`, so the new limit is at least half of that setting.
-        for slot in self.topics.get_mut(topic as usize).into_iter().flatten() {
-            slot.size_limit = slot.size_limit.min(length / 2);
+        for queue in self.topics.get_mut(topic as usize).into_iter().flatten() {
+            queue.size_limit = queue.size_limit.min(length / 2);
         }
-        if let Some(slot) = slot_of(&mut self.topics, topic, partition) {
-            slot.rewind();
+        if let Some(queue) = queue_mut(&mut self.topics, topic, partition) {
+            queue.rewind();
         }
     }
 
     /// Splits the next batch of a partition if it was closed before the limit of its topic was known.
     fn split_oversized(&mut self, topic: u32, partition: i32) {
-        while let Some(at) = self.slot(topic, partition).and_then(Slot::oversized)
+        while let Some(at) = self.queue(topic, partition).and_then(PartitionQueue::oversized)
             && self.split(topic, partition, at).is_some()
         {}
     }
@@ -488,20 +495,20 @@ impl RecordAccumulator {
     /// Halves a queued batch. Returns `None` if it cannot be split.
     fn split(&mut self, topic: u32, partition: i32, at: usize) -> Option<()> {
         let (identity, most) = (self.identity?, self.largest_batch());
-        let slot = slot_of(&mut self.topics, topic, partition)?;
-        let whole = slot.batch(at)?;
+        let queue = queue_mut(&mut self.topics, topic, partition)?;
+        let whole = queue.batch(at)?;
         let parts = split(whole.bytes(), most, &mut self.compressor)?;
         let after: usize = parts.iter().map(|part| part.bytes.len()).sum();
-        self.waiting_bytes = self.waiting_bytes + after - whole.length();
-        slot.replace(at, identity, self.transactional, parts);
+        self.closed_bytes = self.closed_bytes + after - whole.length();
+        queue.replace(at, identity, self.transactional, parts);
         Some(())
     }
 
     fn fail(&mut self, topic: u32, partition: i32, code: i32, record_bytes: Option<usize>) {
-        let slot = self.slot(topic, partition);
+        let queue = self.queue(topic, partition);
         let (records, last_error_code) = (
-            slot.map_or(0, Slot::records),
-            slot.and_then(|slot| slot.last_error_code),
+            queue.map_or(0, PartitionQueue::records),
+            queue.and_then(|queue| queue.last_error_code),
         );
         self.failure.get_or_insert(Failure {
             topic,
@@ -521,7 +528,7 @@ impl RecordAccumulator {
     /// Returns the batch that caused the failure, if there is one.
     pub(super) fn failed_batch(&self) -> Option<&[u8]> {
         let failure = self.failure.as_ref()?;
-        Some(self.slot(failure.topic, failure.partition)?.front()?.bytes())
+        Some(self.queue(failure.topic, failure.partition)?.front()?.bytes())
     }
 
     /// Returns an upper bound on the uncompressed size of a batch.
@@ -542,9 +549,9 @@ impl RecordAccumulator {
 
     /// Fails a partition whose oldest record has exceeded the delivery timeout.
     pub(super) fn expire(&mut self, now: Instant) {
-        let late = self.busy.iter().copied().find(|&(topic, partition)| {
-            let oldest = self.slot(topic, partition).and_then(Slot::oldest);
-            oldest.is_some_and(|since| now >= since + self.limits.delivery)
+        let late = self.non_empty.iter().copied().find(|&(topic, partition)| {
+            let oldest = self.queue(topic, partition).and_then(PartitionQueue::oldest);
+            oldest.is_some_and(|since| now >= since + self.limits.delivery_timeout)
         });
         if let Some((topic, partition)) = late {
             self.fail(topic, partition, DELIVERY_TIMED_OUT, None);
@@ -553,11 +560,11 @@ impl RecordAccumulator {
 
     /// Returns the next deadline after `now`. Work that was due earlier is waiting for a response.
     pub(super) fn wake_at(&self, now: Instant) -> Option<Instant> {
-        let times = self.busy.iter().flat_map(|&(topic, partition)| {
-            self.slot(topic, partition).map_or([None; 3], |slot| {
-                let linger_end = slot.open.as_ref().map(|(_, since)| *since + self.limits.linger);
-                let late = slot.oldest().map(|since| since + self.limits.delivery);
-                [linger_end, late, slot.resumes_at()]
+        let times = self.non_empty.iter().flat_map(|&(topic, partition)| {
+            self.queue(topic, partition).map_or([None; 3], |queue| {
+                let linger_end = queue.open.as_ref().map(|(_, since)| *since + self.limits.linger);
+                let late = queue.oldest().map(|since| since + self.limits.delivery_timeout);
+                [linger_end, late, queue.resumes_at()]
             })
         });
         let held = self.held_until.filter(|_| !self.is_empty());
@@ -566,15 +573,15 @@ impl RecordAccumulator {
 
     /// Discards all unacknowledged records and clears the failure.
     pub(super) fn discard(&mut self) {
-        self.round = self.round.wrapping_add(1);
-        for &(topic, partition) in &self.busy {
-            if let Some(slot) = slot_of(&mut self.topics, topic, partition) {
-                slot.discard();
-                slot.listed = false;
+        self.discard_count = self.discard_count.wrapping_add(1);
+        for &(topic, partition) in &self.non_empty {
+            if let Some(queue) = queue_mut(&mut self.topics, topic, partition) {
+                queue.discard();
+                queue.is_listed_non_empty = false;
             }
         }
-        self.busy.clear();
-        (self.open_bytes, self.waiting_bytes) = (0, 0);
+        self.non_empty.clear();
+        (self.open_bytes, self.closed_bytes) = (0, 0);
         self.failure = None;
     }
 
@@ -583,9 +590,9 @@ impl RecordAccumulator {
         if !std::mem::take(&mut self.has_acknowledged) {
             return;
         }
-        for (topic, slots) in (0..).zip(&mut self.topics) {
-            for (partition, slot) in (0..).zip(slots) {
-                if let Some(offset) = slot.acknowledged.take() {
+        for (topic, queues) in (0..).zip(&mut self.topics) {
+            for (partition, queue) in (0..).zip(queues) {
+                if let Some(offset) = queue.acknowledged.take() {
                     f(topic, partition, offset);
                 }
             }
@@ -594,7 +601,7 @@ impl RecordAccumulator {
 }
 
 #[inline]
-fn slot_of(topics: &mut [Vec<Slot>], topic: u32, partition: i32) -> Option<&mut Slot> {
+fn queue_mut(topics: &mut [Vec<PartitionQueue>], topic: u32, partition: i32) -> Option<&mut PartitionQueue> {
     topics
         .get_mut(topic as usize)?
         .get_mut(usize::try_from(partition).ok()?)
@@ -604,5 +611,5 @@ fn slot_of(topics: &mut [Vec<Slot>], topic: u32, partition: i32) -> Option<&mut 
 fn is_full(in_flight: &[(i32, usize)], node: i32) -> bool {
     in_flight
         .iter()
-        .any(|(known, requests)| *known == node && *requests >= IN_FLIGHT)
+        .any(|(known, requests)| *known == node && *requests >= MAX_IN_FLIGHT)
 }

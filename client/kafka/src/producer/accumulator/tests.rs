@@ -10,7 +10,7 @@ use bytes::Bytes;
 use kafka_protocol::records::RecordBatchDecoder;
 use millstream_cluster::{ProducerRecord, TopicHandle, codes::DELIVERY_TIMED_OUT};
 
-use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, Pushed, RecordAccumulator, Reply, Request};
+use super::{Codec, Failure, InFlightBatch, Limits, ProducerIdentity, PushResult, RecordAccumulator, Reply, Request};
 
 const IDENTITY: ProducerIdentity = ProducerIdentity { id: 7, epoch: 1 };
 const PARTITIONS: i32 = 3;
@@ -22,7 +22,7 @@ fn limits() -> Limits {
         linger: Duration::from_millis(5),
         request_bytes: 2_000,
         memory_bytes: 6_000,
-        delivery: Duration::from_secs(3_600),
+        delivery_timeout: Duration::from_secs(3_600),
         codec: Codec::None,
         level: None,
     }
@@ -104,7 +104,7 @@ impl World {
         let now = Instant::now();
         let mut accumulator = RecordAccumulator::new(limits(), false, now);
         accumulator.add_topic();
-        accumulator.identify(IDENTITY);
+        accumulator.set_identity(IDENTITY);
         let mut world = Self {
             rng: Rng(seed),
             accumulator,
@@ -130,8 +130,8 @@ impl World {
         value.resize(8 + self.rng.below(120) as usize, 0);
         let record = ProducerRecord::new(TopicHandle(0), partition, None, Some(&value));
         match self.accumulator.push(&record, 1) {
-            Pushed::Taken | Pushed::BatchReady => self.pushed[partition as usize].push(number),
-            Pushed::Full => {}
+            PushResult::Appended | PushResult::BatchReady => self.pushed[partition as usize].push(number),
+            PushResult::Full => {}
             other => panic!("{other:?}"),
         }
     }
@@ -239,7 +239,7 @@ impl World {
 
     fn step(&mut self) {
         self.now += Duration::from_millis(self.rng.below(4));
-        self.accumulator.tick(self.now);
+        self.accumulator.set_now(self.now);
         self.send();
         if self.connections.is_empty() {
             return;
@@ -256,7 +256,7 @@ impl World {
             n if n % 2 == 0 => self.arrive(at),
             _ => self.respond(at),
         }
-        if self.accumulator.is_quiet() {
+        if self.accumulator.nothing_in_flight() {
             self.connections.retain(|c| !c.requests.is_empty());
         }
     }
@@ -332,7 +332,7 @@ fn batches_larger_than_the_topic_allows_are_split_and_single_records_are_reporte
 fn delivery_timeout_is_reported_as_one_failure() {
     let mut world = World::new(1);
     world.push_all(10);
-    world.now += limits().delivery - Duration::from_millis(1);
+    world.now += limits().delivery_timeout - Duration::from_millis(1);
     world.accumulator.expire(world.now);
     assert_eq!(world.accumulator.failure(), None);
     world.now += Duration::from_millis(1);
@@ -407,7 +407,7 @@ fn new_epoch_restarts_sequence_numbers() {
     let mut world = World::new(5);
     let mut sequences = Vec::new();
     for (epoch, number) in [(1, 0), (1, 1), (2, 2)] {
-        world.accumulator.identify(ProducerIdentity { id: 7, epoch });
+        world.accumulator.set_identity(ProducerIdentity { id: 7, epoch });
         let pushed = world.pushed.iter().map(Vec::len).sum::<usize>();
         while world.pushed[0].len() <= number as usize {
             world.push(number);

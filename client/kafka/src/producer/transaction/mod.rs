@@ -16,7 +16,7 @@ use std::{
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit};
 
-use super::errors::{Call, Verdict};
+use super::errors::{Call, ErrorAction};
 use crate::{batch::encode::ProducerIdentity, connection::backoff::exponential};
 
 /// The initial backoff. The coordinator can complete the previous transaction within a millisecond.
@@ -61,17 +61,17 @@ impl Progress {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AccumulatorState {
     /// Whether some records belong to partitions that have not been added to the transaction.
-    pub(super) to_add: bool,
+    pub(super) has_partitions_to_add: bool,
     pub(super) all_acknowledged: bool,
     /// Whether no request is in flight.
-    pub(super) quiet: bool,
+    pub(super) nothing_in_flight: bool,
     /// Whether a request with unacknowledged records lost its response, and may still take effect.
-    pub(super) lost: bool,
+    pub(super) has_lost_response: bool,
 }
 
 /// The result of the operation that the caller is polling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ended {
+pub(super) enum OperationResult {
     /// The initialization, commit or abort succeeded.
     Completed,
     /// The transaction timed out and was aborted. The producer was not fenced.
@@ -81,10 +81,10 @@ pub(super) enum Ended {
 
 /// The result of a coordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum RequestOutcome {
     /// Holds the new producer identity, if the response has one.
     Succeeded(Option<ProducerIdentity>),
-    Rejected(Verdict),
+    Rejected(ErrorAction),
     NotSent,
     /// There was no response. The request may have taken effect, or may still do so.
     Lost,
@@ -101,7 +101,7 @@ pub(super) struct Transaction {
     is_short: bool,
     may_have_duplicate: bool,
     /// The number of the current transaction, so that responses for an earlier one are ignored.
-    round: u32,
+    number: u32,
     offsets: Option<(Arc<[OffsetToCommit]>, GroupIdentity)>,
     adding_partitions: Progress,
     adding_offsets: Progress,
@@ -120,7 +120,7 @@ impl Transaction {
             has_sent_request: false,
             is_short: false,
             may_have_duplicate: false,
-            round: 0,
+            number: 0,
             offsets: None,
             adding_partitions: Progress::Due,
             adding_offsets: Progress::Due,
@@ -181,12 +181,12 @@ impl Transaction {
     /// The order cannot affect atomicity. Offsets and records are both invisible until EndTxn, which waits for both.
     pub(super) fn may_send(&self) -> bool {
         match self.phase {
-            Phase::Committing if self.is_short => !self.owes_offsets(),
+            Phase::Committing if self.is_short => !self.has_uncommitted_offsets(),
             _ => self.is_active(),
         }
     }
 
-    fn owes_offsets(&self) -> bool {
+    fn has_uncommitted_offsets(&self) -> bool {
         self.offsets.is_some() && self.committing_offsets != Progress::Done
     }
 
@@ -199,13 +199,13 @@ impl Transaction {
         !self.may_have_duplicate
     }
 
-    pub(super) fn round(&self) -> u32 {
-        self.round
+    pub(super) fn number(&self) -> u32 {
+        self.number
     }
 
     pub(super) fn begin(&mut self) {
         self.enter(Phase::Open);
-        self.round = self.round.wrapping_add(1);
+        self.number = self.number.wrapping_add(1);
         self.has_sent_request = false;
         self.adding_partitions = Progress::Due;
         self.adding_offsets = Progress::Due;
@@ -255,7 +255,7 @@ impl Transaction {
             Phase::New | Phase::Ready => None,
             Phase::Initialising => self.final_request.is_due(now).then_some(Call::Initialise),
             Phase::Open | Phase::Committing => {
-                if !self.implicit && records.to_add && self.adding_partitions.is_due(now) {
+                if !self.implicit && records.has_partitions_to_add && self.adding_partitions.is_due(now) {
                     return Some(Call::AddPartitions);
                 }
                 if self.phase == Phase::Open {
@@ -264,15 +264,16 @@ impl Transaction {
                 self.due_for_commit(records, now)
             }
             // A Produce request still in flight could write after the transaction marker.
-            Phase::Aborting | Phase::CheckingFencing => {
-                (self.has_sent_request && records.quiet && !self.cannot_end(records) && self.final_request.is_due(now))
-                    .then_some(Call::End)
-            }
+            Phase::Aborting | Phase::CheckingFencing => (self.has_sent_request
+                && records.nothing_in_flight
+                && !self.is_unsafe_to_end(records)
+                && self.final_request.is_due(now))
+            .then_some(Call::End),
         }
     }
 
     fn due_for_commit(&self, records: AccumulatorState, now: Instant) -> Option<Call> {
-        if self.owes_offsets() {
+        if self.has_uncommitted_offsets() {
             if !self.implicit && self.adding_offsets != Progress::Done {
                 return self.adding_offsets.is_due(now).then_some(Call::AddOffsets);
             }
@@ -287,15 +288,16 @@ impl Transaction {
     /// A late Produce request would write after the marker under the same epoch, and become part of the next
     /// transaction. The next producer's InitProducerId instead ends this one under a new epoch in every partition. With
     /// `transaction.version` 2, EndTxn does so itself.
-    fn cannot_end(&self, records: AccumulatorState) -> bool {
-        records.lost && !self.implicit
+    fn is_unsafe_to_end(&self, records: AccumulatorState) -> bool {
+        records.has_lost_response && !self.implicit
     }
 
     /// Abandons the transaction if only the next producer can end it safely. Returns whether it did.
     pub(super) fn abandon_if_unsafe(&mut self, records: AccumulatorState) -> bool {
-        let ends =
-            matches!(self.phase, Phase::Aborting | Phase::CheckingFencing) && self.has_sent_request && records.quiet;
-        let abandoned = ends && self.cannot_end(records);
+        let ends = matches!(self.phase, Phase::Aborting | Phase::CheckingFencing)
+            && self.has_sent_request
+            && records.nothing_in_flight;
+        let abandoned = ends && self.is_unsafe_to_end(records);
         if abandoned {
             self.enter(Phase::New);
         }
@@ -306,7 +308,7 @@ impl Transaction {
     pub(super) fn end_locally(&mut self, records: AccumulatorState) -> bool {
         let done = match self.phase {
             Phase::Committing => records.all_acknowledged && self.offsets.is_none(),
-            Phase::Aborting => records.quiet,
+            Phase::Aborting => records.nothing_in_flight,
             _ => false,
         };
         let ends = done && !self.has_sent_request;
@@ -317,7 +319,7 @@ impl Transaction {
     }
 
     /// Returns whether EndTxn must commit instead of abort.
-    pub(super) fn commits(&self) -> bool {
+    pub(super) fn is_committing(&self) -> bool {
         self.phase == Phase::Committing
     }
 
@@ -336,28 +338,34 @@ impl Transaction {
     }
 
     /// Applies the result of a request. Returns the result of the caller's operation if it has completed.
-    pub(super) fn handle_response(&mut self, call: Call, round: u32, response: Outcome, now: Instant) -> Option<Ended> {
+    pub(super) fn handle_response(
+        &mut self,
+        call: Call,
+        transaction_number: u32,
+        response: RequestOutcome,
+        now: Instant,
+    ) -> Option<OperationResult> {
         let ends = matches!(call, Call::Initialise | Call::End);
-        if round != self.round || !ends && !self.is_active() {
+        if transaction_number != self.number || !ends && !self.is_active() {
             // The response belongs to a transaction that was aborted or has ended.
             return None;
         }
         match response {
-            Outcome::Succeeded(identity) => return self.succeeded(call, identity),
-            Outcome::Rejected(Verdict::Failed(class)) => {
+            RequestOutcome::Succeeded(identity) => return self.succeeded(call, identity),
+            RequestOutcome::Rejected(ErrorAction::Failed(class)) => {
                 *self.progress(call) = Progress::Due;
                 if ends {
                     // The state of the transaction is unknown, so the next producer must end it.
                     self.enter(Phase::New);
                 }
-                return Some(Ended::Failed(class));
+                return Some(OperationResult::Failed(class));
             }
-            Outcome::Rejected(Verdict::Ambiguous) => {
+            RequestOutcome::Rejected(ErrorAction::Ambiguous) => {
                 self.check_fencing();
                 return None;
             }
-            Outcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,
-            Outcome::Lost | Outcome::NotSent | Outcome::Rejected(_) => {}
+            RequestOutcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,
+            RequestOutcome::Lost | RequestOutcome::NotSent | RequestOutcome::Rejected(_) => {}
         }
         let delay = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures / 3);
         self.failures += 1;
@@ -365,7 +373,7 @@ impl Transaction {
         None
     }
 
-    fn succeeded(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<Ended> {
+    fn succeeded(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
         self.failures = 0;
         match call {
             Call::Initialise | Call::End => {
@@ -383,7 +391,11 @@ impl Transaction {
                     return None;
                 }
                 self.enter(Phase::Ready);
-                Some(if timed_out { Ended::TimedOut } else { Ended::Completed })
+                Some(if timed_out {
+                    OperationResult::TimedOut
+                } else {
+                    OperationResult::Completed
+                })
             }
             // More partitions may have received records meanwhile.
             Call::AddPartitions => {

@@ -3,23 +3,23 @@ use std::time::{Duration, Instant};
 
 use millstream_cluster::{ErrorClass, GroupIdentity, OffsetToCommit, TopicPartition};
 
-use super::{AccumulatorState, Ended, Outcome, Transaction};
+use super::{AccumulatorState, OperationResult, RequestOutcome, Transaction};
 use crate::{
     batch::encode::ProducerIdentity,
-    producer::errors::{Call, verdict},
+    producer::errors::{Call, error_action},
 };
 
 const ACKNOWLEDGED: AccumulatorState = AccumulatorState {
-    to_add: false,
+    has_partitions_to_add: false,
     all_acknowledged: true,
-    quiet: true,
-    lost: false,
+    nothing_in_flight: true,
+    has_lost_response: false,
 };
-const IN_FLIGHT: AccumulatorState = AccumulatorState {
-    to_add: false,
+const MAX_IN_FLIGHT: AccumulatorState = AccumulatorState {
+    has_partitions_to_add: false,
     all_acknowledged: false,
-    quiet: false,
-    lost: false,
+    nothing_in_flight: false,
+    has_lost_response: false,
 };
 
 /// Steps a transaction through requests and responses.
@@ -39,7 +39,7 @@ impl Harness {
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
         assert_eq!(
             harness.succeed(Call::Initialise, Some(epoch(0))),
-            Some(Ended::Completed)
+            Some(OperationResult::Completed)
         );
         harness.transaction.begin();
         harness
@@ -54,20 +54,20 @@ impl Harness {
         call
     }
 
-    fn respond(&mut self, call: Call, response: Outcome) -> Option<Ended> {
+    fn respond(&mut self, call: Call, response: RequestOutcome) -> Option<OperationResult> {
         let ended = self
             .transaction
-            .handle_response(call, self.transaction.round(), response, self.now);
+            .handle_response(call, self.transaction.number(), response, self.now);
         self.now += Duration::from_secs(1);
         ended
     }
 
-    fn succeed(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<Ended> {
-        self.respond(call, Outcome::Succeeded(identity))
+    fn succeed(&mut self, call: Call, identity: Option<ProducerIdentity>) -> Option<OperationResult> {
+        self.respond(call, RequestOutcome::Succeeded(identity))
     }
 
-    fn code(&mut self, call: Call, code: i16) -> Option<Ended> {
-        self.respond(call, Outcome::Rejected(verdict(call, code)))
+    fn code(&mut self, call: Call, code: i16) -> Option<OperationResult> {
+        self.respond(call, RequestOutcome::Rejected(error_action(call, code)))
     }
 
     fn commit(&mut self, offsets: usize) {
@@ -88,17 +88,20 @@ fn offsets_are_sent_with_the_last_records_and_end_txn_after_both() {
     harness.transaction.batch_sent();
     harness.commit(1);
     assert!(harness.transaction.may_send());
-    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
-    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), None, "the offsets are in flight");
     // The previous transaction is still being completed.
     assert_eq!(harness.code(Call::CommitOffsets, 51), None);
-    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
-    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-    assert!(harness.transaction.commits());
-    assert_eq!(harness.succeed(Call::End, Some(epoch(1))), Some(Ended::Completed));
+    assert!(harness.transaction.is_committing());
+    assert_eq!(
+        harness.succeed(Call::End, Some(epoch(1))),
+        Some(OperationResult::Completed)
+    );
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
     assert!(harness.transaction.is_ready() && harness.transaction.is_settled());
 }
@@ -111,7 +114,10 @@ fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn(
     };
     let mut harness = Harness::new(true);
     harness.commit(1);
-    for response in [Outcome::Rejected(verdict(Call::CommitOffsets, 51)), Outcome::Lost] {
+    for response in [
+        RequestOutcome::Rejected(error_action(Call::CommitOffsets, 51)),
+        RequestOutcome::Lost,
+    ] {
         assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
         assert_eq!(harness.respond(Call::CommitOffsets, response), None);
         assert!(!harness.transaction.may_send());
@@ -119,7 +125,7 @@ fn a_short_transaction_sends_its_offsets_then_its_records_and_only_then_end_txn(
     assert_eq!(harness.send_due(unsent), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert!(harness.transaction.may_send());
-    for records in [unsent, IN_FLIGHT] {
+    for records in [unsent, MAX_IN_FLIGHT] {
         assert_eq!(harness.send_due(records), None);
         assert!(!harness.transaction.end_locally(records));
     }
@@ -132,7 +138,7 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
         let mut harness = Harness::new(implicit);
         harness.transaction.batch_sent();
         harness.commit(0);
-        for lost in [Outcome::NotSent, Outcome::Lost] {
+        for lost in [RequestOutcome::NotSent, RequestOutcome::Lost] {
             assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
             assert!(harness.transaction.is_settled());
             assert_eq!(harness.respond(Call::End, lost), None);
@@ -140,7 +146,7 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
         assert_eq!(
             harness.succeed(Call::End, implicit.then_some(epoch(1))),
-            Some(Ended::Completed)
+            Some(OperationResult::Completed)
         );
         assert_eq!(harness.transaction.is_settled(), implicit);
     }
@@ -148,13 +154,16 @@ fn retried_end_txn_is_settled_only_with_an_epoch_bump() {
 
 #[test]
 fn abort_distinguishes_a_timeout_from_fencing() {
-    for (code, ended) in [(0, Ended::TimedOut), (90, Ended::Failed(ErrorClass::Migrated))] {
+    for (code, ended) in [
+        (0, OperationResult::TimedOut),
+        (90, OperationResult::Failed(ErrorClass::Migrated)),
+    ] {
         let mut harness = Harness::new(true);
         harness.transaction.batch_sent();
         harness.transaction.check_fencing();
-        assert_eq!(harness.send_due(IN_FLIGHT), None, "records are still in flight");
+        assert_eq!(harness.send_due(MAX_IN_FLIGHT), None, "records are still in flight");
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-        assert!(!harness.transaction.commits());
+        assert!(!harness.transaction.is_committing());
         // The fencing producer's transaction is being completed.
         assert_eq!(harness.code(Call::End, 51), None);
         assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
@@ -185,8 +194,8 @@ fn empty_transaction_sends_no_request() {
 fn older_clusters_need_partitions_and_offsets_added_first() {
     let mut harness = Harness::new(false);
     let to_add = AccumulatorState {
-        to_add: true,
-        ..IN_FLIGHT
+        has_partitions_to_add: true,
+        ..MAX_IN_FLIGHT
     };
     assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
     assert_eq!(harness.send_due(to_add), None);
@@ -197,13 +206,13 @@ fn older_clusters_need_partitions_and_offsets_added_first() {
     assert_eq!(harness.send_due(to_add), Some(Call::AddPartitions));
     assert_eq!(harness.succeed(Call::AddPartitions, None), None);
     harness.commit(2);
-    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::AddOffsets));
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::AddOffsets));
     assert_eq!(harness.send_due(ACKNOWLEDGED), None);
     assert_eq!(harness.succeed(Call::AddOffsets, None), None);
-    assert_eq!(harness.send_due(IN_FLIGHT), Some(Call::CommitOffsets));
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), Some(Call::CommitOffsets));
     assert_eq!(harness.succeed(Call::CommitOffsets, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(harness.succeed(Call::End, None), Some(Ended::Completed));
+    assert_eq!(harness.succeed(Call::End, None), Some(OperationResult::Completed));
     assert_eq!(harness.transaction.identity(), Some(epoch(0)), "the epoch stays");
 }
 
@@ -212,13 +221,13 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
     let mut harness = Harness::new(false);
     harness.transaction.batch_sent();
     harness.transaction.abort();
-    assert_eq!(harness.send_due(IN_FLIGHT), None);
+    assert_eq!(harness.send_due(MAX_IN_FLIGHT), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
     assert_eq!(harness.succeed(Call::End, None), None);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::Initialise));
     assert_eq!(
         harness.succeed(Call::Initialise, Some(epoch(1))),
-        Some(Ended::Completed)
+        Some(OperationResult::Completed)
     );
     assert_eq!(harness.transaction.identity(), Some(epoch(1)));
 }
@@ -227,7 +236,7 @@ fn abort_on_an_older_cluster_requests_a_new_epoch() {
 #[test]
 fn lost_produce_response_abandons_the_transaction_on_an_older_cluster() {
     let lost = AccumulatorState {
-        lost: true,
+        has_lost_response: true,
         ..ACKNOWLEDGED
     };
     for (implicit, end) in [(true, Some(Call::End)), (false, None)] {
@@ -245,20 +254,26 @@ fn fenced_member_can_abort_and_stale_responses_are_ignored() {
     let mut harness = Harness::new(true);
     harness.commit(1);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
-    let former = harness.transaction.round();
+    let former = harness.transaction.number();
     assert_eq!(
         harness.code(Call::CommitOffsets, 25),
-        Some(Ended::Failed(ErrorClass::Migrated))
+        Some(OperationResult::Failed(ErrorClass::Migrated))
     );
     harness.transaction.abort();
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::End));
-    assert_eq!(harness.succeed(Call::End, Some(epoch(1))), Some(Ended::Completed));
+    assert_eq!(
+        harness.succeed(Call::End, Some(epoch(1))),
+        Some(OperationResult::Completed)
+    );
     harness.transaction.begin();
     harness.commit(1);
     assert_eq!(harness.send_due(ACKNOWLEDGED), Some(Call::CommitOffsets));
-    let late = harness
-        .transaction
-        .handle_response(Call::CommitOffsets, former, Outcome::Succeeded(None), harness.now);
+    let late = harness.transaction.handle_response(
+        Call::CommitOffsets,
+        former,
+        RequestOutcome::Succeeded(None),
+        harness.now,
+    );
     assert_eq!(late, None);
     assert_eq!(
         harness.send_due(ACKNOWLEDGED),

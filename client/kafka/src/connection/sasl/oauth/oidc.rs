@@ -45,7 +45,7 @@ pub(super) fn source(properties: &Properties, url: &str) -> Result<SaslTokens, S
              in sasl.jaas.config"
         ));
     };
-    let credentials = match properties.is_switched("sasl.oauthbearer.header.urlencode", "false", "true") {
+    let credentials = match properties.is_set_to_other("sasl.oauthbearer.header.urlencode", "false", "true") {
         true => format!("{}:{}", encoded(id), encoded(secret)),
         false => format!("{id}:{secret}"),
     };

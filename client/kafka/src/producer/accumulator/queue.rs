@@ -10,12 +10,12 @@ use std::{
 use bytes::Bytes;
 
 use crate::{
-    batch::encode::{Builder, ProducerIdentity, Sealed, stamp},
+    batch::encode::{Builder, ProducerIdentity, SealedBatch, stamp},
     connection::backoff::exponential,
 };
 
 /// Brokers detect duplicates among the last five batches of a producer.
-pub(super) const IN_FLIGHT: usize = 5;
+pub(super) const MAX_IN_FLIGHT: usize = 5;
 /// The initial retry backoff of a partition. It doubles with each consecutive failure.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(sealed: Sealed, since: Instant) -> Self {
+    pub(super) fn new(sealed: SealedBatch, since: Instant) -> Self {
         Self {
             length: sealed.bytes.len(),
             content: Content::Unstamped(sealed.bytes),
@@ -82,15 +82,15 @@ pub(in crate::producer) struct InFlightBatch {
     /// Whether all earlier batches were acknowledged when it was sent, so that a sequence gap is a real error.
     pub(super) first: bool,
     /// The accumulator's count of aborts when the batch was sent. Responses for discarded batches have an older one.
-    pub(super) round: u32,
+    pub(super) discard_count: u32,
 }
 
-pub(super) struct Slot {
+pub(super) struct PartitionQueue {
     /// The batch that accepts records, and when it was opened.
     pub(super) open: Option<(Builder, Instant)>,
     /// The largest batch to send: half of the smallest one that the topic has rejected for its size.
     pub(super) size_limit: usize,
-    queue: VecDeque<Batch>,
+    batches: VecDeque<Batch>,
     /// The number of batches at the front of the queue that have been sent.
     sent: usize,
     /// The number of requests in flight.
@@ -109,18 +109,18 @@ pub(super) struct Slot {
     pub(super) leader: Option<i32>,
     /// The highest offset acknowledged since it was last taken.
     pub(super) acknowledged: Option<i64>,
-    /// Whether the partition is in the accumulator's `busy` list.
-    pub(super) listed: bool,
+    /// Whether the partition is in the accumulator's `non_empty` list.
+    pub(super) is_listed_non_empty: bool,
     /// Whether the partition has been added to the open transaction with AddPartitionsToTxn.
-    pub(super) added: bool,
+    pub(super) is_in_transaction: bool,
 }
 
-impl Slot {
+impl PartitionQueue {
     pub(super) fn new(leader: Option<i32>) -> Self {
         Self {
             open: None,
             size_limit: usize::MAX,
-            queue: VecDeque::new(),
+            batches: VecDeque::new(),
             sent: 0,
             in_flight: 0,
             sequence: 0,
@@ -132,8 +132,8 @@ impl Slot {
             not_before: None,
             leader,
             acknowledged: None,
-            listed: false,
-            added: false,
+            is_listed_non_empty: false,
+            is_in_transaction: false,
         }
     }
 
@@ -146,21 +146,21 @@ impl Slot {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.open.is_none() && self.queue.is_empty()
+        self.open.is_none() && self.batches.is_empty()
     }
 
     pub(super) fn enqueue(&mut self, batch: Batch) {
-        self.queue.push_back(batch);
+        self.batches.push_back(batch);
     }
 
     /// Returns the size of the next closed batch to send. The caller handles the open batch.
     pub(super) fn next_length(&self) -> Option<usize> {
-        Some(self.queue.get(self.sent)?.length)
+        Some(self.batches.get(self.sent)?.length)
     }
 
     /// Returns whether another batch may be sent.
     pub(super) fn may_send(&self, now: Instant) -> bool {
-        let most = if self.is_known_to_broker { IN_FLIGHT } else { 1 };
+        let most = if self.is_known_to_broker { MAX_IN_FLIGHT } else { 1 };
         !self.rewinding && self.in_flight < most && self.not_before.is_none_or(|at| at <= now)
     }
 
@@ -172,12 +172,12 @@ impl Slot {
             self.sequence = 0;
             self.is_known_to_broker = false;
         }
-        let batch = self.queue.get_mut(self.sent)?;
+        let batch = self.batches.get_mut(self.sent)?;
         batch.was_sent = true;
         if let Content::Unstamped(bytes) = &mut batch.content {
             let mut bytes = std::mem::take(bytes);
             batch.sequence = self.sequence;
-            self.sequence = after(self.sequence, batch.count);
+            self.sequence = sequence_after(self.sequence, batch.count);
             stamp(&mut bytes, identity, batch.sequence, transactional);
             batch.content = Content::Stamped(bytes.into());
         }
@@ -199,7 +199,7 @@ impl Slot {
     /// omits.
     ///
     /// Returns the batch if it was the first unacknowledged one. Any other batch is resent.
-    pub(super) fn written(&mut self, flight: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
+    pub(super) fn acknowledge(&mut self, flight: InFlightBatch, offset: Option<i64>) -> Option<Batch> {
         self.is_known_to_broker = true;
         self.failures = 0;
         self.last_error_code = None;
@@ -210,7 +210,7 @@ impl Slot {
             self.rewind();
             return None;
         }
-        let batch = self.queue.pop_front()?;
+        let batch = self.batches.pop_front()?;
         self.sent -= 1;
         if let Some(offset) = offset {
             let last = offset + i64::from(batch.count) - 1;
@@ -225,22 +225,28 @@ impl Slot {
     }
 
     pub(super) fn front(&self) -> Option<&Batch> {
-        self.queue.front()
+        self.batches.front()
     }
 
     pub(super) fn batch(&self, at: usize) -> Option<&Batch> {
-        self.queue.get(at)
+        self.batches.get(at)
     }
 
     /// Returns the position of the next batch to send, if it must be split first.
     pub(super) fn oversized(&self) -> Option<usize> {
-        let next = self.queue.get(self.sent)?;
+        let next = self.batches.get(self.sent)?;
         (next.length > self.size_limit && next.count > 1 && !next.was_sent).then_some(self.sent)
     }
 
     /// Replaces a batch with its parts, which take over its sequence numbers if it was stamped.
-    pub(super) fn replace(&mut self, at: usize, identity: ProducerIdentity, transactional: bool, parts: Vec<Sealed>) {
-        let Some(whole) = self.queue.remove(at) else { return };
+    pub(super) fn replace(
+        &mut self,
+        at: usize,
+        identity: ProducerIdentity,
+        transactional: bool,
+        parts: Vec<SealedBatch>,
+    ) {
+        let Some(whole) = self.batches.remove(at) else { return };
         let mut sequence = whole.sequence;
         for (at, part) in (at..).zip(parts) {
             let mut batch = Batch::new(part, whole.since);
@@ -248,9 +254,9 @@ impl Slot {
                 stamp(bytes, identity, sequence, transactional);
                 batch.content = Content::Stamped(std::mem::take(bytes).into());
                 batch.sequence = sequence;
-                sequence = after(sequence, batch.count);
+                sequence = sequence_after(sequence, batch.count);
             }
-            self.queue.insert(at, batch);
+            self.batches.insert(at, batch);
         }
     }
 
@@ -271,20 +277,20 @@ impl Slot {
 
     /// Returns when the oldest unacknowledged record arrived.
     pub(super) fn oldest(&self) -> Option<Instant> {
-        let waiting = self.queue.front().map(|batch| batch.since);
+        let waiting = self.batches.front().map(|batch| batch.since);
         waiting.or(self.open.as_ref().map(|(_, since)| *since))
     }
 
     /// Returns the end of the backoff, if there is a batch to send then.
     pub(super) fn resumes_at(&self) -> Option<Instant> {
         self.not_before
-            .filter(|_| !self.rewinding && self.sent < self.queue.len())
+            .filter(|_| !self.rewinding && self.sent < self.batches.len())
     }
 
     /// Returns the number of unacknowledged records.
     pub(super) fn records(&self) -> u64 {
         let open = self.open.as_ref().map_or(0, |(builder, _)| builder.count());
-        let waiting = self.queue.iter().map(|batch| u64::from(batch.count.unsigned_abs()));
+        let waiting = self.batches.iter().map(|batch| u64::from(batch.count.unsigned_abs()));
         waiting.sum::<u64>() + u64::from(open.unsigned_abs())
     }
 
@@ -292,16 +298,16 @@ impl Slot {
     /// identity.
     pub(super) fn discard(&mut self) {
         self.open = None;
-        self.queue.clear();
+        self.batches.clear();
         self.sent = 0;
         self.in_flight = 0;
         self.rewinding = false;
         self.not_before = None;
-        self.added = false;
+        self.is_in_transaction = false;
     }
 }
 
 /// Returns the sequence number after `count` records. It wraps from `i32::MAX` to 0.
-fn after(sequence: i32, count: i32) -> i32 {
+fn sequence_after(sequence: i32, count: i32) -> i32 {
     sequence.wrapping_add(count) & i32::MAX
 }

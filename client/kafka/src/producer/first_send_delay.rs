@@ -9,27 +9,27 @@ use std::time::{Duration, Instant};
 const MIN_DELAY: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_millis(16);
 /// Brokers park a request for 20 ms, so one that took nearly as long was probably parked.
-const PARKED: Duration = Duration::from_millis(18);
+const PARKED_LATENCY: Duration = Duration::from_millis(18);
 
-pub(super) struct Hold {
+pub(super) struct FirstSendDelay {
     delay: Duration,
     first_sent: Option<Instant>,
-    seen: bool,
+    has_response: bool,
 }
 
-impl Hold {
+impl FirstSendDelay {
     pub(super) fn new() -> Self {
         Self {
             delay: MIN_DELAY * 2,
             first_sent: None,
-            seen: false,
+            has_response: false,
         }
     }
 
     /// Records the end of a transaction, and returns when the next one may send.
     pub(super) fn ended(&mut self, now: Instant) -> Instant {
         self.first_sent = None;
-        self.seen = false;
+        self.has_response = false;
         now + self.delay
     }
 
@@ -38,11 +38,11 @@ impl Hold {
     }
 
     pub(super) fn handle_response(&mut self, now: Instant) {
-        let Some(sent) = self.first_sent.filter(|_| !self.seen) else {
+        let Some(sent) = self.first_sent.filter(|_| !self.has_response) else {
             return;
         };
-        self.seen = true;
-        self.delay = if now - sent >= PARKED {
+        self.has_response = true;
+        self.delay = if now - sent >= PARKED_LATENCY {
             (self.delay * 2).min(MAX_DELAY)
         } else {
             (self.delay * 31 / 32).max(MIN_DELAY)
@@ -54,12 +54,12 @@ impl Hold {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::Hold;
+    use super::FirstSendDelay;
 
     #[test]
     fn delay_grows_after_a_parked_request_and_shrinks_slowly() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
-        let mut hold = Hold::new();
+        let mut hold = FirstSendDelay::new();
         let mut after = |took: u64| {
             hold.sent(start);
             // Later requests are ignored.
