@@ -12,14 +12,14 @@ const NULL: u32 = u32::MAX;
 pub(crate) struct Batch {
     /// The concatenated keys and values.
     bytes: Vec<u8>,
-    slots: Vec<Slot>,
+    locations: Vec<RecordLocation>,
     headers: Vec<StoredHeaders>,
     max_timestamp: i64,
     has_null_key: bool,
 }
 
 #[derive(Clone, Copy)]
-struct Slot {
+struct RecordLocation {
     timestamp: i64,
     start: u32,
     key_len: u32,
@@ -52,7 +52,7 @@ impl Batch {
     pub(crate) fn with_capacity(bytes: usize, records: usize) -> Self {
         Batch {
             bytes: Vec::with_capacity(bytes),
-            slots: Vec::with_capacity(records),
+            locations: Vec::with_capacity(records),
             headers: Vec::new(),
             max_timestamp: i64::MIN,
             has_null_key: false,
@@ -60,10 +60,10 @@ impl Batch {
     }
 
     /// Returns the relative offset and timestamp of each record.
-    pub(crate) fn times(&self) -> impl Iterator<Item = (i64, i64)> {
-        self.slots
+    pub(crate) fn offsets_and_timestamps(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.locations
             .iter()
-            .map(|slot| (i64::from(slot.offset_delta), slot.timestamp))
+            .map(|location| (i64::from(location.offset_delta), location.timestamp))
     }
 
     /// Appends a record. The caller keeps a batch well below 4 GiB.
@@ -77,23 +77,23 @@ impl Batch {
             }
             _ => NULL,
         };
-        let slot = Slot {
+        let location = RecordLocation {
             timestamp,
             start: self.bytes.len() as u32,
             key_len: record.key.map_or(NULL, |k| k.len() as u32),
             value_len: record.value.map_or(NULL, |v| v.len() as u32),
-            offset_delta: self.slots.len() as u32,
+            offset_delta: self.locations.len() as u32,
             headers,
         };
         self.bytes.extend_from_slice(record.key.unwrap_or_default());
         self.bytes.extend_from_slice(record.value.unwrap_or_default());
-        self.slots.push(slot);
+        self.locations.push(location);
         self.max_timestamp = self.max_timestamp.max(timestamp);
         self.has_null_key |= record.key.is_none();
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+        self.locations.len()
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
@@ -101,7 +101,7 @@ impl Batch {
     }
 
     pub(crate) fn capacity(&self) -> (usize, usize) {
-        (self.bytes.len(), self.slots.len())
+        (self.bytes.len(), self.locations.len())
     }
 
     pub(crate) fn max_timestamp(&self) -> i64 {
@@ -117,39 +117,40 @@ impl Batch {
         if offset_delta <= 0 {
             return 0;
         }
-        self.slots.partition_point(|s| i64::from(s.offset_delta) < offset_delta)
+        self.locations
+            .partition_point(|s| i64::from(s.offset_delta) < offset_delta)
     }
 
     pub(crate) fn key(&self, index: usize) -> Option<&[u8]> {
-        let slot = self.slots.get(index)?;
-        let start = slot.start as usize;
-        (slot.key_len != NULL).then(|| &self.bytes[start..start + slot.key_len as usize])
+        let location = self.locations.get(index)?;
+        let start = location.start as usize;
+        (location.key_len != NULL).then(|| &self.bytes[start..start + location.key_len as usize])
     }
 
     pub(crate) fn has_value(&self, index: usize) -> bool {
-        self.slots.get(index).is_some_and(|s| s.value_len != NULL)
+        self.locations.get(index).is_some_and(|s| s.value_len != NULL)
     }
 
     pub(crate) fn offset_delta(&self, index: usize) -> i64 {
-        self.slots.get(index).map_or(0, |s| i64::from(s.offset_delta))
+        self.locations.get(index).map_or(0, |s| i64::from(s.offset_delta))
     }
 
     /// Copies the records that `keep` selects, preserving their relative offsets.
     pub(crate) fn retain(&self, keep: impl Fn(usize) -> bool) -> Batch {
         let mut kept = Batch::with_capacity(0, 0);
-        for (index, slot) in self.slots.iter().enumerate().filter(|(i, _)| keep(*i)) {
-            let mut copy = *slot;
+        for (index, location) in self.locations.iter().enumerate().filter(|(i, _)| keep(*i)) {
+            let mut copy = *location;
             copy.start = kept.bytes.len() as u32;
             let length = |len: u32| if len == NULL { 0 } else { len as usize };
-            let end = slot.start as usize + length(slot.key_len) + length(slot.value_len);
-            kept.bytes.extend_from_slice(&self.bytes[slot.start as usize..end]);
-            if let Some(headers) = self.headers.get(slot.headers as usize) {
+            let end = location.start as usize + length(location.key_len) + length(location.value_len);
+            kept.bytes.extend_from_slice(&self.bytes[location.start as usize..end]);
+            if let Some(headers) = self.headers.get(location.headers as usize) {
                 copy.headers = kept.headers.len() as u32;
                 kept.headers.push(StoredHeaders(headers.0.clone()));
             }
             kept.has_null_key |= self.key(index).is_none();
-            kept.max_timestamp = kept.max_timestamp.max(slot.timestamp);
-            kept.slots.push(copy);
+            kept.max_timestamp = kept.max_timestamp.max(location.timestamp);
+            kept.locations.push(copy);
         }
         kept
     }
@@ -157,7 +158,9 @@ impl Batch {
     /// Returns a copy whose records all have this timestamp.
     pub(crate) fn with_timestamp(&self, timestamp: i64) -> Batch {
         let mut copy = self.retain(|_| true);
-        copy.slots.iter_mut().for_each(|slot| slot.timestamp = timestamp);
+        copy.locations
+            .iter_mut()
+            .for_each(|location| location.timestamp = timestamp);
         copy.max_timestamp = timestamp;
         copy
     }
@@ -165,30 +168,30 @@ impl Batch {
     /// Returns the size of the largest record, counting key, value and headers.
     pub(crate) fn largest_record(&self) -> usize {
         let length = |len: u32| if len == NULL { 0 } else { len as usize };
-        let headers = |slot: &Slot| -> usize {
+        let headers = |location: &RecordLocation| -> usize {
             let all = self
                 .headers
-                .get(slot.headers as usize)
+                .get(location.headers as usize)
                 .into_iter()
                 .flat_map(|headers| &headers.0);
             all.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len))
                 .sum()
         };
         let sizes = self
-            .slots
+            .locations
             .iter()
-            .map(|slot| length(slot.key_len) + length(slot.value_len) + headers(slot));
+            .map(|location| length(location.key_len) + length(location.value_len) + headers(location));
         sizes.max().unwrap_or_default()
     }
 
     pub(crate) fn record(&self, index: usize, base_offset: i64) -> RawRecord<'_> {
-        let slot = self.slots[index];
-        let start = slot.start as usize;
-        let (key, value_start) = match slot.key_len {
+        let location = self.locations[index];
+        let start = location.start as usize;
+        let (key, value_start) = match location.key_len {
             NULL => (None, start),
             len => (Some(&self.bytes[start..start + len as usize]), start + len as usize),
         };
-        let value = match slot.value_len {
+        let value = match location.value_len {
             NULL => None,
             len => Some(&self.bytes[value_start..value_start + len as usize]),
         };
@@ -196,9 +199,9 @@ impl Batch {
             topic: None,
             key,
             value,
-            timestamp: slot.timestamp,
-            offset: base_offset + i64::from(slot.offset_delta),
-            headers: match slot.headers {
+            timestamp: location.timestamp,
+            offset: base_offset + i64::from(location.offset_delta),
+            headers: match location.headers {
                 NULL => RawHeaders::None,
                 at => RawHeaders::Lazy(&self.headers[at as usize]),
             },
@@ -222,12 +225,18 @@ pub(crate) struct FetchedBatch {
     parts: Vec<Part>,
     len: usize,
     /// The index of the most recently used part. Records are read in order, so it usually holds the next record too.
-    hint: Cell<usize>,
+    last_part: Cell<usize>,
 }
 
 impl FetchedBatch {
     /// Adds up to `room` records of `batch` from `position` onwards, and returns the offset after the last one.
-    pub(crate) fn take(&mut self, batch: &Arc<Batch>, base_offset: i64, position: i64, room: usize) -> Option<i64> {
+    pub(crate) fn append_from(
+        &mut self,
+        batch: &Arc<Batch>,
+        base_offset: i64,
+        position: i64,
+        room: usize,
+    ) -> Option<i64> {
         let skip = batch.index_of(position - base_offset);
         let count = room.min(batch.len().saturating_sub(skip));
         if count == 0 {
@@ -244,7 +253,7 @@ impl FetchedBatch {
     }
 
     fn part_of(&self, index: usize) -> usize {
-        let hint = self.hint.get();
+        let hint = self.last_part.get();
         let holds = |at: usize| {
             self.parts.get(at).is_some_and(|p| p.first <= index)
                 && self.parts.get(at + 1).is_none_or(|next| index < next.first)
@@ -253,7 +262,7 @@ impl FetchedBatch {
             return hint;
         }
         let at = self.parts.partition_point(|p| p.first <= index) - 1;
-        self.hint.set(at);
+        self.last_part.set(at);
         at
     }
 }

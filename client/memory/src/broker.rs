@@ -74,7 +74,7 @@ impl Broker {
 
     /// Applies retention and compaction to every partition, and deletes idle groups.
     pub(crate) fn clean_logs(&mut self, now_ms: i64) {
-        self.groups.forget_idle();
+        self.groups.delete_idle();
         for (_, topic) in self.topics.iter_mut() {
             for log in &mut topic.partitions {
                 compaction::clean(log, &topic.config, now_ms);
@@ -108,7 +108,7 @@ impl Broker {
     }
 
     /// Marks a consumer as caught up, so that the next append wakes it.
-    pub(crate) fn wait_for_growth(&mut self, consumer: u64, partition: &TopicPartition) {
+    pub(crate) fn wake_on_append(&mut self, consumer: u64, partition: &TopicPartition) {
         if let Some(watchers) = self.watchers.get_mut(partition) {
             for watcher in watchers.iter_mut().filter(|w| w.consumer == consumer) {
                 watcher.waiting = true;

@@ -72,14 +72,14 @@ impl PendingRequest {
                     Reply::Response(Ok(None)) => self.call = None,
                     Reply::Response(response) => return response.transpose(),
                     Reply::Lost(cause) => {
-                        link.lost(call);
+                        link.reconnect_after_loss(call);
                         return Some(Err(cause.error(ErrorClass::Retry)));
                     }
                 }
             }
             if link.cluster.network().is_some() {
                 let response = self.promise.take()?;
-                self.call = Some(link.call(Deliver(response)));
+                self.call = Some(link.call(DelayedDelivery(response)));
             } else {
                 // The clock may have advanced since any client's last request.
                 link.cluster.run_timers();
@@ -150,9 +150,9 @@ impl Request for MemberRequest {
 
 /// Carries a delayed response, so that it crosses the network like any other.
 #[derive(Clone)]
-struct Deliver(Result<ClassicResponse>);
+struct DelayedDelivery(Result<ClassicResponse>);
 
-impl Request for Deliver {
+impl Request for DelayedDelivery {
     type Response = Option<ClassicResponse>;
     const KIND: RequestKind = RequestKind::Heartbeat;
 

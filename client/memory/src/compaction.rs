@@ -5,7 +5,7 @@ use millstream_cluster::Isolation;
 use rustc_hash::FxBuildHasher;
 
 use crate::{
-    log::{Kind, PartitionLog},
+    log::{EntryKind, PartitionLog},
     topics::TopicConfig,
 };
 
@@ -17,12 +17,12 @@ pub(crate) fn clean(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
         compact(log, end, config.delete_retention_ms, now_ms);
     }
     if config.delete {
-        retain(log, config, now_ms);
+        apply_retention(log, config, now_ms);
     }
 }
 
 /// Deletes whole batches from the start of the log that exceed `retention.ms` or `retention.bytes`.
-fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
+fn apply_retention(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     let stable_end = log.end_offset(Isolation::ReadCommitted);
     let mut excess = match config.retention_bytes {
         -1 => 0,
@@ -31,7 +31,7 @@ fn retain(log: &mut PartitionLog, config: &TopicConfig, now_ms: i64) {
     let mut below = log.start_offset();
     for entry in log.entries.iter().take_while(|e| e.last_offset < stable_end) {
         // A marker has no timestamp, so it is deleted with the batch that follows it.
-        if entry.kind == Kind::Marker {
+        if entry.kind == EntryKind::Marker {
             continue;
         }
         let too_old =
@@ -55,7 +55,7 @@ fn cleanable_end(log: &PartitionLog, lag_ms: i64, now_ms: i64) -> i64 {
     let mut batches = log
         .entries
         .iter()
-        .filter(|entry| lag_ms > 0 && entry.kind != Kind::Marker);
+        .filter(|entry| lag_ms > 0 && entry.kind != EntryKind::Marker);
     let recent = batches.find(|entry| now_ms.saturating_sub(entry.batch.max_timestamp()) < lag_ms);
     recent.map_or(stable_end, |entry| entry.base_offset.min(stable_end))
 }
@@ -65,7 +65,7 @@ fn cleanable_end(log: &PartitionLog, lag_ms: i64, now_ms: i64) -> i64 {
 fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i64) {
     let mut last: HashMap<Vec<u8>, i64, FxBuildHasher> = HashMap::default();
     for entry in log.entries.iter().take_while(|e| e.last_offset < end) {
-        if entry.kind == Kind::Stable {
+        if entry.kind == EntryKind::Stable {
             for index in 0..entry.batch.len() {
                 if let Some(key) = entry.batch.key(index) {
                     last.insert(key.to_vec(), entry.base_offset + entry.batch.offset_delta(index));
@@ -78,7 +78,7 @@ fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i
         let expired = now_ms.saturating_sub(cleaned_at_ms) >= delete_retention_ms && cleaned_at_ms != now_ms;
         let (batch, base) = (&entry.batch, entry.base_offset);
         let keep = |index: usize| {
-            entry.kind == Kind::Stable
+            entry.kind == EntryKind::Stable
                 && (batch.has_value(index) || !expired)
                 && batch.key(index).and_then(|k| last.get(k)) == Some(&(base + batch.offset_delta(index)))
         };
@@ -87,10 +87,10 @@ fn compact(log: &mut PartitionLog, end: i64, delete_retention_ms: i64, now_ms: i
         }
     }
     log.entries.retain(|e| {
-        let expired_marker = e.kind == Kind::Marker
+        let expired_marker = e.kind == EntryKind::Marker
             && e.cleaned_at_ms
                 .is_some_and(|at| at != now_ms && now_ms.saturating_sub(at) >= delete_retention_ms);
-        e.last_offset >= end || (e.kind == Kind::Marker && !expired_marker) || e.batch.len() > 0
+        e.last_offset >= end || (e.kind == EntryKind::Marker && !expired_marker) || e.batch.len() > 0
     });
-    log.recount();
+    log.recompute_size();
 }

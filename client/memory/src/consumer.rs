@@ -12,13 +12,13 @@ use crate::{
     broker::Broker,
     dispatch::{MemoryCluster, Request},
     errors::ToError,
-    log::Read,
+    log::ReadResult,
     request_kind::RequestKind,
 };
 
 pub(crate) struct MemoryConsumer {
     cluster: MemoryCluster,
-    number: u64,
+    consumer_id: u64,
     isolation: Isolation,
     waker: Arc<dyn Waker>,
     assigned: FxHashMap<TopicPartition, Position>,
@@ -27,17 +27,17 @@ pub(crate) struct MemoryConsumer {
 struct Position {
     next: StartOffset,
     /// The end of the log, if the last read reached it.
-    met_end: Option<i64>,
+    reached_end: Option<i64>,
     /// The last end that was reported. Like PARTITION_EOF, each end is reported once.
     reported_end: Option<i64>,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
-    seen: SeenLog,
+    log_identity: LogIdentity,
 }
 
 /// Identifies the log that a position refers to, to detect a recreated topic or a truncation.
 #[derive(Default)]
-struct SeenLog {
+struct LogIdentity {
     topic_id: Option<TopicId>,
     /// The number of truncations of the log at the last read.
     truncations: Option<usize>,
@@ -48,23 +48,23 @@ impl Position {
     fn new(next: StartOffset) -> Self {
         Self {
             next,
-            met_end: None,
+            reached_end: None,
             reported_end: None,
             log_end: None,
-            seen: SeenLog::default(),
+            log_identity: LogIdentity::default(),
         }
     }
 
     /// Returns the end that the last read reached, unless it has been reported.
     fn unreported_end(&self) -> Option<i64> {
-        self.met_end.filter(|end| self.reported_end != Some(*end))
+        self.reached_end.filter(|end| self.reported_end != Some(*end))
     }
 }
 
 impl MemoryConsumer {
     pub(crate) fn new(cluster: MemoryCluster, isolation: Isolation, waker: Arc<dyn Waker>) -> Self {
         MemoryConsumer {
-            number: cluster.client_number(),
+            consumer_id: cluster.client_number(),
             cluster,
             isolation,
             waker,
@@ -84,13 +84,13 @@ impl Request for Watch<'_> {
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
         let Watch { consumer, partition } = self;
-        broker.watch(consumer.number, partition, consumer.isolation, &consumer.waker);
+        broker.watch(consumer.consumer_id, partition, consumer.isolation, &consumer.waker);
         Ok(())
     }
 }
 
 struct Unwatch<'a> {
-    number: u64,
+    consumer_id: u64,
     partitions: Vec<&'a TopicPartition>,
 }
 
@@ -100,26 +100,26 @@ impl Request for Unwatch<'_> {
 
     fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<()> {
         for partition in self.partitions {
-            broker.unwatch(self.number, partition);
+            broker.unwatch(self.consumer_id, partition);
         }
         Ok(())
     }
 }
 
 struct Fetch<'a> {
-    number: u64,
+    consumer_id: u64,
     isolation: Isolation,
     partition: &'a TopicPartition,
     from: StartOffset,
     max_records: usize,
-    seen: &'a mut SeenLog,
+    log_identity: &'a mut LogIdentity,
 }
 
 impl Request for Fetch<'_> {
-    type Response = Read;
+    type Response = ReadResult;
     const KIND: RequestKind = RequestKind::Fetch;
 
-    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<Read> {
+    fn apply(self, broker: &mut Broker, _now_ms: i64) -> Result<ReadResult> {
         let log = broker.topics.log(self.partition)?;
         let from = match self.from {
             StartOffset::At(offset) => offset,
@@ -128,25 +128,25 @@ impl Request for Fetch<'_> {
         };
         let TopicPartition { topic, partition } = self.partition;
         let id = broker.topics.id(topic);
-        self.seen.topic_id = self.seen.topic_id.or(id);
-        if self.seen.topic_id != id {
+        self.log_identity.topic_id = self.log_identity.topic_id.or(id);
+        if self.log_identity.topic_id != id {
             let message = format!("topic {topic} was deleted and recreated");
             return Err(INCONSISTENT_TOPIC_ID.on(self.partition, message));
         }
         let unseen = log
             .truncations()
             .iter()
-            .skip(self.seen.truncations.unwrap_or(usize::MAX));
-        self.seen.truncated_at = unseen
+            .skip(self.log_identity.truncations.unwrap_or(usize::MAX));
+        self.log_identity.truncated_at = unseen
             .copied()
             .chain(
-                self.seen
+                self.log_identity
                     .truncations
                     .map(|_| log.end_offset(Isolation::ReadUncommitted)),
             )
             .min()
             .filter(|end| *end < from && self.from == StartOffset::At(from));
-        if let Some(end) = self.seen.truncated_at {
+        if let Some(end) = self.log_identity.truncated_at {
             let message = format!("{topic}-{partition} was read up to offset {from}, and truncated at {end}");
             return Err(LOG_TRUNCATED.on(self.partition, message));
         }
@@ -157,9 +157,9 @@ impl Request for Fetch<'_> {
             );
             error.at(self.partition.clone())
         })?;
-        self.seen.truncations = Some(log.truncations().len());
+        self.log_identity.truncations = Some(log.truncations().len());
         if read.at_end {
-            broker.wait_for_growth(self.number, self.partition);
+            broker.wake_on_append(self.consumer_id, self.partition);
         }
         Ok(read)
     }
@@ -182,7 +182,7 @@ impl Consumer for MemoryConsumer {
         if self.assigned.remove(partition).is_some() {
             // Removing a watcher cannot fail.
             let _never = self.cluster.apply(Unwatch {
-                number: self.number,
+                consumer_id: self.consumer_id,
                 partitions: vec![partition],
             });
         }
@@ -192,9 +192,9 @@ impl Consumer for MemoryConsumer {
         let Some(position) = self.assigned.get_mut(partition) else {
             return Err(not_assigned(partition));
         };
-        let topic_id = position.seen.topic_id;
+        let topic_id = position.log_identity.topic_id;
         *position = Position::new(StartOffset::At(offset));
-        position.seen.topic_id = topic_id;
+        position.log_identity.topic_id = topic_id;
         self.waker.wake();
         Ok(())
     }
@@ -208,12 +208,12 @@ impl Consumer for MemoryConsumer {
             .network()
             .map_or(max_records, |network| network.fetch_limit(max_records));
         let read = match self.cluster.dispatch(Fetch {
-            number: self.number,
+            consumer_id: self.consumer_id,
             isolation: self.isolation,
             partition,
             from: position.next,
             max_records: max_records.max(1),
-            seen: &mut position.seen,
+            log_identity: &mut position.log_identity,
         }) {
             // The next call retries a fetch that got no response.
             Err(e) if e.class == ErrorClass::Retry => return Ok(Fetched::Nothing),
@@ -232,7 +232,7 @@ impl Consumer for MemoryConsumer {
         }
         position.next = StartOffset::At(read.position);
         position.log_end = Some(read.end);
-        position.met_end = read.at_end.then_some(read.position);
+        position.reached_end = read.at_end.then_some(read.position);
         if !read.records.is_empty() {
             return Ok(Fetched::Records(Box::new(read.records)));
         }
@@ -261,21 +261,21 @@ impl Consumer for MemoryConsumer {
     }
 
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
-        self.assigned.get(partition)?.seen.topic_id
+        self.assigned.get(partition)?.log_identity.topic_id
     }
 
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64> {
-        self.assigned.get(partition)?.seen.truncated_at
+        self.assigned.get(partition)?.log_identity.truncated_at
     }
 
     /// Returns the number of truncations, because each one begins a leader epoch.
     fn leader_epoch(&self, partition: &TopicPartition, _position: i64) -> Option<i32> {
-        self.assigned.get(partition)?.seen.truncations?.try_into().ok()
+        self.assigned.get(partition)?.log_identity.truncations?.try_into().ok()
     }
 
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32) {
         if let Some(position) = self.assigned.get_mut(partition) {
-            position.seen.truncations = leader_epoch.try_into().ok();
+            position.log_identity.truncations = leader_epoch.try_into().ok();
         }
     }
 }
@@ -284,7 +284,7 @@ impl Drop for MemoryConsumer {
     fn drop(&mut self) {
         let partitions = self.assigned.keys().collect();
         let _never = self.cluster.apply(Unwatch {
-            number: self.number,
+            consumer_id: self.consumer_id,
             partitions,
         });
     }

@@ -186,7 +186,7 @@ impl MemoryCluster {
 
     /// Adds partitions to a topic until it has `count`.
     pub fn add_partitions(&self, topic: &str, count: i32) -> Result<()> {
-        self.with_broker(|broker| broker.topics.grow(topic, count))
+        self.with_broker(|broker| broker.topics.add_partitions(topic, count))
     }
 
     /// Removes the records of a partition from offset `end` on, as an unclean leader election does. Open consumers that have

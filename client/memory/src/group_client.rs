@@ -17,11 +17,11 @@ pub(crate) struct MemoryGroupClient {
     link: Link,
     group_id: Arc<str>,
     next_request: u64,
-    waiting: VecDeque<(RequestId, Waiting)>,
+    waiting: VecDeque<(RequestId, PendingCall)>,
     endpoints: Option<Vec<QueryEndpoint>>,
 }
 
-enum Waiting {
+enum PendingCall {
     Heartbeat(Call<HeartbeatResult>),
     CommitOffsets(Call<()>),
     FetchOffsets(Call<Vec<OffsetToCommit>>),
@@ -39,25 +39,25 @@ impl MemoryGroupClient {
         }
     }
 
-    fn start(&self, request: GroupRequest) -> Waiting {
+    fn start(&self, request: GroupRequest) -> PendingCall {
         let group_id = self.group_id.clone();
         match request {
-            GroupRequest::Heartbeat(request) => Waiting::Heartbeat(self.link.call(Heartbeat { group_id, request })),
+            GroupRequest::Heartbeat(request) => PendingCall::Heartbeat(self.link.call(Heartbeat { group_id, request })),
             GroupRequest::CommitOffsets { identity, offsets } => {
-                Waiting::CommitOffsets(self.link.call(CommitOffsets { identity, offsets }))
+                PendingCall::CommitOffsets(self.link.call(CommitOffsets { identity, offsets }))
             }
             GroupRequest::FetchOffsets {
                 identity,
                 partitions,
                 require_stable,
-            } => Waiting::FetchOffsets(self.link.call(FetchOffsets {
+            } => PendingCall::FetchOffsets(self.link.call(FetchOffsets {
                 group_id,
                 identity,
                 partitions,
                 require_stable,
             })),
             GroupRequest::DescribeMember { member_id } => {
-                Waiting::DescribeMember(self.link.call(DescribeMember { group_id, member_id }))
+                PendingCall::DescribeMember(self.link.call(DescribeMember { group_id, member_id }))
             }
         }
     }
@@ -72,7 +72,7 @@ fn poll_call<A>(
     Some(match call.poll()? {
         Reply::Response(response) => response.map(wrap),
         Reply::Lost(cause) => {
-            link.lost(call);
+            link.reconnect_after_loss(call);
             Err(cause.error(ErrorClass::Retry))
         }
     })
@@ -94,15 +94,15 @@ impl GroupClient for MemoryGroupClient {
         let (link, endpoints) = (&mut self.link, &mut self.endpoints);
         let (at, response) = self.waiting.iter_mut().enumerate().find_map(|(at, (_, waiting))| {
             let response = match waiting {
-                Waiting::Heartbeat(call) => poll_call(link, call, |(response, changed)| {
+                PendingCall::Heartbeat(call) => poll_call(link, call, |(response, changed)| {
                     if changed.is_some() {
                         *endpoints = changed;
                     }
                     GroupResponse::Heartbeat(response)
                 }),
-                Waiting::CommitOffsets(call) => poll_call(link, call, |()| GroupResponse::CommitOffsets),
-                Waiting::FetchOffsets(call) => poll_call(link, call, GroupResponse::FetchOffsets),
-                Waiting::DescribeMember(call) => poll_call(link, call, GroupResponse::Member),
+                PendingCall::CommitOffsets(call) => poll_call(link, call, |()| GroupResponse::CommitOffsets),
+                PendingCall::FetchOffsets(call) => poll_call(link, call, GroupResponse::FetchOffsets),
+                PendingCall::DescribeMember(call) => poll_call(link, call, GroupResponse::Member),
             };
             Some((at, response?))
         })?;
@@ -168,7 +168,7 @@ impl Request for CommitOffsets {
 
     fn apply(self, broker: &mut Broker, now_ms: i64) -> Result<()> {
         broker.commit_offsets(&self.identity, &self.offsets)?;
-        broker.groups.has_committed(&self.identity, now_ms);
+        broker.groups.renew_session_after_commit(&self.identity, now_ms);
         Ok(())
     }
 }

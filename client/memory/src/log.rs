@@ -9,12 +9,12 @@ use millstream_cluster::{Isolation, RecordBatch, Result, codes::*};
 use crate::{
     batch::{Batch, FetchedBatch},
     errors::ToError,
-    sequence::{ProducerState, Stamp, Verdict},
+    sequence::{BatchIdentity, ProducerState, SequenceCheck},
 };
 
 /// The kind of a log entry, which determines whether `read_committed` consumers see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum EntryKind {
     /// Non-transactional or committed records.
     Stable,
     /// Records of an open transaction. The last stable offset keeps `read_committed` consumers below them.
@@ -29,7 +29,7 @@ pub(crate) enum Kind {
 pub(crate) struct Entry {
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
-    pub(crate) kind: Kind,
+    pub(crate) kind: EntryKind,
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
     pub(crate) batch: Arc<Batch>,
@@ -52,7 +52,7 @@ pub(crate) struct PartitionLog {
 }
 
 /// The result of a fetch: zero or more records, and the position after them.
-pub(crate) struct Read {
+pub(crate) struct ReadResult {
     pub(crate) records: FetchedBatch,
     pub(crate) position: i64,
     /// Whether `position` is the end of the log for this isolation level.
@@ -76,9 +76,9 @@ impl PartitionLog {
     /// Returns the offset of the first record with a timestamp at or after `since_ms`. As in Kafka, this includes open
     /// and aborted transactions.
     pub(crate) fn first_since(&self, since_ms: i64) -> Option<i64> {
-        let records = self.entries.iter().filter(|entry| entry.kind != Kind::Marker);
+        let records = self.entries.iter().filter(|entry| entry.kind != EntryKind::Marker);
         let offsets = records.flat_map(|entry| {
-            let times = entry.batch.times();
+            let times = entry.batch.offsets_and_timestamps();
             times.map(|(delta, time)| (entry.base_offset + delta, time))
         });
         let mut alive = offsets.filter(|(offset, _)| *offset >= self.start_offset);
@@ -90,29 +90,34 @@ impl PartitionLog {
     }
 
     /// Appends a batch and returns its base offset. A duplicate is not appended, and returns the original offset.
-    pub(crate) fn append(&mut self, stamp: Option<Stamp>, transactional: bool, batch: Arc<Batch>) -> Result<i64> {
+    pub(crate) fn append(
+        &mut self,
+        identity: Option<BatchIdentity>,
+        transactional: bool,
+        batch: Arc<Batch>,
+    ) -> Result<i64> {
         let count = batch.len() as i64;
         let base_offset = self.end_offset;
-        if let Some(stamp) = stamp {
-            let producer = self.producers.entry(stamp.producer_id).or_default();
-            match producer.check(stamp, count, transactional) {
-                Verdict::Next => producer.appended(stamp, count, base_offset),
-                Verdict::Duplicate(offset) => return Ok(offset),
-                Verdict::OldEpoch => {
+        if let Some(identity) = identity {
+            let producer = self.producers.entry(identity.producer_id).or_default();
+            match producer.check(identity, count, transactional) {
+                SequenceCheck::Next => producer.record_append(identity, count, base_offset),
+                SequenceCheck::Duplicate(offset) => return Ok(offset),
+                SequenceCheck::OldEpoch => {
                     return Err(INVALID_PRODUCER_EPOCH.error(format!(
                         "producer {} writes with epoch {}, a newer epoch exists",
-                        stamp.producer_id, stamp.epoch
+                        identity.producer_id, identity.epoch
                     )));
                 }
-                Verdict::OutOfOrder => {
+                SequenceCheck::OutOfOrder => {
                     return Err(OUT_OF_ORDER_SEQUENCE_NUMBER.error(format!(
                         "producer {} sent sequence {} out of order",
-                        stamp.producer_id, stamp.sequence
+                        identity.producer_id, identity.sequence
                     )));
                 }
             }
         }
-        let producer_id = stamp.map_or(-1, |s| s.producer_id);
+        let producer_id = identity.map_or(-1, |s| s.producer_id);
         if transactional {
             self.open.entry(producer_id).or_insert(base_offset);
         }
@@ -120,9 +125,13 @@ impl PartitionLog {
         self.push(Entry {
             base_offset,
             last_offset: base_offset + count - 1,
-            kind: if transactional { Kind::Open } else { Kind::Stable },
+            kind: if transactional {
+                EntryKind::Open
+            } else {
+                EntryKind::Stable
+            },
             producer_id,
-            epoch: stamp.map_or(-1, |s| s.epoch),
+            epoch: identity.map_or(-1, |s| s.epoch),
             batch,
             cleaned_at_ms: None,
         });
@@ -133,20 +142,20 @@ impl PartitionLog {
     /// gets a marker, even if it has no records.
     pub(crate) fn write_marker(&mut self, producer_id: i64, epoch: i16, commit: bool) {
         if let Some(first) = self.open.remove(&producer_id) {
-            let verdict = if commit { Kind::Stable } else { Kind::Aborted };
+            let verdict = if commit { EntryKind::Stable } else { EntryKind::Aborted };
             let from = self.entries.partition_point(|e| e.last_offset < first);
             for entry in self.entries.range_mut(from..) {
-                if entry.producer_id == producer_id && entry.kind == Kind::Open {
+                if entry.producer_id == producer_id && entry.kind == EntryKind::Open {
                     entry.kind = verdict;
                 }
             }
         }
-        self.producers.entry(producer_id).or_default().marker(epoch);
+        self.producers.entry(producer_id).or_default().apply_marker(epoch);
         let offset = self.end_offset;
         self.push(Entry {
             base_offset: offset,
             last_offset: offset,
-            kind: Kind::Marker,
+            kind: EntryKind::Marker,
             producer_id,
             epoch,
             batch: Arc::default(),
@@ -160,7 +169,7 @@ impl PartitionLog {
     }
 
     /// Reads up to `max_records` visible records from `position` onwards.
-    pub(crate) fn read(&self, position: i64, max_records: usize, isolation: Isolation) -> Result<Read> {
+    pub(crate) fn read(&self, position: i64, max_records: usize, isolation: Isolation) -> Result<ReadResult> {
         if position < self.start_offset || position > self.end_offset {
             return Err(OFFSET_OUT_OF_RANGE.error(format!(
                 "offset {position} is outside of {}..{}",
@@ -176,13 +185,13 @@ impl PartitionLog {
             if entry.base_offset >= end || room == 0 {
                 break;
             }
-            let hidden =
-                entry.kind == Kind::Marker || (entry.kind == Kind::Aborted && isolation == Isolation::ReadCommitted);
+            let hidden = entry.kind == EntryKind::Marker
+                || (entry.kind == EntryKind::Aborted && isolation == Isolation::ReadCommitted);
             if hidden {
                 next = entry.last_offset + 1;
                 continue;
             }
-            if let Some(after) = records.take(&entry.batch, entry.base_offset, next, room) {
+            if let Some(after) = records.append_from(&entry.batch, entry.base_offset, next, room) {
                 room = max_records - records.len();
                 next = after;
             }
@@ -195,7 +204,7 @@ impl PartitionLog {
             // No visible records are left, so skip any gap that compaction left before the end.
             next = next.max(end);
         }
-        Ok(Read {
+        Ok(ReadResult {
             at_end: next >= end,
             end,
             records,
@@ -242,7 +251,7 @@ impl PartitionLog {
         self.open.retain(|_, first| *first < end);
         self.end_offset = end;
         self.truncations.push(end);
-        self.recount();
+        self.recompute_size();
         Ok(())
     }
 
@@ -252,7 +261,7 @@ impl PartitionLog {
     }
 
     /// Recomputes the size after entries were replaced or removed.
-    pub(crate) fn recount(&mut self) {
+    pub(crate) fn recompute_size(&mut self) {
         self.size_bytes = self.entries.iter().map(|e| e.batch.size_bytes()).sum();
     }
 }

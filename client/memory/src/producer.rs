@@ -12,7 +12,7 @@ use crate::{
     errors::ToError,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, InitProducer, PartitionCount, Produce},
     request_kind::RequestKind,
-    sequence::{Stamp, advance},
+    sequence::{BatchIdentity, sequence_after},
     transactions::ProducerIdentity,
     transport::{Call, Link, NetworkError, Reply},
 };
@@ -34,7 +34,7 @@ pub(crate) struct MemoryProducer {
     /// Whether anything was added to the transaction, so that the coordinator may know of it.
     is_known_to_coordinator: bool,
     /// The current step of a commit or abort.
-    ending: Option<Ending>,
+    ending: Option<EndStep>,
     /// Whether a transaction request was retried after a lost response, so that the original may still arrive.
     may_have_duplicate: bool,
     /// The error that made this producer unusable.
@@ -44,11 +44,11 @@ pub(crate) struct MemoryProducer {
 
 struct Topic {
     name: Arc<str>,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionBuffer>,
 }
 
 #[derive(Default)]
-struct Partition {
+struct PartitionBuffer {
     /// The batch that accepts records.
     batch: Batch,
     /// The batch in flight. There is at most one per partition, so that batches cannot be reordered.
@@ -68,7 +68,7 @@ enum Added {
 }
 
 /// The steps of a commit. An abort uses only the last.
-enum Ending {
+enum EndStep {
     Flush(Arc<[OffsetToCommit]>, GroupIdentity),
     Offsets(Arc<[OffsetToCommit]>, GroupIdentity, Call<()>),
     End(Call<()>),
@@ -114,7 +114,7 @@ impl MemoryProducer {
     }
 
     /// Returns the producer ID and epoch, or the reason why the producer cannot write.
-    fn usable(&self) -> Result<ProducerIdentity> {
+    fn usable_identity(&self) -> Result<ProducerIdentity> {
         if let Some(error) = &self.failed {
             return Err(error.clone());
         }
@@ -123,7 +123,7 @@ impl MemoryProducer {
     }
 
     fn open_transaction(&self) -> Result<(Arc<str>, ProducerIdentity)> {
-        let identity = self.usable()?;
+        let identity = self.usable_identity()?;
         match &self.transactional_id {
             Some(id) if self.in_transaction => Ok((id.clone(), identity)),
             Some(id) => Err(INVALID_TXN_STATE.error(format!("{id}: no transaction has been begun"))),
@@ -132,7 +132,7 @@ impl MemoryProducer {
     }
 
     /// Stores any error other than `Retry`, which makes the producer unusable.
-    fn remember<T>(&mut self, outcome: Result<T>) -> Result<T> {
+    fn store_failure<T>(&mut self, outcome: Result<T>) -> Result<T> {
         if let Err(error) = &outcome
             && error.class != ErrorClass::Retry
         {
@@ -142,25 +142,25 @@ impl MemoryProducer {
     }
 
     /// Initializes a non-transactional producer on demand. Nothing can be sent while this is pending.
-    fn get_ready(&mut self) -> Result<Step<()>> {
+    fn ensure_initialised(&mut self) -> Result<Step<()>> {
         if self.transactional_id.is_none() && self.identity.is_none() && self.failed.is_none() {
             let initialised = self.initialise();
-            return self.remember(initialised);
+            return self.store_failure(initialised);
         }
-        self.usable().map(|_| Step::Done(()))
+        self.usable_identity().map(|_| Step::Done(()))
     }
 
     /// Sends all buffered records without blocking. Completes when all are acknowledged.
     fn flush_all(&mut self) -> Result<Step<()>> {
-        if let Step::Pending = self.get_ready()? {
+        if let Step::Pending = self.ensure_initialised()? {
             return Ok(Step::Pending);
         }
         let mut all = true;
         for topic in 0..self.topics.len() {
             for partition in 0..self.topics[topic].partitions.len() {
-                if !self.topics[topic].partitions[partition].is_quiet() {
+                if !self.topics[topic].partitions[partition].is_flushed() {
                     let outcome = self.flush(topic, partition);
-                    all &= self.remember(outcome)?;
+                    all &= self.store_failure(outcome)?;
                 }
             }
         }
@@ -172,56 +172,57 @@ impl MemoryProducer {
     /// In a transaction, the partition is added first. As in Kafka's clients, a batch without a response is resent with
     /// the same sequence number, so that the cluster can deduplicate it.
     fn flush(&mut self, topic_at: usize, partition_at: usize) -> Result<bool> {
-        let identity = self.usable()?;
+        let identity = self.usable_identity()?;
         let topic = &mut self.topics[topic_at];
-        let slot = &mut topic.partitions[partition_at];
+        let buffer = &mut topic.partitions[partition_at];
         let link = &mut self.link;
         let target = || partition(&topic.name, partition_at as i32);
-        while !slot.is_quiet() {
-            if let Some((batch, call)) = &mut slot.sending {
+        while !buffer.is_flushed() {
+            if let Some((batch, call)) = &mut buffer.sending {
                 let count = batch.len() as i64;
-                let response = poll_call(link, call).inspect_err(|e| self.refused.extend(refused(batch, &target(), e)));
+                let response =
+                    poll_call(link, call).inspect_err(|e| self.refused.extend(refused_records(batch, &target(), e)));
                 match response? {
                     CallState::Pending => return Ok(false),
                     CallState::Done(base_offset) => {
-                        slot.sequence = advance(slot.sequence, count);
-                        slot.acknowledged = Some(base_offset + count - 1);
-                        slot.sending = None;
+                        buffer.sequence = sequence_after(buffer.sequence, count);
+                        buffer.acknowledged = Some(base_offset + count - 1);
+                        buffer.sending = None;
                         continue;
                     }
                     CallState::Lost(_) => {}
                 }
-            } else if let (Some(id), Added::No) = (&self.transactional_id, &slot.added) {
+            } else if let (Some(id), Added::No) = (&self.transactional_id, &buffer.added) {
                 self.is_known_to_coordinator = true;
-                slot.added = Added::InFlight(link.call(AddPartition {
+                buffer.added = Added::InFlight(link.call(AddPartition {
                     transactional_id: id.clone(),
                     producer: identity,
                     partition: target(),
                 }));
             }
-            if let Added::InFlight(call) = &mut slot.added {
-                slot.added = match poll_call(link, call)? {
+            if let Added::InFlight(call) = &mut buffer.added {
+                buffer.added = match poll_call(link, call)? {
                     CallState::Pending => return Ok(false),
                     CallState::Done(()) => Added::Yes,
                     CallState::Lost(_) => Added::No,
                 };
                 continue;
             }
-            let batch = match slot.sending.take() {
+            let batch = match buffer.sending.take() {
                 Some((batch, _)) => batch,
-                None => slot.take_batch(),
+                None => buffer.take_batch(),
             };
             let call = link.call(Produce {
                 partition: target(),
                 transactional: self.transactional_id.is_some(),
-                stamp: Stamp {
+                identity: BatchIdentity {
                     producer_id: identity.id,
                     epoch: identity.epoch,
-                    sequence: slot.sequence,
+                    sequence: buffer.sequence,
                 },
                 batch: batch.clone(),
             });
-            slot.sending = Some((batch, call));
+            buffer.sending = Some((batch, call));
         }
         Ok(true)
     }
@@ -232,13 +233,13 @@ impl MemoryProducer {
         loop {
             let next = match self.ending.take() {
                 None => return Ok(Step::Done(())),
-                Some(Ending::Flush(offsets, group)) => {
+                Some(EndStep::Flush(offsets, group)) => {
                     if let Step::Pending = self.flush_all()? {
-                        self.ending = Some(Ending::Flush(offsets, group));
+                        self.ending = Some(EndStep::Flush(offsets, group));
                         return Ok(Step::Pending);
                     }
                     if offsets.is_empty() {
-                        self.end(transactional_id.clone(), producer, commit)
+                        self.send_end_transaction(transactional_id.clone(), producer, commit)
                     } else {
                         self.is_known_to_coordinator = true;
                         let call = self.link.call(AddOffsets {
@@ -247,42 +248,42 @@ impl MemoryProducer {
                             group: group.clone(),
                             offsets: offsets.clone(),
                         });
-                        Some(Ending::Offsets(offsets, group, call))
+                        Some(EndStep::Offsets(offsets, group, call))
                     }
                 }
-                Some(Ending::Offsets(offsets, group, mut call)) => match poll_call(&mut self.link, &mut call)? {
+                Some(EndStep::Offsets(offsets, group, mut call)) => match poll_call(&mut self.link, &mut call)? {
                     CallState::Pending => {
-                        self.ending = Some(Ending::Offsets(offsets, group, call));
+                        self.ending = Some(EndStep::Offsets(offsets, group, call));
                         return Ok(Step::Pending);
                     }
-                    CallState::Done(()) => self.end(transactional_id.clone(), producer, commit),
-                    CallState::Lost(None) => Some(Ending::Flush(offsets, group)),
-                    CallState::Lost(Some(_)) if self.retries(RequestKind::AddOffsets) => {
+                    CallState::Done(()) => self.send_end_transaction(transactional_id.clone(), producer, commit),
+                    CallState::Lost(None) => Some(EndStep::Flush(offsets, group)),
+                    CallState::Lost(Some(_)) if self.retries_lost_request(RequestKind::AddOffsets) => {
                         self.may_have_duplicate = true;
-                        Some(Ending::Flush(offsets, group))
+                        Some(EndStep::Flush(offsets, group))
                     }
                     // After a retry, the original request could add these offsets to a later transaction.
                     CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::AbortTransaction)),
                 },
-                Some(Ending::End(mut call)) => match poll_call(&mut self.link, &mut call)? {
+                Some(EndStep::End(mut call)) => match poll_call(&mut self.link, &mut call)? {
                     CallState::Pending => {
-                        self.ending = Some(Ending::End(call));
+                        self.ending = Some(EndStep::End(call));
                         return Ok(Step::Pending);
                     }
                     CallState::Done(()) => None,
                     // Retry only after an error response. A request without a response may still take effect, so after
                     // a retry the original could end a later transaction.
-                    CallState::Lost(None) => self.end(transactional_id.clone(), producer, commit),
-                    CallState::Lost(Some(_)) if self.retries(RequestKind::EndTransaction) => {
+                    CallState::Lost(None) => self.send_end_transaction(transactional_id.clone(), producer, commit),
+                    CallState::Lost(Some(_)) if self.retries_lost_request(RequestKind::EndTransaction) => {
                         self.may_have_duplicate = true;
-                        self.end(transactional_id.clone(), producer, commit)
+                        self.send_end_transaction(transactional_id.clone(), producer, commit)
                     }
                     CallState::Lost(Some(cause)) => return Err(cause.error(ErrorClass::Unknown)),
                 },
             };
             self.ending = next;
             if self.ending.is_none() {
-                self.ended();
+                self.reset_transaction();
             }
         }
     }
@@ -291,43 +292,48 @@ impl MemoryProducer {
     /// become part of the next transaction.
     fn discard_records(&mut self) -> Result<Step<()>> {
         let mut step = Step::Done(());
-        for slot in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
-            slot.batch = Batch::default();
-            let Some((_, call)) = &mut slot.sending else { continue };
+        for buffer in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
+            buffer.batch = Batch::default();
+            let Some((_, call)) = &mut buffer.sending else { continue };
             match poll_call(&mut self.link, call) {
                 Ok(CallState::Pending) => step = Step::Pending,
                 // The next producer ends the transaction under a new epoch, which fences the late records.
                 Ok(CallState::Lost(Some(cause))) => return Err(cause.error(ErrorClass::Unknown)),
-                Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => slot.sending = None,
+                Ok(CallState::Done(_) | CallState::Lost(None)) | Err(_) => buffer.sending = None,
             }
         }
         Ok(step)
     }
 
     /// Sends EndTxn, unless nothing was added to the transaction and the coordinator does not know of it.
-    fn end(&mut self, transactional_id: Arc<str>, producer: ProducerIdentity, commit: bool) -> Option<Ending> {
+    fn send_end_transaction(
+        &mut self,
+        transactional_id: Arc<str>,
+        producer: ProducerIdentity,
+        commit: bool,
+    ) -> Option<EndStep> {
         let request = EndTransaction {
             transactional_id,
             producer,
             commit,
         };
         self.is_known_to_coordinator
-            .then(|| Ending::End(self.link.call(request)))
+            .then(|| EndStep::End(self.link.call(request)))
     }
 
-    fn retries(&self, kind: RequestKind) -> bool {
+    fn retries_lost_request(&self, kind: RequestKind) -> bool {
         self.link.cluster.network().is_some_and(|n| n.clients_ask_again(kind))
     }
 
-    fn ended(&mut self) {
+    fn reset_transaction(&mut self) {
         self.is_known_to_coordinator = false;
         self.in_transaction = false;
-        for slot in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
-            slot.added = Added::No;
+        for buffer in self.topics.iter_mut().flat_map(|t| &mut t.partitions) {
+            buffer.added = Added::No;
         }
     }
 
-    fn slot(&mut self, record: &ProducerRecord<'_>) -> Result<(usize, usize)> {
+    fn partition_index(&mut self, record: &ProducerRecord<'_>) -> Result<(usize, usize)> {
         let topic = record.topic.0 as usize;
         let count = self.topics.get(topic).map_or(0, |t| t.partitions.len());
         match usize::try_from(record.partition) {
@@ -349,7 +355,7 @@ impl Producer for MemoryProducer {
         let count = self.link.cluster.dispatch(PartitionCount { topic: name })?;
         self.topics.push(Topic {
             name: name.into(),
-            partitions: (0..count).map(|_| Partition::default()).collect(),
+            partitions: (0..count).map(|_| PartitionBuffer::default()).collect(),
         });
         Ok(TopicHandle(self.topics.len() as u32 - 1))
     }
@@ -367,24 +373,26 @@ impl Producer for MemoryProducer {
             // A lower count means that the topic was recreated. Records buffered for the missing partitions will be
             // rejected.
             let count = count.max(topic.partitions.len());
-            topic.partitions.resize_with(count, Partition::default);
+            topic.partitions.resize_with(count, PartitionBuffer::default);
         }
         self.partition_count(topic)
     }
 
     fn send(&mut self, record: &ProducerRecord<'_>) -> Result<Sent> {
         if self.failed.is_some() || self.transactional_id.is_some() && !self.in_transaction {
-            self.usable()?;
+            self.usable_identity()?;
             self.open_transaction()?;
         }
         self.measure(record, usize::MAX)?;
-        let (topic, partition) = self.slot(record).map_err(|e| e.of_class(ErrorClass::Refused))?;
+        let (topic, partition) = self
+            .partition_index(record)
+            .map_err(|e| e.of_class(ErrorClass::Refused))?;
         let timestamp = record.timestamp.unwrap_or_else(|| self.link.cluster.now_ms());
         let batch = &mut self.topics[topic].partitions[partition].batch;
         batch.push(record, timestamp);
-        if batch.size_bytes() >= BATCH_BYTES && matches!(self.get_ready()?, Step::Done(())) {
+        if batch.size_bytes() >= BATCH_BYTES && matches!(self.ensure_initialised()?, Step::Done(())) {
             let outcome = self.flush(topic, partition);
-            self.remember(outcome)?;
+            self.store_failure(outcome)?;
         }
         Ok(Sent::Queued)
     }
@@ -417,11 +425,11 @@ impl Producer for MemoryProducer {
             return Err(INVALID_TXN_STATE.error("init_transactions has been called before"));
         }
         let outcome = self.initialise();
-        self.remember(outcome)
+        self.store_failure(outcome)
     }
 
     fn begin_transaction(&mut self) -> Result<()> {
-        self.usable()?;
+        self.usable_identity()?;
         if self.transactional_id.is_none() || self.in_transaction {
             return Err(
                 INVALID_TXN_STATE.error("a transaction cannot be begun here: no transactional id, or one is open")
@@ -438,10 +446,10 @@ impl Producer for MemoryProducer {
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>> {
         if self.ending.is_none() {
             self.open_transaction()?;
-            self.ending = Some(Ending::Flush(offsets.into(), group.clone()));
+            self.ending = Some(EndStep::Flush(offsets.into(), group.clone()));
         }
         let outcome = self.step_ending(true);
-        self.remember(outcome)
+        self.store_failure(outcome)
     }
 
     fn is_settled(&self) -> bool {
@@ -456,24 +464,24 @@ impl Producer for MemoryProducer {
             self.failed = None;
         }
         let (id, producer) = self.open_transaction()?;
-        if !matches!(self.ending, Some(Ending::End(_))) {
+        if !matches!(self.ending, Some(EndStep::End(_))) {
             if let Step::Pending = self.discard_records()? {
                 return Ok(Step::Pending);
             }
-            self.ending = self.end(id, producer, false);
+            self.ending = self.send_end_transaction(id, producer, false);
             if self.ending.is_none() {
-                self.ended();
+                self.reset_transaction();
                 return Ok(Step::Done(()));
             }
         }
         let outcome = self.step_ending(false);
-        self.remember(outcome)
+        self.store_failure(outcome)
     }
 
     fn take_acknowledged(&mut self, f: &mut dyn FnMut(TopicHandle, i32, i64)) {
         for (topic_at, topic) in self.topics.iter_mut().enumerate() {
-            for (partition_at, slot) in topic.partitions.iter_mut().enumerate() {
-                if let Some(offset) = slot.acknowledged.take() {
+            for (partition_at, buffer) in topic.partitions.iter_mut().enumerate() {
+                if let Some(offset) = buffer.acknowledged.take() {
                     f(TopicHandle(topic_at as u32), partition_at as i32, offset);
                 }
             }
@@ -481,9 +489,9 @@ impl Producer for MemoryProducer {
     }
 }
 
-impl Partition {
+impl PartitionBuffer {
     /// Returns whether no records are buffered or in flight.
-    fn is_quiet(&self) -> bool {
+    fn is_flushed(&self) -> bool {
         self.batch.len() == 0 && self.sending.is_none()
     }
 
@@ -496,7 +504,7 @@ impl Partition {
 }
 
 /// Returns the records of a batch that was rejected for its content. The cluster does not report which one caused it.
-fn refused(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> Vec<RefusedRecord> {
+fn refused_records(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> Vec<RefusedRecord> {
     if ![MESSAGE_TOO_LARGE, INVALID_RECORD].contains(&error.code) {
         return Vec::new();
     }
@@ -528,7 +536,7 @@ fn poll_call<A>(link: &mut Link, call: &mut Call<A>) -> Result<CallState<A>> {
         Some(Reply::Response(Err(error))) if error.class == ErrorClass::Retry => Ok(CallState::Lost(None)),
         Some(Reply::Response(Err(error))) => Err(error),
         Some(Reply::Lost(cause)) => {
-            link.lost(call);
+            link.reconnect_after_loss(call);
             Ok(CallState::Lost(Some(cause)))
         }
     }

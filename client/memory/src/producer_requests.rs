@@ -7,8 +7,8 @@ use millstream_cluster::{
 };
 
 use crate::{
-    batch::Batch, broker::Broker, dispatch::Request, errors::ToError, request_kind::RequestKind, sequence::Stamp,
-    transactions::ProducerIdentity,
+    batch::Batch, broker::Broker, dispatch::Request, errors::ToError, request_kind::RequestKind,
+    sequence::BatchIdentity, transactions::ProducerIdentity,
 };
 
 #[derive(Clone)]
@@ -74,7 +74,7 @@ impl Request for AddPartition {
 pub(crate) struct Produce {
     pub(crate) partition: TopicPartition,
     pub(crate) transactional: bool,
-    pub(crate) stamp: Stamp,
+    pub(crate) identity: BatchIdentity,
     pub(crate) batch: Arc<Batch>,
 }
 
@@ -99,7 +99,7 @@ impl Request for Produce {
             self.batch = Arc::new(self.batch.with_timestamp(now_ms));
         }
         let base_offset = log
-            .append(Some(self.stamp), self.transactional, self.batch)
+            .append(Some(self.identity), self.transactional, self.batch)
             .map_err(|error| error.at(self.partition.clone()))?;
         broker.wake_consumers(&self.partition, !self.transactional);
         Ok(base_offset)
@@ -107,11 +107,11 @@ impl Request for Produce {
 
     fn describe(&self) -> String {
         let TopicPartition { topic, partition } = &self.partition;
-        let Stamp {
+        let BatchIdentity {
             producer_id,
             epoch,
             sequence,
-        } = self.stamp;
+        } = self.identity;
         let records = self.batch.len();
         format!("{topic}-{partition}: {records} from {sequence} by {producer_id} epoch {epoch}")
     }

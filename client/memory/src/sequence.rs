@@ -12,14 +12,14 @@ const REMEMBERED_BATCHES: usize = 5;
 
 /// The producer ID, epoch and base sequence of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Stamp {
+pub(crate) struct BatchIdentity {
     pub(crate) producer_id: i64,
     pub(crate) epoch: i16,
     /// The sequence number of the batch's first record in this partition.
     pub(crate) sequence: i32,
 }
 
-pub(crate) enum Verdict {
+pub(crate) enum SequenceCheck {
     Next,
     /// The batch is already in the log, at this base offset.
     Duplicate(i64),
@@ -36,51 +36,53 @@ pub(crate) struct ProducerState {
 }
 
 /// Returns the sequence number after `count` records. It wraps from `i32::MAX` to 0.
-pub(crate) fn advance(sequence: i32, count: i64) -> i32 {
+pub(crate) fn sequence_after(sequence: i32, count: i64) -> i32 {
     let modulus = i64::from(i32::MAX) + 1;
     i32::try_from((i64::from(sequence) + count) % modulus).unwrap_or(0)
 }
 
 impl ProducerState {
-    pub(crate) fn check(&self, stamp: Stamp, count: i64, transactional: bool) -> Verdict {
-        if stamp.epoch < self.epoch {
-            return Verdict::OldEpoch;
+    pub(crate) fn check(&self, identity: BatchIdentity, count: i64, transactional: bool) -> SequenceCheck {
+        if identity.epoch < self.epoch {
+            return SequenceCheck::OldEpoch;
         }
         #[cfg(feature = "mutants")]
         if NO_DEDUPLICATION.get() {
-            return Verdict::Next;
+            return SequenceCheck::Next;
         }
-        let expected = if stamp.epoch > self.epoch {
+        let expected = if identity.epoch > self.epoch {
             Some(0)
         } else {
             self.next_sequence
         };
         match expected {
-            Some(expected) if expected == stamp.sequence => Verdict::Next,
+            Some(expected) if expected == identity.sequence => SequenceCheck::Next,
             // An unknown producer may start at any sequence number, unless it is transactional.
-            None if !transactional || stamp.sequence == 0 => Verdict::Next,
+            None if !transactional || identity.sequence == 0 => SequenceCheck::Next,
             _ => self
                 .recent
                 .iter()
-                .find(|(first, n, _)| stamp.epoch == self.epoch && *first == stamp.sequence && *n == count)
-                .map_or(Verdict::OutOfOrder, |(_, _, base)| Verdict::Duplicate(*base)),
+                .find(|(first, n, _)| identity.epoch == self.epoch && *first == identity.sequence && *n == count)
+                .map_or(SequenceCheck::OutOfOrder, |(_, _, base)| {
+                    SequenceCheck::Duplicate(*base)
+                }),
         }
     }
 
-    pub(crate) fn appended(&mut self, stamp: Stamp, count: i64, base_offset: i64) {
-        if stamp.epoch != self.epoch {
-            self.epoch = stamp.epoch;
+    pub(crate) fn record_append(&mut self, identity: BatchIdentity, count: i64, base_offset: i64) {
+        if identity.epoch != self.epoch {
+            self.epoch = identity.epoch;
             self.recent.clear();
         }
-        self.next_sequence = Some(advance(stamp.sequence, count));
-        self.recent.push_back((stamp.sequence, count, base_offset));
+        self.next_sequence = Some(sequence_after(identity.sequence, count));
+        self.recent.push_back((identity.sequence, count, base_offset));
         if self.recent.len() > REMEMBERED_BATCHES {
             self.recent.pop_front();
         }
     }
 
     /// Applies a transaction marker. One with a newer epoch fences all older epochs and restarts the sequence.
-    pub(crate) fn marker(&mut self, epoch: i16) {
+    pub(crate) fn apply_marker(&mut self, epoch: i16) {
         if epoch > self.epoch {
             self.epoch = epoch;
             self.recent.clear();

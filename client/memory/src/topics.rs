@@ -202,7 +202,7 @@ impl Topics {
     }
 
     /// Adds partitions to a topic. Fails if `count` is below the current count.
-    pub(crate) fn grow(&mut self, name: &str, count: i32) -> Result<()> {
+    pub(crate) fn add_partitions(&mut self, name: &str, count: i32) -> Result<()> {
         let Some(topic) = self.by_name.get_mut(name) else {
             return Err(UNKNOWN_TOPIC_OR_PARTITION.error(format!("topic {name} does not exist")));
         };

@@ -17,7 +17,7 @@ struct Transaction {
     timeout_ms: i64,
     open: Option<OpenTransaction>,
     /// Whether the last transaction was committed, kept until the next begins so that a retried EndTxn succeeds.
-    ended: Option<bool>,
+    last_committed: Option<bool>,
 }
 
 struct OpenTransaction {
@@ -58,7 +58,7 @@ impl Transactions {
     }
 
     /// Returns the state of a transactional ID, if the caller is its current producer.
-    fn owned(&mut self, id: &str, producer: ProducerIdentity) -> Result<&mut Transaction> {
+    fn check_owner(&mut self, id: &str, producer: ProducerIdentity) -> Result<&mut Transaction> {
         let Some(transaction) = self.by_id.get_mut(id) else {
             return Err(INVALID_PRODUCER_ID_MAPPING.error(format!("transactional id {id} is unknown")));
         };
@@ -72,10 +72,10 @@ impl Transactions {
     }
 
     /// Returns the producer's open transaction, beginning one if necessary.
-    fn opened(&mut self, id: &str, producer: ProducerIdentity, now_ms: i64) -> Result<&mut OpenTransaction> {
-        let transaction = self.owned(id, producer)?;
+    fn open_or_begin(&mut self, id: &str, producer: ProducerIdentity, now_ms: i64) -> Result<&mut OpenTransaction> {
+        let transaction = self.check_owner(id, producer)?;
         let deadline_ms = now_ms.saturating_add(transaction.timeout_ms);
-        transaction.ended = None;
+        transaction.last_committed = None;
         Ok(transaction.open.get_or_insert_with(|| OpenTransaction {
             deadline_ms,
             partitions: BTreeSet::new(),
@@ -109,7 +109,7 @@ impl Broker {
                 producer,
                 timeout_ms,
                 open: None,
-                ended: None,
+                last_committed: None,
             };
             self.transactions.by_id.insert(id.to_owned(), fresh);
         }
@@ -128,7 +128,7 @@ impl Broker {
             return;
         };
         let old = transaction.producer;
-        transaction.ended = None;
+        transaction.last_committed = None;
         // As in Kafka, the highest epoch is reserved for the fencing marker.
         let fencing_epoch = old.epoch.saturating_add(1);
         transaction.producer = if fencing_epoch == i16::MAX {
@@ -140,7 +140,7 @@ impl Broker {
             }
         };
         if let Some(open) = transaction.open.take() {
-            self.settle(open, old.id, fencing_epoch, false);
+            self.complete_transaction(open, old.id, fencing_epoch, false);
         }
     }
 
@@ -152,7 +152,7 @@ impl Broker {
         now_ms: i64,
     ) -> Result<()> {
         self.topics.log(partition)?;
-        let open = self.transactions.opened(id, producer, now_ms)?;
+        let open = self.transactions.open_or_begin(id, producer, now_ms)?;
         open.partitions.insert(partition.clone());
         Ok(())
     }
@@ -166,7 +166,7 @@ impl Broker {
         offsets: &[OffsetToCommit],
         now_ms: i64,
     ) -> Result<()> {
-        let open = self.transactions.opened(id, producer, now_ms)?;
+        let open = self.transactions.open_or_begin(id, producer, now_ms)?;
         open.groups.insert(group.group_id.clone());
         self.groups.check_transactional_commit(group, offsets)?;
         check_sizes(&group.group_id, offsets).map_err(|error| match error.code {
@@ -178,20 +178,20 @@ impl Broker {
             let log = self.topics.log(&offset.partition);
             log.map_err(|e| e.of_class(ErrorClass::AbortTransaction))?;
         }
-        self.groups.hold_offsets(&group.group_id, producer.id, offsets);
+        self.groups.add_pending_offsets(&group.group_id, producer.id, offsets);
         Ok(())
     }
 
     pub(crate) fn end_transaction(&mut self, id: &str, producer: ProducerIdentity, commit: bool) -> Result<()> {
-        let transaction = self.transactions.owned(id, producer)?;
+        let transaction = self.transactions.check_owner(id, producer)?;
         let Some(open) = transaction.open.take() else {
-            if transaction.ended == Some(commit) {
+            if transaction.last_committed == Some(commit) {
                 return Ok(());
             }
             return Err(INVALID_TXN_STATE.error(format!("transactional id {id} has no open transaction to end")));
         };
-        transaction.ended = Some(commit);
-        self.settle(open, producer.id, producer.epoch, commit);
+        transaction.last_committed = Some(commit);
+        self.complete_transaction(open, producer.id, producer.epoch, commit);
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Broker {
     }
 
     /// Completes a transaction: writes its markers, and commits or drops its offsets.
-    fn settle(&mut self, open: OpenTransaction, producer_id: i64, epoch: i16, commit: bool) {
+    fn complete_transaction(&mut self, open: OpenTransaction, producer_id: i64, epoch: i16, commit: bool) {
         for partition in &open.partitions {
             // The topic may have been deleted meanwhile.
             if let Ok((log, _)) = self.topics.log_mut(partition) {
@@ -223,7 +223,7 @@ impl Broker {
             }
         }
         for group in &open.groups {
-            self.groups.settle_offsets(group, producer_id, commit);
+            self.groups.complete_pending_offsets(group, producer_id, commit);
         }
     }
 }

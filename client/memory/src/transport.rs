@@ -93,7 +93,7 @@ struct InFlight<R: Request> {
 }
 
 impl<R: Request> InFlight<R> {
-    fn settle(&mut self, reply: Reply<R::Response>) {
+    fn complete(&mut self, reply: Reply<R::Response>) {
         self.slot
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -128,12 +128,12 @@ where
 
     fn answer(&mut self) {
         if let Some(response) = self.response.take() {
-            self.settle(Reply::Response(response));
+            self.complete(Reply::Response(response));
         }
     }
 
     fn lose(&mut self, cause: NetworkError) {
-        self.settle(Reply::Lost(cause));
+        self.complete(Reply::Lost(cause));
     }
 }
 
@@ -184,7 +184,7 @@ impl Link {
 
     /// Reconnects after a call got no response, as real clients do. Requests in flight on the old connection may then
     /// arrive after later ones.
-    pub(crate) fn lost<A>(&mut self, call: &Call<A>) {
+    pub(crate) fn reconnect_after_loss<A>(&mut self, call: &Call<A>) {
         if let Call::InFlight { connection, .. } = call
             && *connection == self.connection.number
         {

@@ -11,7 +11,7 @@ pub(super) struct Candidate<'a> {
     pub(super) previous: TaskLists,
 }
 
-struct Balance<'a> {
+struct Assignor<'a> {
     candidates: &'a [Candidate<'a>],
     assigned: Vec<TaskLists>,
 }
@@ -26,16 +26,16 @@ pub(super) fn assign(
     if candidates.is_empty() {
         return BTreeMap::new();
     }
-    let mut balance = Balance {
+    let mut assignor = Assignor {
         candidates,
         assigned: candidates.iter().map(|_| TaskLists::default()).collect(),
     };
-    balance.active(tasks);
+    assignor.assign_active(tasks);
     for _ in 0..replicas {
-        balance.standbys(stateful, (stateful.len() * replicas).div_ceil(candidates.len()));
+        assignor.assign_standbys(stateful, (stateful.len() * replicas).div_ceil(candidates.len()));
     }
     let mut target = BTreeMap::new();
-    for (candidate, mut lists) in candidates.iter().zip(balance.assigned) {
+    for (candidate, mut lists) in candidates.iter().zip(assignor.assigned) {
         lists.active.sort();
         lists.standby.sort();
         target.insert(candidate.id.to_owned(), lists);
@@ -43,28 +43,28 @@ pub(super) fn assign(
     target
 }
 
-impl Balance<'_> {
-    fn active(&mut self, tasks: &[TaskId]) {
+impl Assignor<'_> {
+    fn assign_active(&mut self, tasks: &[TaskId]) {
         let floor = tasks.len() / self.candidates.len();
         let mut extra = tasks.len() % self.candidates.len();
-        let mut left: BTreeSet<&TaskId> = tasks.iter().collect();
+        let mut unassigned: BTreeSet<&TaskId> = tasks.iter().collect();
         // Members keep their tasks up to the even share, and then one more while the remainder lasts.
         for at in 0..self.candidates.len() {
-            self.keep(at, floor, &mut left, |lists| &lists.active);
+            self.keep_previous(at, floor, &mut unassigned, |lists| &lists.active);
         }
         for at in 0..self.candidates.len() {
             if extra > 0
                 && self.assigned[at].active.len() == floor
-                && self.keep(at, floor + 1, &mut left, |l| &l.active)
+                && self.keep_previous(at, floor + 1, &mut unassigned, |l| &l.active)
             {
                 extra -= 1;
             }
         }
         // An unassigned task goes to a member that has its standby replica.
         for at in 0..self.candidates.len() {
-            self.keep(at, floor, &mut left, |lists| &lists.standby);
+            self.keep_previous(at, floor, &mut unassigned, |lists| &lists.standby);
         }
-        for task in left {
+        for task in unassigned {
             let open = |at: &usize| self.assigned[*at].active.len() < floor + usize::from(extra > 0);
             if let Some(at) = (0..self.candidates.len()).filter(open).min_by_key(|at| self.load(*at)) {
                 extra -= usize::from(self.assigned[at].active.len() == floor);
@@ -74,16 +74,16 @@ impl Balance<'_> {
     }
 
     /// Assigns the candidate its previous tasks until it has `limit`. Returns whether it assigned any.
-    fn keep(
+    fn keep_previous(
         &mut self,
         at: usize,
         limit: usize,
-        left: &mut BTreeSet<&TaskId>,
+        unassigned: &mut BTreeSet<&TaskId>,
         earlier: impl Fn(&TaskLists) -> &Vec<TaskId>,
     ) -> bool {
         let mut any = false;
         for task in earlier(&self.candidates[at].previous) {
-            if self.assigned[at].active.len() < limit && left.remove(task) {
+            if self.assigned[at].active.len() < limit && unassigned.remove(task) {
                 self.assigned[at].active.push(*task);
                 any = true;
             }
@@ -112,7 +112,7 @@ impl Balance<'_> {
 
     /// Adds one standby of each stateful task, if a process without a replica of it is left. Members keep their
     /// previous standbys only up to `share`, so that new members get some.
-    fn standbys(&mut self, stateful: &BTreeSet<TaskId>, share: usize) {
+    fn assign_standbys(&mut self, stateful: &BTreeSet<TaskId>, share: usize) {
         for task in stateful {
             let holds = |lists: &TaskLists| lists.active.contains(task) || lists.standby.contains(task);
             let taken: BTreeSet<&str> = self

@@ -11,7 +11,7 @@ use millstream_cluster::{
 use super::{
     Groups, Membership,
     assign::{Candidate, assign},
-    member::{Member, Occupancy},
+    member::{Member, TaskHolders},
     streams::{StreamsGroup, TopicFingerprint},
     validate,
 };
@@ -47,7 +47,7 @@ impl Broker {
         if request.member_epoch == -1 {
             return Ok(streams.leave(request));
         }
-        validate::live(request, &streams.topology)?;
+        validate::existing_member(request, &streams.topology)?;
         streams.update(request, config, now_ms)?;
         Ok(streams.respond(request, config, topics, now_ms))
     }
@@ -105,7 +105,7 @@ impl StreamsGroup {
 
     fn leave(&mut self, request: &HeartbeatRequest) -> HeartbeatResponse {
         if request.shutdown_application {
-            self.shutdown_by = Some(request.member_id.clone());
+            self.shutdown_requested_by = Some(request.member_id.clone());
         }
         self.remove(&request.member_id);
         HeartbeatResponse {
@@ -134,7 +134,7 @@ impl StreamsGroup {
     /// assignment.
     fn refresh_member(&mut self, request: &HeartbeatRequest, config: &MemoryClusterConfig, now_ms: i64) {
         if request.shutdown_application {
-            self.shutdown_by = Some(request.member_id.clone());
+            self.shutdown_requested_by = Some(request.member_id.clone());
         }
         let Some(member) = self.members.get_mut(&request.member_id) else {
             return;
@@ -185,7 +185,7 @@ impl StreamsGroup {
             }
         }
         status.extend(self.topic_status(&layout));
-        if let Some(member) = &self.shutdown_by {
+        if let Some(member) = &self.shutdown_requested_by {
             let text = format!(
                 "Streams group member {member} encountered a fatal error and requested a shutdown for the entire application."
             );
@@ -193,7 +193,7 @@ impl StreamsGroup {
         }
         let assigned = self.reconcile(request, now_ms);
         self.create_internal_topics(&layout.missing, topics);
-        self.internal = layout.internal;
+        self.internal_partition_counts = layout.internal;
         HeartbeatResponse {
             member_epoch: self.members.get(&request.member_id).map_or(0, |m| m.epoch),
             heartbeat_interval_ms: config.heartbeat_interval_ms,
@@ -265,8 +265,8 @@ impl StreamsGroup {
         let target = self.target.get(id).cloned().unwrap_or_default();
         let before = member.assigned.lists();
         let members = &self.members;
-        let occupancy = |me: &Member| Occupancy::of(members.iter().chain(std::iter::once((id, me))));
-        member.reconcile(&target, self.target_epoch, request.owned.as_ref(), occupancy, now_ms);
+        let holders = |me: &Member| TaskHolders::of(members.iter().chain(std::iter::once((id, me))));
+        member.reconcile(&target, self.target_epoch, request.owned.as_ref(), holders, now_ms);
         let after = member.assigned.lists();
         let changed = before != after;
         if changed && member.user_endpoint.is_some() {

@@ -64,19 +64,19 @@ pub(super) struct Member {
 
 /// The current holders of each task, including this member. A task that is being revoked is still held.
 #[derive(Default)]
-pub(super) struct Occupancy {
+pub(super) struct TaskHolders {
     active: BTreeMap<TaskId, Vec<(String, String)>>,
     standby: BTreeMap<TaskId, Vec<(String, String)>>,
 }
 
-impl Occupancy {
+impl TaskHolders {
     pub(super) fn of<'a>(members: impl Iterator<Item = (&'a String, &'a Member)>) -> Self {
-        let mut occupancy = Occupancy::default();
+        let mut holders = TaskHolders::default();
         for (id, member) in members {
             for tasks in [&member.assigned, &member.revoking] {
                 for (held, map) in [
-                    (&tasks.active, &mut occupancy.active),
-                    (&tasks.standby, &mut occupancy.standby),
+                    (&tasks.active, &mut holders.active),
+                    (&tasks.standby, &mut holders.standby),
                 ] {
                     for task in held.keys() {
                         let holder = (id.clone(), member.process_id.clone());
@@ -85,7 +85,7 @@ impl Occupancy {
                 }
             }
         }
-        occupancy
+        holders
     }
 
     /// Returns whether no member runs the task, and the receiving process has no standby of it.
@@ -122,7 +122,7 @@ impl Member {
         target: &TaskLists,
         target_epoch: i32,
         owned: Option<&TaskLists>,
-        others: impl FnOnce(&Member) -> Occupancy,
+        others: impl FnOnce(&Member) -> TaskHolders,
         now_ms: i64,
     ) {
         match self.state {
@@ -153,7 +153,7 @@ impl Member {
             self.revoke_deadline_ms = Some(now_ms.saturating_add(self.rebalance_timeout_ms));
             return;
         }
-        let occupancy = others(self);
+        let holders = others(self);
         let mut waiting = false;
         for task in target
             .active
@@ -162,7 +162,7 @@ impl Member {
             .copied()
             .collect::<Vec<_>>()
         {
-            if occupancy.active_is_free(&task, &self.process_id) {
+            if holders.active_is_free(&task, &self.process_id) {
                 self.assigned.active.insert(task, target_epoch);
             } else {
                 waiting = true;
@@ -175,7 +175,7 @@ impl Member {
             .copied()
             .collect::<Vec<_>>()
         {
-            if occupancy.standby_is_free(&task, &self.process_id) {
+            if holders.standby_is_free(&task, &self.process_id) {
                 self.assigned.standby.insert(task, target_epoch);
             } else {
                 waiting = true;
@@ -189,7 +189,7 @@ impl Member {
     }
 
     /// Returns the epoch in which the member got an active task that it still holds or is revoking.
-    pub(super) fn since(&self, task: &TaskId) -> Option<i32> {
+    pub(super) fn assignment_epoch(&self, task: &TaskId) -> Option<i32> {
         let holds = |tasks: &OwnedTasks| tasks.active.get(task).copied();
         holds(&self.assigned).or_else(|| holds(&self.revoking))
     }

@@ -131,7 +131,7 @@ impl Groups {
     }
 
     /// Deletes groups that have neither members nor offsets. A broker does this every ten minutes.
-    pub(crate) fn forget_idle(&mut self) {
+    pub(crate) fn delete_idle(&mut self) {
         let is_idle = |group: &Group| match &group.membership {
             Membership::Classic(group) => group.is_idle(),
             other => other.is_empty(),
@@ -148,7 +148,7 @@ impl Groups {
         for s in &mut topology.subtopologies {
             s.copartition_groups.clear();
             for topic in s.internal_topics_mut() {
-                if let Some(partitions) = streams.internal.get(&topic.name) {
+                if let Some(partitions) = streams.internal_partition_counts.get(&topic.name) {
                     topic.partitions = *partitions;
                 }
             }
@@ -269,10 +269,10 @@ impl Groups {
     }
 
     /// Renews the session of a classic member after a non-transactional commit.
-    pub(crate) fn has_committed(&mut self, identity: &GroupIdentity, now_ms: i64) {
+    pub(crate) fn renew_session_after_commit(&mut self, identity: &GroupIdentity, now_ms: i64) {
         let group = self.by_id.get_mut(&identity.group_id).map(|g| &mut g.membership);
         if let Some(Membership::Classic(group)) = group {
-            group.has_committed(identity, now_ms);
+            group.renew_session_after_commit(identity, now_ms);
         }
     }
 
@@ -281,14 +281,14 @@ impl Groups {
     }
 
     /// Holds the offsets of an open transaction until it ends.
-    pub(crate) fn hold_offsets(&mut self, group: &str, producer_id: i64, offsets: &[OffsetToCommit]) {
+    pub(crate) fn add_pending_offsets(&mut self, group: &str, producer_id: i64, offsets: &[OffsetToCommit]) {
         let group = self.by_id.entry(group.to_owned()).or_default();
-        group.offsets.hold(producer_id, offsets);
+        group.offsets.add_pending(producer_id, offsets);
     }
 
-    pub(crate) fn settle_offsets(&mut self, group: &str, producer_id: i64, commit: bool) {
+    pub(crate) fn complete_pending_offsets(&mut self, group: &str, producer_id: i64, commit: bool) {
         if let Some(group) = self.by_id.get_mut(group) {
-            group.offsets.settle(producer_id, commit);
+            group.offsets.complete_pending(producer_id, commit);
         }
     }
 }

@@ -9,12 +9,12 @@ use crate::errors::ToError;
 pub(super) struct Offsets {
     committed: BTreeMap<TopicPartition, OffsetToCommit>,
     /// The pending offsets of open transactions, by producer ID.
-    held: BTreeMap<i64, BTreeMap<TopicPartition, OffsetToCommit>>,
+    pending: BTreeMap<i64, BTreeMap<TopicPartition, OffsetToCommit>>,
 }
 
 impl Offsets {
     pub(super) fn is_empty(&self) -> bool {
-        self.committed.is_empty() && self.held.is_empty()
+        self.committed.is_empty() && self.pending.is_empty()
     }
 
     pub(super) fn all(&self) -> Vec<OffsetToCommit> {
@@ -31,23 +31,26 @@ impl Offsets {
         self.committed.retain(|partition, _| !partitions.contains(partition));
     }
 
-    pub(super) fn hold(&mut self, producer_id: i64, offsets: &[OffsetToCommit]) {
-        let held = self.held.entry(producer_id).or_default();
+    pub(super) fn add_pending(&mut self, producer_id: i64, offsets: &[OffsetToCommit]) {
+        let pending = self.pending.entry(producer_id).or_default();
         for offset in offsets {
-            held.insert(offset.partition.clone(), offset.clone());
+            pending.insert(offset.partition.clone(), offset.clone());
         }
     }
 
-    pub(super) fn settle(&mut self, producer_id: i64, commit: bool) {
-        let held = self.held.remove(&producer_id).unwrap_or_default();
+    pub(super) fn complete_pending(&mut self, producer_id: i64, commit: bool) {
+        let pending = self.pending.remove(&producer_id).unwrap_or_default();
         if commit {
-            self.committed.extend(held);
+            self.committed.extend(pending);
         }
     }
 
     /// Returns all offsets, or `Retry` while a transaction holds one.
     pub(super) fn all_stable(&self) -> Result<Vec<OffsetToCommit>> {
-        let partitions = self.committed.keys().chain(self.held.values().flat_map(BTreeMap::keys));
+        let partitions = self
+            .committed
+            .keys()
+            .chain(self.pending.values().flat_map(BTreeMap::keys));
         let partitions: BTreeSet<TopicPartition> = partitions.cloned().collect();
         self.fetch(&partitions.into_iter().collect::<Vec<_>>(), true)
     }
@@ -55,7 +58,7 @@ impl Offsets {
     pub(super) fn fetch(&self, partitions: &[TopicPartition], require_stable: bool) -> Result<Vec<OffsetToCommit>> {
         let unstable = partitions
             .iter()
-            .find(|p| self.held.values().any(|held| held.contains_key(p)));
+            .find(|p| self.pending.values().any(|pending| pending.contains_key(p)));
         if let Some(partition) = unstable.filter(|_| require_stable) {
             return Err(UNSTABLE_OFFSET_COMMIT.on(
                 partition,

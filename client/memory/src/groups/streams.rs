@@ -23,13 +23,13 @@ pub(super) struct StreamsGroup {
     pub(super) topology: Arc<TopologyDescription>,
     pub(super) topics: TopicFingerprint,
     /// The partition counts of the internal topics. Empty while any topic is missing or wrongly partitioned.
-    pub(super) internal: BTreeMap<String, i32>,
+    pub(super) internal_partition_counts: BTreeMap<String, i32>,
     /// The end of the initial rebalance delay, during which more members may join.
     pub(super) delay_until_ms: i64,
     pub(super) last_assignment_ms: Option<i64>,
     pub(super) endpoint_epoch: i32,
     /// The member that requested the application's shutdown.
-    pub(super) shutdown_by: Option<String>,
+    pub(super) shutdown_requested_by: Option<String>,
     /// Internal topics that could not be created, with the reason.
     pub(super) creation_failures: BTreeMap<String, String>,
 }
@@ -43,11 +43,11 @@ impl StreamsGroup {
             members: BTreeMap::new(),
             topology,
             topics: Vec::new(),
-            internal: BTreeMap::new(),
+            internal_partition_counts: BTreeMap::new(),
             delay_until_ms: 0,
             last_assignment_ms: None,
             endpoint_epoch: 0,
-            shutdown_by: None,
+            shutdown_requested_by: None,
             creation_failures: BTreeMap::new(),
         }
     }
@@ -65,7 +65,7 @@ impl StreamsGroup {
             }
         }
         if self.members.is_empty() {
-            self.shutdown_by = None;
+            self.shutdown_requested_by = None;
         }
     }
 
@@ -106,7 +106,8 @@ impl StreamsGroup {
         if identity.member_epoch == member.epoch {
             return Ok(());
         }
-        let since = |partition: &TopicPartition| self.tasks_of(partition).find_map(|task| member.since(&task));
+        let since =
+            |partition: &TopicPartition| self.tasks_of(partition).find_map(|task| member.assignment_epoch(&task));
         let old_but_owned = |o: &OffsetToCommit| since(&o.partition).is_some_and(|at| at <= identity.member_epoch);
         if identity.member_epoch < member.epoch && offsets.iter().all(old_but_owned) {
             return Ok(());

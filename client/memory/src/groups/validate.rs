@@ -36,7 +36,7 @@ pub(super) fn join(request: &HeartbeatRequest) -> Result<&TopologyDescription> {
 }
 
 /// Validates the heartbeat of an existing member.
-pub(super) fn live(request: &HeartbeatRequest, topology: &TopologyDescription) -> Result<()> {
+pub(super) fn existing_member(request: &HeartbeatRequest, topology: &TopologyDescription) -> Result<()> {
     if request.topology.is_some() {
         return Err(INVALID_REQUEST.error("Topology can only be provided when (re-)joining."));
     }

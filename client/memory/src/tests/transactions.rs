@@ -7,7 +7,7 @@ use super::{World, drain, no_member, partition, send};
 use crate::{
     batch::Batch,
     producer_requests::{AddOffsets, AddPartition, EndTransaction, Produce},
-    sequence::Stamp,
+    sequence::BatchIdentity,
 };
 
 #[test]
@@ -128,7 +128,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
                 millstream_cluster::ProducerRecord::new(millstream_cluster::TopicHandle(0), 0, None, Some(value));
             batch.push(&record, 0);
         }
-        let stamp = Stamp {
+        let stamp = BatchIdentity {
             producer_id: producer.id,
             epoch: producer_epoch,
             sequence,

@@ -31,7 +31,7 @@ impl ClassicGroup {
     }
 
     /// Renews the session of a member that has committed.
-    pub(crate) fn has_committed(&mut self, identity: &GroupIdentity, now_ms: i64) {
+    pub(crate) fn renew_session_after_commit(&mut self, identity: &GroupIdentity, now_ms: i64) {
         if let Some(member) = self.members.get_mut(&identity.member_id) {
             member.renew_session(now_ms);
         }

@@ -61,23 +61,23 @@ impl ClassicGroup {
         let outcome = match &join.identity.instance_id {
             Some(instance_id) if member_id.is_empty() => {
                 let new_id = context.member_id(Some(instance_id));
-                match self.with_instance(instance_id).cloned() {
-                    Some(old_id) => self.replace(&old_id, new_id, join, promise, now_ms),
+                match self.member_id_of_instance(instance_id).cloned() {
+                    Some(old_id) => self.replace_static_member(&old_id, new_id, join, promise, now_ms),
                     None => self.add(new_id, join, context.config, promise, now_ms),
                 }
             }
             None if member_id.is_empty() => {
                 let new_id = context.member_id(None);
                 let until_ms = now_ms.saturating_add(i64::from(join.session_timeout_ms));
-                self.unused_ids.insert(new_id.clone(), until_ms);
+                self.pending_member_ids.insert(new_id.clone(), until_ms);
                 return Ok(Some(ClassicResponse::Named(new_id)));
             }
-            None if self.unused_ids.remove(member_id).is_some() => {
+            None if self.pending_member_ids.remove(member_id).is_some() => {
                 self.add(member_id.clone(), join, context.config, promise, now_ms)
             }
             _ => self.join_again(join, promise, now_ms)?,
         };
-        self.settle(now_ms);
+        self.try_complete_rebalance(now_ms);
         Ok(outcome)
     }
 
@@ -86,8 +86,8 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) || self.members.len() < max_size {
             return Ok(());
         }
-        if self.unused_ids.remove(member_id).is_some() {
-            self.settle(now_ms);
+        if self.pending_member_ids.remove(member_id).is_some() {
+            self.try_complete_rebalance(now_ms);
         }
         let text = format!("The group has reached its maximum size of {max_size} members.");
         Err(GROUP_MAX_SIZE_REACHED.error(text))
@@ -113,9 +113,9 @@ impl ClassicGroup {
         self.members.insert(member_id, member);
         self.member_joined();
         if self.state == State::Empty {
-            self.prepare_first(config.initial_rebalance_delay_ms, now_ms);
+            self.prepare_first_rebalance(config.initial_rebalance_delay_ms, now_ms);
         } else {
-            self.prepare(now_ms);
+            self.prepare_rebalance(now_ms);
         }
         None
     }
@@ -137,16 +137,16 @@ impl ClassicGroup {
             State::Empty | State::PreparingRebalance { .. } => false,
         };
         if is_unchanged {
-            return Ok(Some(ClassicResponse::Joined(self.joined(member_id))));
+            return Ok(Some(ClassicResponse::Joined(self.join_response(member_id))));
         }
         self.wait_for_generation(member_id, join, promise);
-        self.prepare(now_ms);
+        self.prepare_rebalance(now_ms);
         Ok(None)
     }
 
     /// Replaces a static member with its new incarnation. A stable group does not rebalance unless the protocol
     /// changes, even if the subscription does.
-    fn replace(
+    fn replace_static_member(
         &mut self,
         old_id: &str,
         new_id: String,
@@ -167,11 +167,11 @@ impl ClassicGroup {
         if self.state == State::Stable && self.best_protocol() == self.protocol {
             return Some(ClassicResponse::Joined(JoinedGroup {
                 skip_assignment: self.is_leader(&new_id),
-                ..self.joined(&new_id)
+                ..self.join_response(&new_id)
             }));
         }
         self.wait_for_generation(&new_id, join, promise);
-        self.prepare(now_ms);
+        self.prepare_rebalance(now_ms);
         None
     }
 
@@ -183,7 +183,7 @@ impl ClassicGroup {
     }
 
     /// Builds a member's JoinGroup response for the current generation.
-    pub(super) fn joined(&self, member_id: &str) -> JoinedGroup {
+    pub(super) fn join_response(&self, member_id: &str) -> JoinedGroup {
         let describe = |(member_id, member): (&String, &Member)| JoinedMember {
             member_id: member_id.clone(),
             instance_id: member.instance_id.clone(),

@@ -44,7 +44,7 @@ struct FirstRebalance {
     /// The length of the current delay.
     delay_ms: i64,
     /// The remaining time by which the delay may be extended.
-    left_ms: i64,
+    remaining_ms: i64,
     member_joined: bool,
 }
 
@@ -57,7 +57,7 @@ pub(super) struct ClassicGroup {
     leader: Option<String>,
     members: BTreeMap<String, Member>,
     /// Member IDs that have been issued but not used to join yet, with their expiry times.
-    unused_ids: BTreeMap<String, i64>,
+    pending_member_ids: BTreeMap<String, i64>,
     /// The deadline for each member's SyncGroup.
     sync_until_ms: i64,
     /// The wakers of completed requests, to be called after the lock is released.
@@ -77,7 +77,7 @@ impl ClassicGroup {
 
     /// Returns whether the group has neither members nor unused member IDs.
     pub(super) fn is_idle(&self) -> bool {
-        self.members.is_empty() && self.unused_ids.is_empty()
+        self.members.is_empty() && self.pending_member_ids.is_empty()
     }
 
     pub(super) fn has_waiting_member(&self) -> bool {
@@ -92,7 +92,7 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member_id)
     }
 
-    fn with_instance(&self, instance_id: &str) -> Option<&String> {
+    fn member_id_of_instance(&self, instance_id: &str) -> Option<&String> {
         let mut members = self.members.iter();
         let found = members.find(|(_, m)| m.instance_id.as_deref() == Some(instance_id));
         found.map(|(member_id, _)| member_id)
@@ -101,7 +101,7 @@ impl ClassicGroup {
     /// Looks up a member. A replaced static member gets FENCED_INSTANCE_ID if it sends its instance ID.
     fn member_mut(&mut self, identity: &ClassicIdentity) -> Result<&mut Member> {
         if let Some(instance_id) = &identity.instance_id {
-            match self.with_instance(instance_id) {
+            match self.member_id_of_instance(instance_id) {
                 None => return Err(unknown_member(&identity.member_id)),
                 Some(member_id) if *member_id != identity.member_id => return Err(fenced(instance_id)),
                 Some(_) => {}

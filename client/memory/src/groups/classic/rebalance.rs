@@ -13,19 +13,19 @@ impl ClassicGroup {
     }
 
     /// Starts the first rebalance of an empty group.
-    pub(super) fn prepare_first(&mut self, delay_ms: i64, now_ms: i64) {
+    pub(super) fn prepare_first_rebalance(&mut self, delay_ms: i64, now_ms: i64) {
         self.state = State::PreparingRebalance {
             until_ms: now_ms.saturating_add(delay_ms),
             first: Some(FirstRebalance {
                 delay_ms,
-                left_ms: self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0),
+                remaining_ms: self.rebalance_timeout_ms().saturating_sub(delay_ms).max(0),
                 member_joined: false,
             }),
         };
     }
 
     /// Starts a rebalance, unless one is already being prepared.
-    pub(super) fn prepare(&mut self, now_ms: i64) {
+    pub(super) fn prepare_rebalance(&mut self, now_ms: i64) {
         if !matches!(self.state, State::CompletingRebalance | State::Stable) {
             return;
         }
@@ -48,19 +48,19 @@ impl ClassicGroup {
     }
 
     /// Starts the next generation if the rebalance is complete.
-    pub(super) fn settle(&mut self, now_ms: i64) {
+    pub(super) fn try_complete_rebalance(&mut self, now_ms: i64) {
         let State::PreparingRebalance { until_ms, first } = self.state else {
             return;
         };
         let is_over = until_ms <= now_ms;
         match first {
-            Some(first) if is_over && first.member_joined && first.left_ms > 0 => {
-                let delay_ms = first.delay_ms.min(first.left_ms);
+            Some(first) if is_over && first.member_joined && first.remaining_ms > 0 => {
+                let delay_ms = first.delay_ms.min(first.remaining_ms);
                 self.state = State::PreparingRebalance {
                     until_ms: now_ms.saturating_add(delay_ms),
                     first: Some(FirstRebalance {
                         delay_ms,
-                        left_ms: first.left_ms.saturating_sub(delay_ms),
+                        remaining_ms: first.remaining_ms.saturating_sub(delay_ms),
                         member_joined: false,
                     }),
                 };
@@ -73,7 +73,7 @@ impl ClassicGroup {
 
     /// Returns whether all members have joined. A client that holds an unused member ID is also expected to join.
     fn have_all_joined(&self) -> bool {
-        self.unused_ids.is_empty() && self.members.values().all(super::member::Member::has_joined)
+        self.pending_member_ids.is_empty() && self.members.values().all(super::member::Member::has_joined)
     }
 
     fn begin_generation(&mut self, now_ms: i64) {
@@ -88,7 +88,7 @@ impl ClassicGroup {
         for member_id in late {
             self.remove(&member_id);
         }
-        if !self.elect() {
+        if !self.elect_leader() {
             let until_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
             self.state = State::PreparingRebalance { until_ms, first: None };
             return;
@@ -101,7 +101,7 @@ impl ClassicGroup {
         }
         self.state = State::CompletingRebalance;
         self.sync_until_ms = now_ms.saturating_add(self.rebalance_timeout_ms());
-        let responses: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();
+        let responses: Vec<_> = self.members.keys().map(|id| self.join_response(id)).collect();
         for (member, joined) in self.members.values_mut().zip(responses) {
             self.to_wake.extend(member.respond(Ok(ClassicResponse::Joined(joined))));
             member.renew_session(now_ms);
@@ -112,7 +112,7 @@ impl ClassicGroup {
 
     /// Elects a leader, keeping the current one if it has joined. Returns `false` if there are members but none has
     /// joined.
-    fn elect(&mut self) -> bool {
+    fn elect_leader(&mut self) -> bool {
         let has_joined = |id: &String| self.members.get(id).is_some_and(super::member::Member::has_joined);
         if !self.leader.as_ref().is_some_and(has_joined) {
             let first = self.members.iter().find(|(_, m)| m.has_joined());

@@ -4,7 +4,7 @@ use super::{ClassicGroup, State};
 impl ClassicGroup {
     /// Runs the timers that are due, and returns the number of members that timed out.
     pub(crate) fn run_timers(&mut self, now_ms: i64) -> u64 {
-        self.unused_ids.retain(|_, until_ms| *until_ms > now_ms);
+        self.pending_member_ids.retain(|_, until_ms| *until_ms > now_ms);
         let sync_is_over = self.sync_until_ms().is_some_and(|at| at <= now_ms);
         let members = self.members.iter();
         let gone = members.filter(|(_, m)| m.session_until_ms() <= now_ms || sync_is_over && !m.synced);
@@ -13,9 +13,9 @@ impl ClassicGroup {
             self.remove(member_id);
         }
         if !gone.is_empty() {
-            self.prepare(now_ms);
+            self.prepare_rebalance(now_ms);
         }
-        self.settle(now_ms);
+        self.try_complete_rebalance(now_ms);
         gone.len() as u64
     }
 
@@ -28,7 +28,7 @@ impl ClassicGroup {
 
     pub(crate) fn next_timeout_ms(&self) -> i64 {
         let sessions = self.members.values().map(super::member::Member::session_until_ms);
-        let ids = self.unused_ids.values().copied();
+        let ids = self.pending_member_ids.values().copied();
         let rebalance = match self.state {
             State::PreparingRebalance { until_ms, .. } => Some(until_ms),
             _ => self.sync_until_ms(),

@@ -72,17 +72,17 @@ impl ClassicGroup {
     /// Removes a member. A static member may be identified by its instance ID alone.
     pub(super) fn leave(&mut self, identity: &ClassicIdentity, now_ms: i64) -> Result<ClassicResponse> {
         let by_instance = identity.instance_id.as_ref().filter(|_| identity.member_id.is_empty());
-        let member_id = by_instance.and_then(|instance_id| self.with_instance(instance_id));
+        let member_id = by_instance.and_then(|instance_id| self.member_id_of_instance(instance_id));
         let member_id = member_id.unwrap_or(&identity.member_id).clone();
-        if self.unused_ids.remove(&member_id).is_none() {
+        if self.pending_member_ids.remove(&member_id).is_none() {
             self.member_mut(&ClassicIdentity {
                 member_id: member_id.clone(),
                 ..identity.clone()
             })?;
             self.remove(&member_id);
-            self.prepare(now_ms);
+            self.prepare_rebalance(now_ms);
         }
-        self.settle(now_ms);
+        self.try_complete_rebalance(now_ms);
         Ok(ClassicResponse::Left)
     }
 }
