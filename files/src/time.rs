@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use crate::problem::Problem;
 
 /// The newtype name by which this crate's readers and writers recognize a [`Timestamp`].
-pub(crate) const TIMESTAMP: &str = "MillstreamTimestamp";
+pub(crate) const TIMESTAMP_NEWTYPE: &str = "MillstreamTimestamp";
 const BILLION: i128 = 1_000_000_000;
 /// The years 1980 to 2286, in seconds. The ranges of different units do not overlap, and exclude digits such as
 /// 20250304 and 202503041030.
@@ -44,13 +44,13 @@ impl fmt::Display for Timestamp {
 
 impl Serialize for Timestamp {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_newtype_struct(TIMESTAMP, &self.0)
+        serializer.serialize_newtype_struct(TIMESTAMP_NEWTYPE, &self.0)
     }
 }
 
 impl<'de> Deserialize<'de> for Timestamp {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_newtype_struct(TIMESTAMP, TimestampVisitor)
+        deserializer.deserialize_newtype_struct(TIMESTAMP_NEWTYPE, TimestampVisitor)
     }
 }
 

@@ -105,10 +105,10 @@ impl Bindings {
     pub(super) fn new(names: &[String], settings: &Settings) -> Result<Self, Problem> {
         let required = |name: &String| find(names, name, &[])?.ok_or_else(|| Problem::missing(name));
         let mut fields = Vec::new();
-        for (field, column) in &settings.renamed {
+        for (field, column) in &settings.column_by_field {
             fields.push((field.clone(), required(column)?));
         }
-        let is_renamed = |name: &str| settings.renamed.iter().any(|(field, _)| field == name);
+        let is_renamed = |name: &str| settings.column_by_field.iter().any(|(field, _)| field == name);
         let wanted = settings.fields();
         for field in wanted.iter().filter(|field| !is_renamed(field)) {
             fields.extend(find(names, field, wanted)?.map(|binding| ((*field).to_owned(), binding)));
@@ -125,7 +125,7 @@ impl Bindings {
                 }
             }
         }
-        for name in &settings.texts {
+        for name in &settings.text_columns {
             let index = index_of(&required(name)?);
             for (_, binding) in fields.iter_mut().filter(|(_, binding)| index_of(binding) == index) {
                 if let Binding::Column(index) = *binding {
@@ -145,22 +145,22 @@ impl Bindings {
     #[cfg(feature = "parquet")]
     pub(super) fn columns(&self) -> Vec<usize> {
         let fields = self.fields.iter().map(|(_, binding)| binding);
-        let mut left: Vec<_> = fields
+        let mut pending: Vec<_> = fields
             .chain(&self.key)
             .chain(&self.time)
             .chain(&self.tombstone)
             .collect();
         let mut columns = std::collections::BTreeSet::new();
-        while let Some(binding) = left.pop() {
+        while let Some(binding) = pending.pop() {
             columns.extend(index_of(binding));
             if let Binding::Group(members) = binding {
-                left.extend(members.iter().map(|(_, member)| member));
+                pending.extend(members.iter().map(|(_, member)| member));
             }
         }
         columns.into_iter().collect()
     }
 
-    pub(super) fn single(&self) -> Result<&Binding, Problem> {
+    pub(super) fn single_value(&self) -> Result<&Binding, Problem> {
         let first = self.fields.first().map(|(_, binding)| binding);
         first.ok_or_else(|| Problem::missing(VALUE_COLUMN))
     }

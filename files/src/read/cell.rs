@@ -25,7 +25,7 @@ pub(super) enum Cell<'a> {
     /// A CSV field, which may be of any type.
     Untyped(&'a str, DecimalMark),
     /// A value of a Parquet text column, with the decimal mark that it has if it is read as a number.
-    Marked(&'a str, DecimalMark),
+    TextWithMark(&'a str, DecimalMark),
     Bytes(&'a [u8]),
     List(Vec<Cell<'a>>),
     Map(Vec<(Cell<'a>, Cell<'a>)>),
@@ -47,7 +47,7 @@ impl<'a> Cell<'a> {
     pub(super) fn as_str(&self) -> Option<&str> {
         match self {
             Self::Number(text) | Self::Text(text) => Some(text),
-            Self::Untyped(text, _) | Self::Marked(text, _) => Some(text),
+            Self::Untyped(text, _) | Self::TextWithMark(text, _) => Some(text),
             Self::Bytes(bytes) => str::from_utf8(bytes).ok(),
             _ => None,
         }
@@ -63,13 +63,13 @@ impl<'a> Cell<'a> {
         }))
     }
 
-    fn plain_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
+    fn normalized_number(&self) -> Result<Option<Cow<'_, str>>, Problem> {
         match self {
             Self::Number(text) => Ok(Some(Cow::Borrowed(text))),
-            Self::Untyped(text, mark) | Self::Marked(text, mark) => number::plain(text, *mark),
+            Self::Untyped(text, mark) | Self::TextWithMark(text, mark) => number::normalize(text, *mark),
             _ => self
                 .as_str()
-                .map_or(Ok(None), |text| number::plain(text, DecimalMark::LikelyPoint)),
+                .map_or(Ok(None), |text| number::normalize(text, DecimalMark::LikelyPoint)),
         }
     }
 
@@ -91,7 +91,7 @@ impl<'a> Cell<'a> {
             Self::Bool(value) => Some(i128::from(*value)),
             Self::Time(ms) => Some(i128::from(*ms)),
             Self::Float(value) => (value.fract() == 0.0 && value.abs() <= MAX_EXACT_INTEGER).then_some(*value as i128),
-            _ => self.plain_number()?.and_then(|plain| number::integer(&plain)),
+            _ => self.normalized_number()?.and_then(|plain| number::integer(&plain)),
         };
         integer.ok_or_else(|| match self.to_float() {
             Ok(float) if float.is_finite() && float.fract() == 0.0 && float.abs() > 1e11 => Problem::row(
@@ -116,7 +116,7 @@ impl<'a> Cell<'a> {
         let float = match self {
             Self::Float(value) => Some(*value),
             Self::Int(value) => Some(*value as f64),
-            _ => self.plain_number()?.and_then(|plain| plain.parse().ok()),
+            _ => self.normalized_number()?.and_then(|plain| plain.parse().ok()),
         };
         float.ok_or_else(|| self.unexpected("a number"))
     }
@@ -133,13 +133,13 @@ impl<'a> Cell<'a> {
     }
 
     /// Infers the type of text, for a field that accepts any type.
-    pub(super) fn guessed(self) -> Result<Cell<'a>, Problem> {
+    pub(super) fn infer_type(self) -> Result<Cell<'a>, Problem> {
         let plain = match &self {
             Self::Untyped(..) if self.is_null() => return Ok(Self::Null),
             Self::Untyped("true" | "True" | "TRUE", _) => return Ok(Self::Bool(true)),
             Self::Untyped("false" | "False" | "FALSE", _) => return Ok(Self::Bool(false)),
-            Self::Untyped(text, _) if number::looks_numeric(text) => self.plain_number()?,
-            Self::Number(_) => self.plain_number()?,
+            Self::Untyped(text, _) if number::looks_numeric(text) => self.normalized_number()?,
+            Self::Number(_) => self.normalized_number()?,
             _ => None,
         };
         let number = plain.and_then(|plain| {

@@ -28,7 +28,7 @@ pub(super) struct CsvSource {
     names: Vec<String>,
     /// The header's width with its trailing unnamed columns, which a row may have or omit.
     max_width: usize,
-    marks: Vec<DecimalMark>,
+    decimal_marks: Vec<DecimalMark>,
 }
 
 impl CsvSource {
@@ -44,7 +44,7 @@ impl CsvSource {
             max_width: records.width(),
             records,
             bytes_read: text.bytes_read,
-            marks: dialect.marks,
+            decimal_marks: dialect.decimal_marks,
         })
     }
 
@@ -82,7 +82,7 @@ impl Source for CsvSource {
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
         Ok(Cell::Untyped(
             text,
-            self.marks.get(index).copied().unwrap_or(DecimalMark::Unknown),
+            self.decimal_marks.get(index).copied().unwrap_or(DecimalMark::Unknown),
         ))
     }
 

@@ -7,7 +7,7 @@ use serde::de::{
 use super::{binding::same_name, cell::Cell, json};
 use crate::{
     problem::Problem,
-    time::{TIMESTAMP, TimeParser},
+    time::{TIMESTAMP_NEWTYPE, TimeParser},
 };
 
 pub(super) struct CellDeserializer<'a>(pub(super) Cell<'a>, pub(super) &'a TimeParser);
@@ -58,14 +58,14 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Problem> {
         let times = self.1;
-        match self.0.guessed()? {
+        match self.0.infer_type()? {
             Cell::Null => visitor.visit_unit(),
             Cell::Bool(value) => visitor.visit_bool(value),
             Cell::Int(value) => visit_integer(value, visitor),
             Cell::Float(value) => visitor.visit_f64(value),
             Cell::Time(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
-            Cell::Untyped(text, _) | Cell::Marked(text, _) => visitor.visit_str(text),
+            Cell::Untyped(text, _) | Cell::TextWithMark(text, _) => visitor.visit_str(text),
             // Older Parquet writers do not mark text as such.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
                 Ok(text) => visitor.visit_str(text),
@@ -116,7 +116,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
         match name {
-            TIMESTAMP => visitor.visit_i64(self.0.to_time(self.1)?),
+            TIMESTAMP_NEWTYPE => visitor.visit_i64(self.0.to_time(self.1)?),
             _ => visitor.visit_newtype_struct(self),
         }
     }

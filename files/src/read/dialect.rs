@@ -15,7 +15,7 @@ pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) header_line: u64,
     /// The decimal mark of each column of the header.
-    pub(super) marks: Vec<DecimalMark>,
+    pub(super) decimal_marks: Vec<DecimalMark>,
 }
 
 struct SampleRow {
@@ -32,13 +32,13 @@ impl Dialect {
         let mut best = None;
         let mut first_problem = None;
         for delimiter in delimiters {
-            let (rows, problem) = split(sample, delimiter, settings.header_line.unwrap_or(1));
+            let (rows, problem) = sample_rows(sample, delimiter, settings.header_line.unwrap_or(1));
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
             for (index, header) in rows.iter().enumerate().take(candidates) {
                 let is_in_header = |name: &&&str| header.fields.iter().any(|field| same_name(field, name));
                 let found = expected.iter().filter(is_in_header).count();
-                if found == 0 && settings.header_line.is_none() && !is_plausible(header, &rows[..index]) {
+                if found == 0 && settings.header_line.is_none() && !is_plausible_header(header, &rows[..index]) {
                     continue;
                 }
                 let (below, width) = (&rows[index + 1..], header.fields.len());
@@ -51,7 +51,7 @@ impl Dialect {
                     let dialect = Self {
                         delimiter,
                         header_line: header.line,
-                        marks: marks(below, header.width, delimiter, settings),
+                        decimal_marks: decimal_marks(below, header.width, delimiter, settings),
                     };
                     best = Some((score, dialect));
                 }
@@ -73,7 +73,7 @@ fn no_header(sample: &[u8]) -> Problem {
 }
 
 /// Returns the complete non-empty rows from a line on, and the error that ended them.
-fn split(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
+fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Option<Problem>) {
     let mut records = Records::new(sample, delimiter, MAX_ROW_BYTES);
     let mut rows = Vec::new();
     let mut read = || -> Result<(), Problem> {
@@ -95,7 +95,7 @@ fn split(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>, Opti
 
 /// Returns whether a row can be the header: it has no numbers or times, and is wider than the titles above it. Without
 /// this check, rows of data could be skipped.
-fn is_plausible(header: &SampleRow, above: &[SampleRow]) -> bool {
+fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
     let is_value = |field: &String| {
         let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
         field.contains(|c: char| c.is_ascii_digit()) && field.chars().all(is_part) && !field.starts_with(['T', 'Z'])
@@ -110,8 +110,8 @@ fn is_title(row: &SampleRow, next: Option<&SampleRow>) -> bool {
         || row.fields.len() == 1 && row.width > 2
 }
 
-fn marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
-    let mut marks = Vec::from_iter((0..width).map(|column| mark(rows, column, delimiter, settings)));
+fn decimal_marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -> Vec<DecimalMark> {
+    let mut marks = Vec::from_iter((0..width).map(|column| decimal_mark_of_column(rows, column, delimiter, settings)));
     // Next to a column with decimal commas, `1.000` may well be a thousand.
     if marks.contains(&DecimalMark::Seen(',')) {
         let guessed = marks.iter_mut().filter(|mark| **mark == DecimalMark::LikelyPoint);
@@ -120,7 +120,7 @@ fn marks(rows: &[SampleRow], width: usize, delimiter: u8, settings: &Settings) -
     marks
 }
 
-fn mark(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> DecimalMark {
+fn decimal_mark_of_column(rows: &[SampleRow], column: usize, delimiter: u8, settings: &Settings) -> DecimalMark {
     if let Some(mark) = settings.decimal_mark {
         return DecimalMark::Set(mark);
     }

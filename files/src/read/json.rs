@@ -28,7 +28,7 @@ const ONE_PER_LINE: &str = "write one JSON value per line, as `jq -c '.[]'` does
 pub(super) struct JsonSource {
     text: Text,
     line: String,
-    number: u64,
+    line_number: u64,
     has_rows: bool,
     /// Whether a row may be a list. If not, a list of objects in the first line means that the file is one JSON
     /// document.
@@ -44,7 +44,7 @@ impl JsonSource {
         Ok(Self {
             text: Text::open(path)?,
             line: String::new(),
-            number: 0,
+            line_number: 0,
             has_rows: false,
             reads_lists: matches!(shape, Shape::Single | Shape::RawJson),
             names: Vec::new(),
@@ -56,7 +56,7 @@ impl JsonSource {
     fn read_line(&mut self) -> Result<bool, Problem> {
         let mut bytes = std::mem::take(&mut self.line).into_bytes();
         bytes.clear();
-        self.number += 1;
+        self.line_number += 1;
         let mut limited = (&mut self.text.reader).take(MAX_ROW_BYTES as u64 + 1);
         if limited.read_until(b'\n', &mut bytes).map_err(Problem::reading)? > MAX_ROW_BYTES {
             return Err(too_long(ONE_PER_LINE));
@@ -119,7 +119,7 @@ impl Source for JsonSource {
     }
 
     fn position(&self) -> String {
-        format!("line {}", self.number)
+        format!("line {}", self.line_number)
     }
 
     fn bytes_read(&self) -> u64 {

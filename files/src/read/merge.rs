@@ -15,7 +15,7 @@ use crate::problem::Problem;
 const MAX_OPEN: usize = 256;
 
 /// A time and the index of a file, which breaks ties.
-type Rank = (i64, usize);
+type TimeAndIndex = (i64, usize);
 
 struct File<V, K> {
     path: PathBuf,
@@ -29,8 +29,8 @@ pub(super) struct Merge<V, K> {
     files: Vec<File<V, K>>,
     is_by_time: bool,
     /// The unopened files, by the time of their first row.
-    waiting: VecDeque<Rank>,
-    heads: BinaryHeap<Reverse<Rank>>,
+    unopened: VecDeque<TimeAndIndex>,
+    heads: BinaryHeap<Reverse<TimeAndIndex>>,
     /// The file that is read next, because it is new or supplied the last row.
     current: Option<usize>,
     finished_bytes: u64,
@@ -39,13 +39,13 @@ pub(super) struct Merge<V, K> {
 impl<V: DeserializeOwned, K> Merge<V, K> {
     pub(super) fn new(paths: Vec<(PathBuf, u64)>, by_time: bool, decoder: &Decoder<V, K>) -> Result<Self, InputError> {
         let is_by_time = by_time && paths.len() > 1;
-        let (mut files, mut waiting) = (Vec::new(), Vec::new());
+        let (mut files, mut unopened) = (Vec::new(), Vec::new());
         for (path, size) in paths {
             let start = match is_by_time {
                 true => first_time(Reader::open(&path, &decoder.settings)?, decoder)?,
                 false => 0,
             };
-            waiting.push((start, files.len()));
+            unopened.push((start, files.len()));
             let (reader, head) = (None, (None, None));
             files.push(File {
                 path,
@@ -54,11 +54,11 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
                 head,
             });
         }
-        waiting.sort_unstable();
+        unopened.sort_unstable();
         Ok(Self {
             files,
             is_by_time,
-            waiting: waiting.into(),
+            unopened: unopened.into(),
             heads: BinaryHeap::new(),
             current: None,
             finished_bytes: 0,
@@ -85,8 +85,8 @@ impl<V: DeserializeOwned, K> Merge<V, K> {
                     }
                 }
             }
-            let is_due = |start: &mut Rank| self.heads.peek().is_none_or(|Reverse(head)| *start < *head);
-            let Some((_, index)) = self.waiting.pop_front_if(is_due) else {
+            let is_due = |start: &mut TimeAndIndex| self.heads.peek().is_none_or(|Reverse(head)| *start < *head);
+            let Some((_, index)) = self.unopened.pop_front_if(is_due) else {
                 let earliest = self.heads.pop();
                 self.current = earliest.map(|Reverse((_, index))| index);
                 return Ok(earliest.map(|Reverse((time, index))| {

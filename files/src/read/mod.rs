@@ -157,7 +157,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
 
     /// Reads a field from a column with another name.
     pub fn column(mut self, field: impl Into<String>, column: impl Into<String>) -> Self {
-        let (field, renamed) = (field.into(), &mut self.decoder.settings.renamed);
+        let (field, renamed) = (field.into(), &mut self.decoder.settings.column_by_field);
         renamed.retain(|(other, _)| *other != field);
         renamed.push((field, column.into()));
         self
@@ -166,7 +166,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     /// Reads a column as text even if it has only digits. This matters where `V` does not state the type: in a
     /// `serde_json::Value`, and under `#[serde(flatten)]`.
     pub fn text_column(mut self, name: impl Into<String>) -> Self {
-        self.decoder.settings.texts.push(name.into());
+        self.decoder.settings.text_columns.push(name.into());
         self
     }
 
@@ -227,12 +227,12 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
                 format!("`time` must return milliseconds, but the time appears to be in {unit:?}").to_lowercase(),
                 "use `time_column`, or a field of type `Timestamp`; if the time is right, set `time_unit` to milliseconds",
             );
-            return Err(problem.in_input(self.place()));
+            return Err(problem.in_input(self.current_position()));
         }
         Ok(row)
     }
 
-    fn place(&self) -> String {
+    fn current_position(&self) -> String {
         let position = self.files.as_ref().and_then(Merge::position);
         position.unwrap_or_else(|| self.pattern.display().to_string())
     }
@@ -254,7 +254,7 @@ impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInpu
     }
 
     fn position(&self) -> String {
-        self.place()
+        self.current_position()
     }
 
     fn progress(&self) -> Option<f64> {

@@ -18,13 +18,13 @@ pub(crate) enum DecimalMark {
     Set(char),
 }
 
-enum Evidence {
+enum MarkEvidence {
     None,
     Decimal(char),
     Ambiguous(char),
 }
 
-fn other(mark: char) -> char {
+fn other_mark(mark: char) -> char {
     if mark == '.' { ',' } else { '.' }
 }
 
@@ -32,19 +32,19 @@ fn is_digits(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn evidence(text: &str) -> Evidence {
+fn evidence(text: &str) -> MarkEvidence {
     let Some((whole, fraction)) = text.rsplit_once(MARKS) else {
-        return Evidence::None;
+        return MarkEvidence::None;
     };
     let last = char::from(text.as_bytes()[whole.len()]);
     let whole = whole.trim_start_matches(['-', '+']);
     if whole.contains(last) {
-        return Evidence::Decimal(other(last));
+        return MarkEvidence::Decimal(other_mark(last));
     }
     let may_be_group = (1..=3).contains(&whole.len()) && is_digits(whole) && !whole.starts_with('0');
     match may_be_group && fraction.len() == 3 && is_digits(fraction) {
-        true => Evidence::Ambiguous(last),
-        false => Evidence::Decimal(last),
+        true => MarkEvidence::Ambiguous(last),
+        false => MarkEvidence::Decimal(last),
     }
 }
 
@@ -62,7 +62,7 @@ impl DecimalMark {
 
 /// Returns the decimal mark of a number, if it is unambiguous.
 fn proven_mark(text: &str) -> Option<char> {
-    let Evidence::Decimal(mark) = evidence(text.trim()) else {
+    let MarkEvidence::Decimal(mark) = evidence(text.trim()) else {
         return None;
     };
     let plain = rewrite(text.trim(), mark)?;
@@ -70,12 +70,12 @@ fn proven_mark(text: &str) -> Option<char> {
 }
 
 /// Rewrites a number into the syntax that Rust parses. Returns `None` if its separators are misplaced.
-pub(super) fn plain(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, str>>, Problem> {
+pub(super) fn normalize(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, str>>, Problem> {
     let text = text.trim();
     let decimal = match (mark, evidence(text)) {
-        (DecimalMark::Set(mark), _) | (_, Evidence::Decimal(mark)) | (DecimalMark::Seen(mark), _) => mark,
-        (_, Evidence::None) | (DecimalMark::LikelyPoint, Evidence::Ambiguous('.')) => '.',
-        (_, Evidence::Ambiguous(mark)) => {
+        (DecimalMark::Set(mark), _) | (_, MarkEvidence::Decimal(mark)) | (DecimalMark::Seen(mark), _) => mark,
+        (_, MarkEvidence::None) | (DecimalMark::LikelyPoint, MarkEvidence::Ambiguous('.')) => '.',
+        (_, MarkEvidence::Ambiguous(mark)) => {
             return Err(Problem::setting(
                 format!("the number is ambiguous, because `{mark}` may be the decimal mark or separate thousands"),
                 "set the decimal mark (`decimal_mark`) to '.' or ','",
@@ -86,7 +86,7 @@ pub(super) fn plain(text: &str, mark: DecimalMark) -> Result<Option<Cow<'_, str>
 }
 
 fn rewrite(text: &str, decimal: char) -> Option<Cow<'_, str>> {
-    let is_separator = |c: char| c == other(decimal) || OTHER_SEPARATORS.contains(&c);
+    let is_separator = |c: char| c == other_mark(decimal) || OTHER_SEPARATORS.contains(&c);
     let (whole, fraction) = text.split_once(decimal).unwrap_or((text, ""));
     if fraction.contains(is_separator) {
         return None;
@@ -103,7 +103,7 @@ fn rewrite(text: &str, decimal: char) -> Option<Cow<'_, str>> {
     is_grouped.then(|| Cow::Owned(text.replace(is_separator, "").replace(',', ".")))
 }
 
-/// Parses the result of [`plain`]. Exports of columns with nulls often write integers as `12.0`.
+/// Parses the result of [`normalize`]. Exports of columns with nulls often write integers as `12.0`.
 pub(super) fn integer(plain: &str) -> Option<i128> {
     let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
     fraction.bytes().all(|byte| byte == b'0').then(|| whole.parse().ok())?

@@ -42,7 +42,7 @@ pub(super) struct ParquetSource {
     /// The values of the partition columns, which follow the file's own columns in `names`.
     partition_values: Vec<Option<String>>,
     /// The decimal mark of each column. Unless it is set, a text column's mark is inferred from its first batch.
-    marks: Vec<Option<DecimalMark>>,
+    decimal_marks: Vec<Option<DecimalMark>>,
     batch_rows: usize,
     index: usize,
     /// The current row, from 1.
@@ -78,7 +78,7 @@ impl ParquetSource {
             batches: catch_decoder_failure(|| builder.with_projection(mask).with_batch_size(BATCH_ROWS).build())?,
             columns: vec![None; width],
             partition_values,
-            marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
+            decimal_marks: vec![settings.decimal_mark.map(DecimalMark::Set); width],
             names,
             projection,
             batch_rows: 0,
@@ -160,7 +160,7 @@ impl Source for ParquetSource {
             for (&index, column) in self.projection.iter().zip(batch.columns()) {
                 if let Some(texts) = column.as_string_opt::<i32>() {
                     let sample = texts.iter().flatten().take(SAMPLE_ROWS);
-                    self.marks[index].get_or_insert_with(|| DecimalMark::of(sample, DecimalMark::LikelyPoint));
+                    self.decimal_marks[index].get_or_insert_with(|| DecimalMark::of(sample, DecimalMark::LikelyPoint));
                 }
                 self.columns[index] = Some(column.clone());
             }
@@ -180,8 +180,8 @@ impl Source for ParquetSource {
         };
         let column = column.as_deref();
         let column = column.ok_or_else(|| Problem::file("the column is corrupt", EXPORT_AGAIN))?;
-        Ok(match (cell(column, self.index)?, self.marks[index]) {
-            (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::Marked(text, mark),
+        Ok(match (cell(column, self.index)?, self.decimal_marks[index]) {
+            (Cell::Text(Cow::Borrowed(text)), Some(mark)) => Cell::TextWithMark(text, mark),
             (other, _) => other,
         })
     }

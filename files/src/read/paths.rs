@@ -33,15 +33,15 @@ pub(super) fn expand(pattern: &Path, format: Option<Format>) -> Result<Vec<(Path
 /// that may or may not be data is an error.
 fn in_directory(directory: &Path, format: Option<Format>) -> Result<Vec<PathBuf>, Problem> {
     let has_format = |path: &Path| Format::of(path).is_ok_and(|found| format.is_none_or(|wanted| wanted == found));
-    let is_marked = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
+    let has_underscore_component = |path: &Path| path.iter().any(|name| name.as_encoded_bytes().starts_with(b"_"));
     let mut paths = Vec::new();
     for path in matches(&format!("{}/**/*", Pattern::escape(&directory.to_string_lossy())))? {
         let inner = path.strip_prefix(directory).unwrap_or(&path);
         let shorter = |name: &PathBuf| name.extension().map(|_| name.with_extension(""));
         let mut names = std::iter::successors(Some(inner.to_owned()), shorter);
-        if has_format(inner) && !is_marked(inner) {
+        if has_format(inner) && !has_underscore_component(inner) {
             paths.push(path);
-        } else if !inner.parent().is_some_and(is_marked) && names.any(|name| has_format(&name)) {
+        } else if !inner.parent().is_some_and(has_underscore_component) && names.any(|name| has_format(&name)) {
             return Err(Problem::setting(
                 format!("it is unclear whether {} belongs to the data", inner.display()),
                 "rename or move it, or select the files with a pattern such as `**/*.csv`",

@@ -13,7 +13,7 @@ pub(crate) struct Records<R> {
     bytes: Vec<u8>,
     ends: Vec<usize>,
     width: usize,
-    lines: Lines,
+    lines: LineCounter,
     /// The first line of the current record.
     pub(super) line: u64,
     pub(super) spans_lines: bool,
@@ -23,12 +23,12 @@ pub(crate) struct Records<R> {
 
 /// Counts line breaks: LF, CRLF and CR.
 #[derive(Default)]
-struct Lines {
+struct LineCounter {
     count: u64,
     is_after_cr: bool,
 }
 
-impl Lines {
+impl LineCounter {
     fn add(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             self.count += u64::from(byte == b'\r' || (byte == b'\n' && !self.is_after_cr));
@@ -46,7 +46,7 @@ impl<R: BufRead> Records<R> {
             bytes: vec![0; 1024],
             ends: vec![0; 32],
             width: 0,
-            lines: Lines::default(),
+            lines: LineCounter::default(),
             line: 0,
             spans_lines: false,
             is_unterminated: false,

@@ -11,8 +11,8 @@ pub(super) struct Settings {
     pub(super) time_column: Option<String>,
     pub(super) tombstone_column: Option<String>,
     /// Pairs of a field and the differently named column that it is read from.
-    pub(super) renamed: Vec<(String, String)>,
-    pub(super) texts: Vec<String>,
+    pub(super) column_by_field: Vec<(String, String)>,
+    pub(super) text_columns: Vec<String>,
     pub(super) times: TimeParser,
     pub(super) delimiter: Option<char>,
     pub(super) decimal_mark: Option<char>,
@@ -27,8 +27,8 @@ impl Settings {
             key_column: None,
             time_column: None,
             tombstone_column: None,
-            renamed: Vec::new(),
-            texts: Vec::new(),
+            column_by_field: Vec::new(),
+            text_columns: Vec::new(),
             times: TimeParser::default(),
             delimiter: None,
             decimal_mark: None,
@@ -47,7 +47,7 @@ impl Settings {
 
     /// Returns the names that a header is expected to have.
     pub(super) fn expected_names(&self) -> Vec<&str> {
-        let renamed = self.renamed.iter().map(|(_, column)| column);
+        let renamed = self.column_by_field.iter().map(|(_, column)| column);
         let named = renamed.chain(&self.key_column).chain(&self.time_column);
         let named = named.chain(&self.tombstone_column);
         named.map(String::as_str).chain(self.fields().iter().copied()).collect()
@@ -66,9 +66,9 @@ impl Settings {
             "the decimal mark must be '.' or ','".to_owned()
         } else if self.times.format.is_some() && self.times.unit.is_some() {
             "`time_format` and `time_unit` exclude each other".to_owned()
-        } else if let Some((field, _)) = self.renamed.iter().find(|(field, _)| is_unknown(field)) {
+        } else if let Some((field, _)) = self.column_by_field.iter().find(|(field, _)| is_unknown(field)) {
             format!("`column` names the field `{field}`, which the type of the rows lacks")
-        } else if self.shape == Shape::RawJson && (format != Format::JsonLines || !self.texts.is_empty()) {
+        } else if self.shape == Shape::RawJson && (format != Format::JsonLines || !self.text_columns.is_empty()) {
             "raw JSON values need JSON Lines, and exclude `text_column`".to_owned()
         } else {
             return Ok(());

@@ -1,7 +1,7 @@
 //! Determines which columns a type reads, before any row has been read.
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 
-use crate::{problem::Problem, time::TIMESTAMP};
+use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
@@ -18,15 +18,15 @@ pub(super) enum Shape {
 impl Shape {
     pub(super) fn of<V: DeserializeOwned>() -> Self {
         let mut shape = Self::Single;
-        let _ = V::deserialize(Probe(&mut shape));
+        let _ = V::deserialize(ShapeProbe(&mut shape));
         shape
     }
 }
 
 /// A deserializer that records which shape the type requests, and then fails.
-struct Probe<'a>(&'a mut Shape);
+struct ShapeProbe<'a>(&'a mut Shape);
 
-impl Probe<'_> {
+impl ShapeProbe<'_> {
     fn found<T>(self, shape: Shape) -> Result<T, Problem> {
         *self.0 = shape;
         Err(Problem::row(""))
@@ -41,7 +41,7 @@ macro_rules! found {
     };
 }
 
-impl<'de> Deserializer<'de> for Probe<'_> {
+impl<'de> Deserializer<'de> for ShapeProbe<'_> {
     type Error = Problem;
 
     found!(Shape::Map => deserialize_any() deserialize_map());
@@ -61,7 +61,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
         match name {
-            TIMESTAMP => self.found(Shape::Single),
+            TIMESTAMP_NEWTYPE => self.found(Shape::Single),
             _ if name.ends_with("::RawValue") => self.found(Shape::RawJson),
             _ => visitor.visit_newtype_struct(self),
         }

@@ -104,7 +104,7 @@ impl<V: DeserializeOwned, K> Decoder<V, K> {
             (Shape::Single, Some(line)) if bindings.fields.is_empty() => {
                 V::deserialize(CellDeserializer(json::parse(line)?, times))
             }
-            (Shape::Single, _) => read(bindings.single()?, source, times, |cell| V::deserialize(cell)),
+            (Shape::Single, _) => read(bindings.single_value()?, source, times, |cell| V::deserialize(cell)),
             _ => {
                 let fields = bindings.fields.iter();
                 let cells = fields.map(|(name, binding)| (Cell::Text(name.into()), binding.cell(source)));
@@ -150,7 +150,10 @@ impl Reader {
         decoder: &Decoder<V, K>,
     ) -> Result<Option<Row<K, V>>, InputError> {
         let row = self.decode(decoder);
-        row.map_err(|problem| self.explained(problem, &decoder.settings).in_input(self.position()))
+        row.map_err(|problem| {
+            self.in_terms_of_columns(problem, &decoder.settings)
+                .in_input(self.position())
+        })
     }
 
     fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Option<Row<K, V>>, Problem> {
@@ -168,7 +171,7 @@ impl Reader {
     }
 
     /// Turns errors about fields into errors about the file's columns.
-    fn explained(&self, mut problem: Problem, settings: &Settings) -> Problem {
+    fn in_terms_of_columns(&self, mut problem: Problem, settings: &Settings) -> Problem {
         let names = self.source.names();
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let expected = settings.expected_names();

@@ -27,11 +27,11 @@ impl Text {
     pub(crate) fn open(path: &Path) -> Result<Self, Problem> {
         let bytes_read = Arc::new(AtomicU64::new(0));
         let file = File::open(path).map_err(Problem::reading)?;
-        let mut bytes: Bytes = Box::new(Counted(file, bytes_read.clone()));
-        let mut start = prefix(&mut bytes, 8)?;
+        let mut bytes: Bytes = Box::new(CountingReader(file, bytes_read.clone()));
+        let mut start = read_prefix(&mut bytes, 8)?;
         if start.starts_with(b"\x1f\x8b") {
             bytes = Box::new(MultiGzDecoder::new(Cursor::new(start).chain(bytes)));
-            start = prefix(&mut bytes, 8)?;
+            start = read_prefix(&mut bytes, 8)?;
         }
         let (skipped, utf16) = encoding(&start)?;
         bytes = Box::new(Cursor::new(start.split_off(skipped)).chain(bytes));
@@ -49,23 +49,23 @@ impl Text {
 
     /// Returns the first bytes without consuming them.
     pub(super) fn sample(&mut self, length: usize) -> Result<Vec<u8>, Problem> {
-        let sample = prefix(&mut self.reader, length)?;
+        let sample = read_prefix(&mut self.reader, length)?;
         let rest = std::mem::replace(&mut self.reader, Box::new(io::empty()));
         self.reader = Box::new(Cursor::new(sample.clone()).chain(rest));
         Ok(sample)
     }
 }
 
-fn prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> {
+fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> {
     let mut prefix = Vec::new();
     let read = bytes.take(length as u64).read_to_end(&mut prefix);
     read.map(|_| prefix).map_err(Problem::reading)
 }
 
-type Unit = fn([u8; 2]) -> u16;
+type DecodeCodeUnit = fn([u8; 2]) -> u16;
 
 /// Returns the length of the byte-order mark, and the byte order of UTF-16.
-fn encoding(start: &[u8]) -> Result<(usize, Option<Unit>), Problem> {
+fn encoding(start: &[u8]) -> Result<(usize, Option<DecodeCodeUnit>), Problem> {
     let other = match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => "UTF-32",
         [b'P', b'K', 3, 4, ..] => "a ZIP archive or an Excel workbook",
@@ -85,9 +85,9 @@ fn encoding(start: &[u8]) -> Result<(usize, Option<Unit>), Problem> {
     ))
 }
 
-struct Counted(File, Arc<AtomicU64>);
+struct CountingReader(File, Arc<AtomicU64>);
 
-impl Read for Counted {
+impl Read for CountingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(buffer)?;
         self.1.fetch_add(count as u64, Relaxed);
@@ -98,7 +98,7 @@ impl Read for Counted {
 /// Converts UTF-16 to UTF-8.
 struct Utf16 {
     bytes: Bytes,
-    unit: Unit,
+    unit: DecodeCodeUnit,
     /// The start of a character whose end has not been read.
     undecoded: Vec<u8>,
     decoded: Cursor<Vec<u8>>,

@@ -88,7 +88,7 @@ impl Data {
 
 impl Column {
     /// Returns an empty column with the type of a value.
-    pub(super) fn like(sample: &impl Serialize) -> Self {
+    pub(super) fn with_type_of(sample: &impl Serialize) -> Self {
         let mut column = Self::default();
         // This cannot conflict, because a new column accepts any type.
         let _ = sample.serialize(&mut column);
@@ -103,7 +103,7 @@ impl Column {
         };
         for (name, field) in fields {
             if let (Data::Unknown, Some(sample)) = (&field.data, samples.get(name.as_str())) {
-                field.data = Self::like(sample).data;
+                field.data = Self::with_type_of(sample).data;
                 field.data.pad(field.valid.len());
             }
             field.type_null_fields(samples);
@@ -192,11 +192,11 @@ impl Column {
 }
 
 /// Returns the bytes or items of a row.
-pub(super) fn span(ends: &[usize], row: usize) -> Range<usize> {
+pub(super) fn row_range(ends: &[usize], row: usize) -> Range<usize> {
     row.checked_sub(1).map_or(0, |previous| ends[previous])..ends[row]
 }
 
-pub(super) fn duplicate(name: &str) -> Problem {
+pub(super) fn duplicate_column(name: &str) -> Problem {
     Problem::setting(
         format!("two columns are named `{name}`"),
         "rename a field, the key column or the time column",

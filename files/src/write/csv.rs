@@ -2,9 +2,9 @@
 use std::{io::Write, path::PathBuf};
 
 use super::{
-    column::{Column, Data, span},
-    staged::{Staged, TextFile},
+    column::{Column, Data, row_range},
     table::{Encoder, check_names},
+    temporary::{TemporaryFile, TextFile},
 };
 use crate::{
     Timestamp,
@@ -40,7 +40,7 @@ impl CsvEncoder {
     /// Starts a file with another header, and copies the rows so far. A column disappears only if it was always null.
     fn change_header(&mut self, names: Vec<String>) -> Result<(), Problem> {
         check_names(names.iter().map(String::as_str))?;
-        self.file.drain(&mut self.buffer)?;
+        self.file.write_and_clear(&mut self.buffer)?;
         let old = match self.names.is_empty() {
             true => None,
             false => Some(std::mem::replace(&mut self.file, TextFile::create(&self.target)?).finish()?),
@@ -76,7 +76,7 @@ impl CsvEncoder {
         }
         self.buffer.push(b'\n');
         match self.buffer.len() >= BUFFER_BYTES {
-            true => self.file.drain(&mut self.buffer),
+            true => self.file.write_and_clear(&mut self.buffer),
             false => Ok(()),
         }
     }
@@ -113,7 +113,7 @@ impl CsvEncoder {
             Data::Int { values, .. } => write!(out, "{}", values[row]),
             Data::Float(values) => write!(out, "{:?}", values[row]),
             Data::Time(values) => write!(out, "{}", Timestamp(values[row])),
-            Data::Text { ends, bytes } => return self.text(&bytes[span(ends, row)]),
+            Data::Text { ends, bytes } => return self.text(&bytes[row_range(ends, row)]),
             Data::Bytes { .. } | Data::List { .. } => {
                 let mut text = Vec::new();
                 let _ = json(column, row, &mut text);
@@ -131,11 +131,13 @@ fn json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()
         Data::Int { values, .. } => serde_json::to_writer(out, &values[row]),
         Data::Float(values) => serde_json::to_writer(out, &values[row]),
         Data::Time(values) => serde_json::to_writer(out, &Timestamp(values[row]).to_string()),
-        Data::Text { ends, bytes } => serde_json::to_writer(out, &String::from_utf8_lossy(&bytes[span(ends, row)])),
-        Data::Bytes { ends, bytes } => serde_json::to_writer(out, &bytes[span(ends, row)]),
+        Data::Text { ends, bytes } => {
+            serde_json::to_writer(out, &String::from_utf8_lossy(&bytes[row_range(ends, row)]))
+        }
+        Data::Bytes { ends, bytes } => serde_json::to_writer(out, &bytes[row_range(ends, row)]),
         Data::List { ends, items } => {
             out.push(b'[');
-            for (index, item) in span(ends, row).enumerate() {
+            for (index, item) in row_range(ends, row).enumerate() {
                 out.extend((index > 0).then_some(b','));
                 json(items, item, out)?;
             }
@@ -181,8 +183,8 @@ impl Encoder for CsvEncoder {
         Ok(())
     }
 
-    fn finish(mut self: Box<Self>) -> Result<Staged, Problem> {
-        self.file.drain(&mut self.buffer)?;
+    fn finish(mut self: Box<Self>) -> Result<TemporaryFile, Problem> {
+        self.file.write_and_clear(&mut self.buffer)?;
         self.file.finish()
     }
 }

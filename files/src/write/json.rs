@@ -6,8 +6,8 @@ use serde::{Serialize, de::IgnoredAny, ser::Error};
 
 use super::{
     Layout,
-    staged::{Staged, TextFile},
     table::check_names,
+    temporary::{TemporaryFile, TextFile},
 };
 use crate::{Timestamp, VALUE_COLUMN, problem::Problem};
 
@@ -34,7 +34,7 @@ impl JsonWriter {
         self.check_names(layout)?;
         self.line(row, layout).map_err(Problem::custom)?;
         match self.buffer.len() >= BUFFER_BYTES {
-            true => self.file.drain(&mut self.buffer),
+            true => self.file.write_and_clear(&mut self.buffer),
             false => Ok(()),
         }
     }
@@ -63,25 +63,25 @@ impl JsonWriter {
         let out = &mut self.buffer;
         out.push(b'{');
         if let Some(key) = &layout.key {
-            name(out, &key.name)?;
+            push_name(out, &key.name)?;
             (key.to_json)(&row.key, out)?;
         }
         if let Some(time) = &layout.time {
-            name(out, time)?;
+            push_name(out, time)?;
             serde_json::to_writer(&mut *out, &Timestamp(row.timestamp).to_string())?;
         }
         if let Some(tombstone) = &layout.tombstone {
-            name(out, tombstone)?;
+            push_name(out, tombstone)?;
             serde_json::to_writer(&mut *out, &row.value.is_none())?;
         }
         match &self.value[..] {
             b"{}" => {}
             [b'{', fields @ .., b'}'] => {
-                separate(out);
+                push_comma(out);
                 out.extend_from_slice(fields);
             }
             value => {
-                name(out, VALUE_COLUMN)?;
+                push_name(out, VALUE_COLUMN)?;
                 out.extend_from_slice(value);
             }
         }
@@ -89,20 +89,20 @@ impl JsonWriter {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> Result<Staged, Problem> {
-        self.file.drain(&mut self.buffer)?;
+    pub(super) fn finish(mut self) -> Result<TemporaryFile, Problem> {
+        self.file.write_and_clear(&mut self.buffer)?;
         self.file.finish()
     }
 }
 
-fn separate(out: &mut Vec<u8>) {
+fn push_comma(out: &mut Vec<u8>) {
     if !out.ends_with(b"{") {
         out.push(b',');
     }
 }
 
-fn name(out: &mut Vec<u8>, name: &str) -> serde_json::Result<()> {
-    separate(out);
+fn push_name(out: &mut Vec<u8>, name: &str) -> serde_json::Result<()> {
+    push_comma(out);
     serde_json::to_writer(&mut *out, name)?;
     out.push(b':');
     Ok(())

@@ -5,8 +5,8 @@ mod json;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod serializer;
-mod staged;
 mod table;
+mod temporary;
 
 use std::{
     fmt,
@@ -25,8 +25,8 @@ use self::{
     column::Column,
     csv::CsvEncoder,
     json::JsonWriter,
-    staged::{Staged, Target},
     table::Table,
+    temporary::{TargetClaim, TemporaryFile},
 };
 use crate::{format::Format, problem::Problem};
 
@@ -53,8 +53,8 @@ enum Writer {
 
 enum State {
     New,
-    Writing(Writer, Target),
-    Flushed(Staged, Target),
+    Writing(Writer, TargetClaim),
+    Flushed(TemporaryFile, TargetClaim),
     /// The output was committed or has failed.
     Closed,
 }
@@ -135,14 +135,14 @@ impl<V: Serialize, K> FileOutput<V, K> {
         self
     }
 
-    fn start(&self) -> Result<(Writer, Target), Problem> {
+    fn start(&self) -> Result<(Writer, TargetClaim), Problem> {
         let format = self.format.map_or_else(|| Format::of(&self.path), Ok)?;
-        let target = Target::claim(&self.path)?;
+        let target = TargetClaim::claim(&self.path)?;
         let path = target.0.clone();
         let writer = match format {
             Format::Csv => Writer::Table(Box::new(Table::new(CsvEncoder::create(path, self.allows_formulas)?))),
             Format::JsonLines => Writer::Json(JsonWriter::create(&path)?),
-            Format::Parquet if staged::is_gzip(&path) => {
+            Format::Parquet if temporary::is_gzip(&path) => {
                 return Err(Problem::setting(
                     "Parquet has its own compression",
                     "remove `.gz` from the name",
@@ -169,7 +169,7 @@ impl<V: Serialize, K> FileOutput<V, K> {
         let is_kept = row.timestamp >= self.since;
         match (&mut self.state, is_kept) {
             (State::Writing(Writer::Table(table), _), true) => table.push(row, &self.layout)?,
-            (State::Writing(Writer::Table(table), _), false) => table.describe(row, &self.layout)?,
+            (State::Writing(Writer::Table(table), _), false) => table.infer_columns(row, &self.layout)?,
             (State::Writing(Writer::Json(json), _), true) => json.push(row, &self.layout)?,
             (State::Writing(Writer::Json(_), _), false) => {}
             _ => return Err(closed()),
@@ -178,18 +178,18 @@ impl<V: Serialize, K> FileOutput<V, K> {
     }
 
     /// Completes the temporary file, and leaves the output closed.
-    fn finish(&mut self) -> Result<(Staged, Target), Problem> {
+    fn finish(&mut self) -> Result<(TemporaryFile, TargetClaim), Problem> {
         let (writer, target) = match std::mem::replace(&mut self.state, State::Closed) {
             State::New => self.start()?,
             State::Writing(writer, target) => (writer, target),
-            State::Flushed(staged, target) => return Ok((staged, target)),
+            State::Flushed(temporary, target) => return Ok((temporary, target)),
             State::Closed => return Err(closed()),
         };
-        let staged = match writer {
+        let temporary = match writer {
             Writer::Table(table) => table.finish(&self.layout)?,
             Writer::Json(json) => json.finish()?,
         };
-        Ok((staged, target))
+        Ok((temporary, target))
     }
 
     /// Closes the output after an error. This deletes the temporary file, which may lack rows.
@@ -217,13 +217,15 @@ impl<V: Serialize + 'static, K: 'static> Output for FileOutput<V, K> {
     }
 
     fn flush(&mut self) -> Result<(), Error> {
-        let (staged, target) = self.finish().map_err(|problem| self.fail(problem))?;
-        self.state = State::Flushed(staged, target);
+        let (temporary, target) = self.finish().map_err(|problem| self.fail(problem))?;
+        self.state = State::Flushed(temporary, target);
         Ok(())
     }
 
     fn commit(&mut self) -> Result<(), Error> {
-        let committed = self.finish().and_then(|(staged, target)| staged.commit(&target.0));
+        let committed = self
+            .finish()
+            .and_then(|(temporary, target)| temporary.commit(&target.0));
         committed.map_err(|problem| self.fail(problem))
     }
 }

@@ -19,32 +19,32 @@ use parquet::{
 
 use super::{
     column::{Column, Data},
-    staged::Staged,
     table::Encoder,
+    temporary::TemporaryFile,
 };
 use crate::problem::Problem;
 
 /// A row group is held in memory until it has this many rows or bytes.
-const GROUP_ROWS: usize = 128 << 10;
-const GROUP_BYTES: usize = 32 << 20;
+const ROW_GROUP_ROWS: usize = 128 << 10;
+const ROW_GROUP_BYTES: usize = 32 << 20;
 
 pub(super) struct ParquetEncoder {
     target: PathBuf,
-    part: Option<Part>,
+    part: Option<PartialFile>,
 }
 
-/// A staged file with one schema.
-struct Part {
+/// A temporary file with one schema.
+struct PartialFile {
     writer: ArrowWriter<File>,
     schema: SchemaRef,
-    staged: Staged,
+    temporary: TemporaryFile,
 }
 
-impl Part {
-    fn finish(self) -> Result<Staged, Problem> {
+impl PartialFile {
+    fn finish(self) -> Result<TemporaryFile, Problem> {
         let file = self.writer.into_inner().map_err(Problem::writing)?;
         file.sync_all().map_err(Problem::writing)?;
-        Ok(self.staged)
+        Ok(self.temporary)
     }
 
     fn write(&mut self, columns: Vec<ArrayRef>) -> Result<(), Problem> {
@@ -59,20 +59,24 @@ impl ParquetEncoder {
     }
 
     /// Starts a file with this schema, and copies the rows so far.
-    fn start(&self, fields: Fields, old: Option<Part>) -> Result<Part, Problem> {
+    fn start(&self, fields: Fields, old: Option<PartialFile>) -> Result<PartialFile, Problem> {
         let mut properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
-            .set_max_row_group_row_count(Some(GROUP_ROWS))
-            .set_max_row_group_bytes(Some(GROUP_BYTES));
+            .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
+            .set_max_row_group_bytes(Some(ROW_GROUP_BYTES));
         // Computed floats rarely repeat, so a dictionary would only take time.
         for field in fields.iter().filter(|field| field.data_type().is_floating()) {
             properties = properties.set_column_dictionary_enabled(ColumnPath::new(vec![field.name().clone()]), false);
         }
-        let (staged, file) = Staged::create(&self.target)?;
+        let (temporary, file) = TemporaryFile::create(&self.target)?;
         let schema = Arc::new(Schema::new(fields.clone()));
         let writer = ArrowWriter::try_new(file, schema.clone(), Some(properties.build())).map_err(Problem::writing)?;
-        let mut part = Part { writer, schema, staged };
-        if let Some(old) = old.map(Part::finish).transpose()? {
+        let mut part = PartialFile {
+            writer,
+            schema,
+            temporary,
+        };
+        if let Some(old) = old.map(PartialFile::finish).transpose()? {
             let reader = ParquetRecordBatchReaderBuilder::try_new(File::open(&old.0).map_err(Problem::writing)?);
             for batch in reader.and_then(|reader| reader.build()).map_err(Problem::writing)? {
                 let batch = StructArray::from(batch.map_err(Problem::writing)?);
@@ -93,7 +97,7 @@ impl Encoder for ParquetEncoder {
         self.part.insert(part).write(arrays)
     }
 
-    fn finish(self: Box<Self>) -> Result<Staged, Problem> {
+    fn finish(self: Box<Self>) -> Result<TemporaryFile, Problem> {
         self.part
             .ok_or_else(|| Problem::writing("there is no schema"))?
             .finish()

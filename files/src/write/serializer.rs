@@ -1,8 +1,8 @@
 //! Appends serde values to a column. Structs, tuples, maps and enum variants with data become struct columns.
 use serde::{Serialize, Serializer, ser};
 
-use super::column::{Column, Data, duplicate};
-use crate::{MAX_COLUMNS, problem::Problem, time::TIMESTAMP};
+use super::column::{Column, Data, duplicate_column};
+use crate::{MAX_COLUMNS, problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 type Done = Result<(), Problem>;
 
@@ -98,7 +98,7 @@ impl<'a> Serializer for &'a mut Column {
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Done {
-        if name != TIMESTAMP {
+        if name != TIMESTAMP_NEWTYPE {
             return value.serialize(self);
         }
         let ms = serde_json::to_value(value).ok().and_then(|number| number.as_i64());
@@ -116,7 +116,7 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         value: &T,
     ) -> Done {
-        value.serialize(Fields::of(self)?.only(variant)?)
+        value.serialize(Fields::of(self)?.only_field(variant)?)
     }
 
     fn serialize_seq(self, _: Option<usize>) -> Result<Items<'a>, Problem> {
@@ -145,7 +145,7 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         _: usize,
     ) -> Result<Fields<'a>, Problem> {
-        Fields::of(Fields::of(self)?.only(variant)?)
+        Fields::of(Fields::of(self)?.only_field(variant)?)
     }
 
     fn serialize_map(self, _: Option<usize>) -> Result<Fields<'a>, Problem> {
@@ -163,7 +163,7 @@ impl<'a> Serializer for &'a mut Column {
         variant: &'static str,
         _: usize,
     ) -> Result<Fields<'a>, Problem> {
-        Fields::of(Fields::of(self)?.only(variant)?)
+        Fields::of(Fields::of(self)?.only_field(variant)?)
     }
 }
 
@@ -236,7 +236,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns the column of the only field of this row.
-    fn only(self, name: &str) -> Result<&'a mut Column, Problem> {
+    fn only_field(self, name: &str) -> Result<&'a mut Column, Problem> {
         let index = find(self.fields, name.as_bytes(), 0, self.row)?;
         for (_, (_, field)) in self.fields.iter_mut().enumerate().filter(|(other, _)| *other != index) {
             field.pad(self.row + 1);
@@ -250,7 +250,7 @@ fn find(fields: &mut Vec<(String, Column)>, name: &[u8], guess: usize, row: usiz
     let is_match = |(other, _): &(String, Column)| other.as_bytes() == name;
     let found = fields.get(guess).is_some_and(is_match).then_some(guess);
     match found.or_else(|| fields.iter().position(is_match)) {
-        Some(index) if fields[index].1.len() > row => Err(duplicate(&fields[index].0)),
+        Some(index) if fields[index].1.len() > row => Err(duplicate_column(&fields[index].0)),
         Some(index) => Ok(index),
         None if fields.len() >= MAX_COLUMNS => Err(Problem::file(
             format!("there are more than {MAX_COLUMNS} columns, one for each key of a map"),

@@ -6,19 +6,19 @@ use serde::Serialize;
 
 use super::{
     Layout,
-    column::{Column, duplicate},
-    staged::Staged,
+    column::{Column, duplicate_column},
+    temporary::TemporaryFile,
 };
 use crate::{Timestamp, VALUE_COLUMN, problem::Problem};
 
 const BATCH_ROWS: usize = 4096;
 const BATCH_BYTES: usize = 16 << 20;
 
-/// Writes batches to a staged file. When columns appear or their types widen, it rewrites the earlier batches.
+/// Writes batches to a temporary file. When columns appear or their types widen, it rewrites the earlier batches.
 pub(super) trait Encoder: Send {
     fn write(&mut self, columns: &[(&str, &Column)]) -> Result<(), Problem>;
     /// Completes the file, after at least one batch.
-    fn finish(self: Box<Self>) -> Result<Staged, Problem>;
+    fn finish(self: Box<Self>) -> Result<TemporaryFile, Problem>;
 }
 
 pub(super) struct Table {
@@ -27,7 +27,7 @@ pub(super) struct Table {
     time: Column,
     tombstone: Column,
     value: Column,
-    is_described: bool,
+    has_columns: bool,
 }
 
 impl Table {
@@ -35,15 +35,15 @@ impl Table {
         Self {
             encoder: Box::new(encoder),
             key: Column::default(),
-            time: Column::like(&Timestamp(0)),
-            tombstone: Column::like(&false),
+            time: Column::with_type_of(&Timestamp(0)),
+            tombstone: Column::with_type_of(&false),
             value: Column::default(),
-            is_described: false,
+            has_columns: false,
         }
     }
 
     fn append<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
-        self.is_described = true;
+        self.has_columns = true;
         if let Some(key) = &layout.key {
             (key.to_column)(&row.key, &mut self.key).map_err(|problem| problem.in_column(&key.name))?;
         }
@@ -57,8 +57,12 @@ impl Table {
     }
 
     /// Learns the columns from a row that is left out, so that the file has them even if no row follows.
-    pub(super) fn describe<K, V: Serialize>(&mut self, row: &Row<K, V>, layout: &Layout<K>) -> Result<(), Problem> {
-        if !self.is_described {
+    pub(super) fn infer_columns<K, V: Serialize>(
+        &mut self,
+        row: &Row<K, V>,
+        layout: &Layout<K>,
+    ) -> Result<(), Problem> {
+        if !self.has_columns {
             self.append(row, layout)?;
             self.clear();
         }
@@ -96,7 +100,7 @@ impl Table {
             .for_each(Column::clear);
     }
 
-    pub(super) fn finish<K>(mut self, layout: &Layout<K>) -> Result<Staged, Problem> {
+    pub(super) fn finish<K>(mut self, layout: &Layout<K>) -> Result<TemporaryFile, Problem> {
         self.write(layout)?;
         self.encoder.finish()
     }
@@ -106,5 +110,5 @@ pub(super) fn check_names<'a>(mut names: impl Iterator<Item = &'a str>) -> Resul
     let mut seen = BTreeSet::new();
     names
         .find(|name| !seen.insert(*name))
-        .map_or(Ok(()), |name| Err(duplicate(name)))
+        .map_or(Ok(()), |name| Err(duplicate_column(name)))
 }

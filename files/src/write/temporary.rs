@@ -18,9 +18,9 @@ use crate::problem::Problem;
 static TARGETS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// A claim on a path, which keeps other outputs of this process from writing the same file.
-pub(super) struct Target(pub(super) PathBuf);
+pub(super) struct TargetClaim(pub(super) PathBuf);
 
-impl Target {
+impl TargetClaim {
     /// Claims a path. Symbolic links are resolved, because a rename would replace the link.
     pub(super) fn claim(path: &Path) -> Result<Self, Problem> {
         let path = std::path::absolute(path).map_err(Problem::writing)?;
@@ -49,16 +49,16 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for TargetClaim {
     fn drop(&mut self) {
         TARGETS.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.0);
     }
 }
 
 /// A hidden file next to the target, which is deleted unless it is committed.
-pub(super) struct Staged(pub(super) PathBuf);
+pub(super) struct TemporaryFile(pub(super) PathBuf);
 
-impl Staged {
+impl TemporaryFile {
     pub(super) fn create(target: &Path) -> Result<(Self, File), Problem> {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         loop {
@@ -68,12 +68,12 @@ impl Staged {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
                 file => file.map_err(Problem::writing)?,
             };
-            let staged = Self(path);
+            let temporary = Self(path);
             // A private file must not become readable by being replaced.
             if let Ok(existing) = target.metadata() {
                 file.set_permissions(existing.permissions()).map_err(Problem::writing)?;
             }
-            return Ok((staged, file));
+            return Ok((temporary, file));
         }
     }
 
@@ -87,16 +87,16 @@ impl Staged {
     }
 }
 
-impl Drop for Staged {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.0);
     }
 }
 
-/// A staged file that is compressed if the target's name ends in `.gz`.
+/// A temporary file that is compressed if the target's name ends in `.gz`.
 pub(super) enum TextFile {
-    Plain(File, Staged),
-    Gzip(Box<GzEncoder<File>>, Staged),
+    Plain(File, TemporaryFile),
+    Gzip(Box<GzEncoder<File>>, TemporaryFile),
 }
 
 pub(super) fn is_gzip(path: &Path) -> bool {
@@ -106,15 +106,15 @@ pub(super) fn is_gzip(path: &Path) -> bool {
 
 impl TextFile {
     pub(super) fn create(target: &Path) -> Result<Self, Problem> {
-        let (staged, file) = Staged::create(target)?;
+        let (temporary, file) = TemporaryFile::create(target)?;
         Ok(match is_gzip(target) {
-            true => Self::Gzip(Box::new(GzEncoder::new(file, Compression::new(3))), staged),
-            false => Self::Plain(file, staged),
+            true => Self::Gzip(Box::new(GzEncoder::new(file, Compression::new(3))), temporary),
+            false => Self::Plain(file, temporary),
         })
     }
 
     /// Writes and clears the buffer.
-    pub(super) fn drain(&mut self, buffer: &mut Vec<u8>) -> Result<(), Problem> {
+    pub(super) fn write_and_clear(&mut self, buffer: &mut Vec<u8>) -> Result<(), Problem> {
         let written = match self {
             Self::Plain(file, _) => file.write_all(buffer),
             Self::Gzip(encoder, _) => encoder.write_all(buffer),
@@ -123,12 +123,12 @@ impl TextFile {
         written.map_err(Problem::writing)
     }
 
-    pub(super) fn finish(self) -> Result<Staged, Problem> {
-        let (file, staged) = match self {
-            Self::Plain(file, staged) => (Ok(file), staged),
-            Self::Gzip(encoder, staged) => (encoder.finish(), staged),
+    pub(super) fn finish(self) -> Result<TemporaryFile, Problem> {
+        let (file, temporary) = match self {
+            Self::Plain(file, temporary) => (Ok(file), temporary),
+            Self::Gzip(encoder, temporary) => (encoder.finish(), temporary),
         };
         file.and_then(|file| file.sync_all()).map_err(Problem::writing)?;
-        Ok(staged)
+        Ok(temporary)
     }
 }
