@@ -7,7 +7,7 @@ use millstream::{cluster::kafka::KafkaCluster, config::StreamsConfig};
 use crate::failure::{Exit, Failure, Result};
 
 /// The prefix of environment variables, as in applications.
-const PREFIX: &str = "MILLSTREAM_";
+const ENV_PREFIX: &str = "MILLSTREAM_";
 
 /// Connection settings, the same as an application's.
 #[derive(Args, Clone, Default)]
@@ -38,9 +38,9 @@ impl Connection {
             Some(path) => StreamsConfig::from_file(path).map_err(wrong)?,
             None => StreamsConfig::new(""),
         };
-        config = config.read_env(PREFIX).map_err(wrong)?;
+        config = config.read_env(ENV_PREFIX).map_err(wrong)?;
         for property in &self.property {
-            let (key, value) = pair(property)?;
+            let (key, value) = split_property(property)?;
             config = config.property(key, value);
         }
         if let Some(servers) = &self.bootstrap {
@@ -58,7 +58,7 @@ pub(crate) fn cluster(config: &StreamsConfig) -> Result<KafkaCluster> {
 }
 
 /// Splits `KEY=VALUE`. The error never quotes the input, which may be a password.
-fn pair(text: &str) -> Result<(&str, &str)> {
+fn split_property(text: &str) -> Result<(&str, &str)> {
     let wrong = |why| Failure::new(Exit::Usage, format!("one --property {why}"));
     let (key, value) = text
         .split_once('=')
@@ -75,9 +75,9 @@ mod tests {
 
     #[test]
     fn errors_never_quote_a_value() {
-        assert_eq!(pair("sasl.password = a=b "), Ok(("sasl.password", "a=b")));
+        assert_eq!(split_property("sasl.password = a=b "), Ok(("sasl.password", "a=b")));
         for secret in ["secret", "=secret"] {
-            let failure = pair(secret).unwrap_err();
+            let failure = split_property(secret).unwrap_err();
             assert!(!failure.message.contains("secret"), "{failure}");
         }
     }

@@ -11,20 +11,20 @@ use millstream::{
 };
 
 use crate::{
+    admin::{Application, ClusterAdmin},
     failure::{Exit, Failure, Result},
-    operator::{Application, Operator},
 };
 
 /// The content of the positions topic.
 #[derive(Default)]
-pub(crate) struct Positions {
+pub(crate) struct StoredPositions {
     /// The time of the last commit of each source.
     pub(crate) sources: BTreeMap<String, i64>,
     /// The keys under which a warm start has stored its positions.
     pub(crate) histories: BTreeSet<Vec<u8>>,
 }
 
-impl Positions {
+impl StoredPositions {
     /// Reads the positions topic, if it is among `topics`, which lists all topics of the cluster.
     pub(crate) fn read(cluster: &dyn Cluster, application: &str, topics: &[String]) -> Result<Self> {
         let (topic, mut found) = (HistoryPlan::positions_topic(application), Self::default());
@@ -46,7 +46,7 @@ impl Positions {
     }
 
     /// Makes the next warm start load its history again. The positions of the sources are kept.
-    pub(crate) fn forget_histories(&self, cluster: &dyn Cluster, application: &str) -> Result {
+    pub(crate) fn delete_history_positions(&self, cluster: &dyn Cluster, application: &str) -> Result {
         if self.histories.is_empty() {
             return Ok(());
         }
@@ -70,11 +70,11 @@ pub(crate) struct SinkGroup {
 }
 
 /// Finds the application's sinks among `groups`, which lists all groups of the cluster.
-pub(crate) fn sinks(operator: &mut Operator, application: &str, groups: &[String]) -> Vec<SinkGroup> {
+pub(crate) fn sinks(admin: &mut ClusterAdmin, application: &str, groups: &[String]) -> Vec<SinkGroup> {
     let prefix = format!("{application}-sink-");
     let sink = |group: &String| {
         let name = group.strip_prefix(&prefix)?.to_owned();
-        let offsets = operator.committed(group).ok();
+        let offsets = admin.committed(group).ok();
         // Check the metadata, because another application can have such a name. A manually set offset has none.
         let is_of_sink = |metadata: &str| metadata.is_empty() || metadata.starts_with("millstream-sink:");
         if !offsets.iter().flatten().all(|offset| is_of_sink(&offset.metadata)) {
@@ -85,7 +85,7 @@ pub(crate) fn sinks(operator: &mut Operator, application: &str, groups: &[String
             topology: None,
             committed: offsets.into_iter().map(|o| (o.partition, o.offset)).collect(),
         });
-        let positions = reader.and_then(|reader| operator.positions(&reader).ok());
+        let positions = reader.and_then(|reader| admin.positions(&reader).ok());
         Some(SinkGroup {
             name,
             group: group.clone(),

@@ -5,10 +5,10 @@ use millstream::cluster::{Cluster, GroupKind, GroupMember, SubtopologyDescriptio
 use serde_json::{Value, json};
 
 use crate::{
+    admin::{Application, ClusterAdmin, PartitionLag, REQUEST_TIMEOUT},
     failure::Result,
     internal_topics::{is_changelog, is_history, is_internal},
-    lag::{json_of_partitions, sums},
-    operator::{Application, Operator, Position, REQUEST_TIMEOUT},
+    lag::{json_of_partitions, lag_by_topic},
     terminal::{Terminal, row, table},
 };
 
@@ -16,19 +16,19 @@ use crate::{
 struct Description {
     name: String,
     application: Application,
-    positions: Vec<Position>,
+    positions: Vec<PartitionLag>,
     /// The role and partition count of each topic. The count is `None` if the topic does not exist.
     topics: BTreeMap<String, (&'static str, Option<i32>)>,
 }
 
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, terminal: &mut Terminal<'_>) -> Result {
-    let mut operator = Operator::open(cluster)?;
-    let found = fetch(&mut operator, application)?;
+    let mut admin = ClusterAdmin::open(cluster)?;
+    let found = fetch(&mut admin, application)?;
     terminal.print(|| found.text(), || found.json())
 }
 
-fn fetch(operator: &mut Operator, name: &str) -> Result<Description> {
-    let application = operator.existing(name)?;
+fn fetch(admin: &mut ClusterAdmin, name: &str) -> Result<Description> {
+    let application = admin.existing_application(name)?;
     let mut roles: BTreeMap<String, &'static str> = BTreeMap::new();
     for topic in application.inputs() {
         let role = match is_internal(name, &topic) && !is_changelog(&topic) {
@@ -43,8 +43,8 @@ fn fetch(operator: &mut Operator, name: &str) -> Result<Description> {
         roles.extend(changelogs.map(|topic| (topic.name.clone(), "changelog")));
     }
     let names: Vec<String> = roles.keys().cloned().collect();
-    let counts: BTreeMap<String, i32> = operator
-        .admin
+    let counts: BTreeMap<String, i32> = admin
+        .topics
         .partition_counts(&names, REQUEST_TIMEOUT)?
         .into_iter()
         .collect();
@@ -54,7 +54,7 @@ fn fetch(operator: &mut Operator, name: &str) -> Result<Description> {
     });
     Ok(Description {
         name: name.to_owned(),
-        positions: operator.positions(&application)?,
+        positions: admin.positions(&application)?,
         topics: topics.collect(),
         application,
     })
@@ -124,7 +124,7 @@ impl Description {
             text += &table(&rows);
         }
         text += "\ntopics\n";
-        let sums = sums(&self.positions);
+        let sums = lag_by_topic(&self.positions);
         let mut rows = vec![row(["TOPIC", "WHAT", "PARTITIONS", "COMMITTED", "LAG"])];
         rows.extend(self.topics.iter().map(|(topic, (role, count))| {
             [
@@ -141,7 +141,7 @@ impl Description {
     /// Offsets of the partitions, in order.
     fn committed(&self, topic: &str) -> String {
         let positions = self.positions.iter().filter(|p| &*p.partition.topic == topic);
-        let offset = |p: &Position| p.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
+        let offset = |p: &PartitionLag| p.committed.map_or_else(|| "-".to_owned(), |offset| offset.to_string());
         let offsets: Vec<String> = positions.map(offset).collect();
         list(&offsets)
     }

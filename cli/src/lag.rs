@@ -5,20 +5,20 @@ use millstream::cluster::Cluster;
 use serde_json::{Value, json};
 
 use crate::{
+    admin::{ClusterAdmin, PartitionLag},
     failure::{Exit, Result},
-    operator::{Operator, Position},
     terminal::{Terminal, row, table},
 };
 
-const REFRESH: Duration = Duration::from_secs(2);
-const CLEAR: &str = "\u{1b}[2J\u{1b}[H";
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
+const CLEAR_SCREEN: &str = "\u{1b}[2J\u{1b}[H";
 
 pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, terminal: &mut Terminal<'_>) -> Result {
-    let mut operator = Operator::open(cluster)?;
+    let mut admin = ClusterAdmin::open(cluster)?;
     loop {
-        match fetch(&mut operator, application) {
+        match fetch(&mut admin, application) {
             Ok(positions) => {
-                let clear = if watch && terminal.is_watched { CLEAR } else { "" };
+                let clear = if watch && terminal.is_watched { CLEAR_SCREEN } else { "" };
                 terminal.print(
                     || clear.to_owned() + &text(&positions),
                     || json_of(application, &positions),
@@ -31,17 +31,17 @@ pub(crate) fn run(cluster: &dyn Cluster, application: &str, watch: bool, termina
         if !watch {
             return Ok(());
         }
-        thread::sleep(REFRESH);
+        thread::sleep(REFRESH_INTERVAL);
     }
 }
 
-fn fetch(operator: &mut Operator, application: &str) -> Result<Vec<Position>> {
-    let application = operator.existing(application)?;
-    operator.positions(&application)
+fn fetch(admin: &mut ClusterAdmin, application: &str) -> Result<Vec<PartitionLag>> {
+    let application = admin.existing_application(application)?;
+    admin.positions(&application)
 }
 
 /// Sums the lag by topic.
-pub(crate) fn sums(positions: &[Position]) -> BTreeMap<&str, i64> {
+pub(crate) fn lag_by_topic(positions: &[PartitionLag]) -> BTreeMap<&str, i64> {
     let mut sums = BTreeMap::new();
     for position in positions {
         *sums.entry(&*position.partition.topic).or_default() += position.lag;
@@ -49,9 +49,9 @@ pub(crate) fn sums(positions: &[Position]) -> BTreeMap<&str, i64> {
     sums
 }
 
-fn text(positions: &[Position]) -> String {
+fn text(positions: &[PartitionLag]) -> String {
     let mut rows = vec![row(["TOPIC", "PARTITION", "COMMITTED", "END", "LAG"])];
-    for (topic, sum) in sums(positions) {
+    for (topic, sum) in lag_by_topic(positions) {
         let of_topic = positions.iter().filter(|p| &*p.partition.topic == topic);
         rows.extend(of_topic.map(|p| {
             [
@@ -68,8 +68,8 @@ fn text(positions: &[Position]) -> String {
     format!("{}lag of all topics: {all}\n", table(&rows))
 }
 
-pub(crate) fn json_of_partitions(positions: &[Position]) -> Value {
-    let of = |p: &Position| {
+pub(crate) fn json_of_partitions(positions: &[PartitionLag]) -> Value {
+    let of = |p: &PartitionLag| {
         json!({
             "topic": &*p.partition.topic,
             "partition": p.partition.partition,
@@ -81,11 +81,11 @@ pub(crate) fn json_of_partitions(positions: &[Position]) -> Value {
     positions.iter().map(of).collect()
 }
 
-fn json_of(application: &str, positions: &[Position]) -> Value {
+fn json_of(application: &str, positions: &[PartitionLag]) -> Value {
     json!({
         "application": application,
         "lag": positions.iter().map(|p| p.lag).sum::<i64>(),
-        "topics": sums(positions),
+        "topics": lag_by_topic(positions),
         "partitions": json_of_partitions(positions),
     })
 }

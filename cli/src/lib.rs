@@ -1,18 +1,18 @@
 //! The commands of the `millstream` tool as functions. Each works on any [`Cluster`], including the in-process one.
 #![forbid(unsafe_code)]
+mod admin;
 mod arguments;
 mod connection;
 mod connectors;
 mod dead_letters;
 mod describe;
+mod escape;
 mod failure;
-mod harmless;
 mod internal_topics;
 mod invocation;
 mod lag;
 mod list;
 mod moment;
-mod operator;
 mod read;
 mod reset;
 mod terminal;

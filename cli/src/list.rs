@@ -9,10 +9,10 @@ use millstream::{
 use serde_json::{Value, json};
 
 use crate::{
-    connectors::{self, Positions, SinkGroup},
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    connectors::{self, SinkGroup, StoredPositions},
     failure::Result,
     moment::format_time,
-    operator::{Operator, REQUEST_TIMEOUT},
     terminal::{Terminal, row, table},
 };
 
@@ -36,17 +36,19 @@ struct Entry {
 
 impl List {
     pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Result {
-        let mut operator = Operator::open(cluster)?;
-        let topics = operator.admin.topics(REQUEST_TIMEOUT)?;
+        let mut admin = ClusterAdmin::open(cluster)?;
+        let topics = admin.topics.topics(REQUEST_TIMEOUT)?;
         let mut entries = Vec::new();
-        let groups = operator.groups.groups(REQUEST_TIMEOUT)?;
+        let groups = admin.groups.groups(REQUEST_TIMEOUT)?;
         for name in groups.clone() {
-            let protocol = operator.groups.protocol(&name, REQUEST_TIMEOUT)?;
+            let protocol = admin.groups.protocol(&name, REQUEST_TIMEOUT)?;
             let is_known = protocol == Some(GroupKind::Streams) || topics.contains(&manifest::topic(&name));
-            if self.all || is_known || has_task_offsets(&mut operator, &name)? {
-                let mut entry = Entry::of(&mut operator, name, protocol)?;
-                entry.sources = Positions::read(cluster, &entry.name, &topics).ok().map(|p| p.sources);
-                entry.sinks = connectors::sinks(&mut operator, &entry.name, &groups);
+            if self.all || is_known || has_task_offsets(&mut admin, &name)? {
+                let mut entry = Entry::of(&mut admin, name, protocol)?;
+                entry.sources = StoredPositions::read(cluster, &entry.name, &topics)
+                    .ok()
+                    .map(|p| p.sources);
+                entry.sinks = connectors::sinks(&mut admin, &entry.name, &groups);
                 entries.push(entry);
             }
         }
@@ -71,10 +73,10 @@ impl List {
 }
 
 /// Returns whether a group's offsets carry the stream time of a task, as those of Kafka Streams do too.
-fn has_task_offsets(operator: &mut Operator, group: &str) -> Result<bool> {
+fn has_task_offsets(admin: &mut ClusterAdmin, group: &str) -> Result<bool> {
     // Task metadata is the Base64 of a version byte and eight bytes of time.
     let is_of_task = |offset: &OffsetToCommit| offset.metadata.starts_with('A') && offset.metadata.len() >= 12;
-    match operator.groups.committed(group, REQUEST_TIMEOUT) {
+    match admin.groups.committed(group, REQUEST_TIMEOUT) {
         // Only a group that processes in transactions has pending offsets.
         Err(error) if error.code == UNSTABLE_OFFSET_COMMIT => Ok(true),
         offsets => Ok(offsets?.iter().any(is_of_task)),
@@ -82,9 +84,9 @@ fn has_task_offsets(operator: &mut Operator, group: &str) -> Result<bool> {
 }
 
 impl Entry {
-    fn of(operator: &mut Operator, name: String, protocol: Option<GroupKind>) -> Result<Self> {
-        let members = operator.groups.members(&name, REQUEST_TIMEOUT)?;
-        let positions = operator.application(&name).and_then(|found| operator.positions(&found));
+    fn of(admin: &mut ClusterAdmin, name: String, protocol: Option<GroupKind>) -> Result<Self> {
+        let members = admin.groups.members(&name, REQUEST_TIMEOUT)?;
+        let positions = admin.application(&name).and_then(|found| admin.positions(&found));
         Ok(Self {
             protocol: protocol.map(|kind| {
                 if kind == GroupKind::Streams {

@@ -8,8 +8,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value;
 
 use crate::{
+    escape,
     failure::{Exit, Failure, Result},
-    harmless,
 };
 
 /// The input and output of a command.
@@ -38,7 +38,7 @@ impl<'a> Terminal<'a> {
     /// Prints either the text or the JSON form.
     pub(crate) fn print(&mut self, text: impl FnOnce() -> String, json: impl FnOnce() -> Value) -> Result {
         let output = if self.json {
-            harmless::json(&json()) + "\n"
+            escape::json(&json()) + "\n"
         } else {
             text()
         };
@@ -93,7 +93,7 @@ impl<'a> Terminal<'a> {
 pub(crate) fn table<const N: usize>(rows: &[[String; N]]) -> String {
     let rows: Vec<[String; N]> = rows
         .iter()
-        .map(|row| row.each_ref().map(|cell| harmless::harmless(cell)))
+        .map(|row| row.each_ref().map(|cell| escape::escape(cell)))
         .collect();
     let column = |n: usize| rows.iter().filter_map(move |row| row.get(n));
     let widths: [usize; N] = std::array::from_fn(|n| column(n).map(|cell| cell.chars().count()).max().unwrap_or(0));

@@ -14,10 +14,10 @@ use millstream_files::{FileInput, TimeUnit};
 use serde_json::{Value, json};
 
 use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    escape::escape,
     failure::{Exit, Failure, Result as Outcome},
-    harmless::harmless,
     moment::format_time,
-    operator::{Operator, REQUEST_TIMEOUT},
     terminal::Terminal,
 };
 
@@ -55,7 +55,7 @@ pub(crate) struct Write {
 
 impl Write {
     pub(crate) fn run(&self, cluster: &dyn Cluster, terminal: &mut Terminal<'_>) -> Outcome {
-        let (topics, mut admin) = ([self.topic.clone()], Operator::open(cluster)?.admin);
+        let (topics, mut admin) = ([self.topic.clone()], ClusterAdmin::open(cluster)?.topics);
         if admin.partition_counts(&topics, REQUEST_TIMEOUT)?.is_empty() {
             let message = format!(
                 "there is no topic {}: create it, or check the name and --bootstrap",
@@ -122,7 +122,7 @@ impl Write {
         input = self.delimiter.into_iter().fold(input, FileInput::delimiter);
         input = self.decimal_mark.into_iter().fold(input, FileInput::decimal_mark);
         input = self.header_line.into_iter().fold(input, FileInput::header_line);
-        let invalid = |message: String| Failure::new(Exit::Usage, harmless(&message));
+        let invalid = |message: String| Failure::new(Exit::Usage, escape(&message));
         loop {
             match input.next_row() {
                 Ok(Some(row)) if row.timestamp < 0 => {

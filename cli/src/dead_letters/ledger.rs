@@ -7,30 +7,33 @@ use std::fmt::Write as _;
 
 /// Brokers accept 4,096 bytes of offset metadata.
 const MAX_METADATA_BYTES: usize = 4_000;
-const FORMAT: &str = "r1:";
+const FORMAT_PREFIX: &str = "r1:";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
     /// All lower offsets have been replayed.
     pub(super) next: i64,
     /// The replayed ranges after `next`, as start and end. Sorted and not adjacent.
-    done: Vec<(i64, i64)>,
+    replayed_ranges: Vec<(i64, i64)>,
 }
 
 impl Ledger {
     /// Parses a committed offset and its metadata. Returns `None` if another program committed it.
     pub(super) fn read(next: i64, metadata: &str) -> Option<Self> {
-        let mut ledger = Self { next, done: Vec::new() };
+        let mut ledger = Self {
+            next,
+            replayed_ranges: Vec::new(),
+        };
         if metadata.is_empty() {
             return Some(ledger);
         }
         let mut at = next;
-        for range in metadata.strip_prefix(FORMAT)?.split(',') {
+        for range in metadata.strip_prefix(FORMAT_PREFIX)?.split(',') {
             let (gap, length) = range.split_once('+')?;
             let (gap, length): (i64, i64) = (gap.parse().ok()?, length.parse().ok()?);
             let first = at.checked_add(gap).filter(|_| gap > 0)?;
             at = first.checked_add(length).filter(|_| length > 0)?;
-            ledger.done.push((first, at));
+            ledger.replayed_ranges.push((first, at));
         }
         Some(ledger)
     }
@@ -38,25 +41,29 @@ impl Ledger {
     pub(super) fn metadata(&self) -> String {
         let mut text = String::new();
         let mut at = self.next;
-        for (first, end) in &self.done {
-            let mark = if text.is_empty() { FORMAT } else { "," };
+        for (first, end) in &self.replayed_ranges {
+            let mark = if text.is_empty() { FORMAT_PREFIX } else { "," };
             let _ = write!(text, "{mark}{}+{}", first - at, end - first);
             at = *end;
         }
         text
     }
 
-    pub(super) fn has(&self, offset: i64) -> bool {
-        offset < self.next || self.done.iter().any(|(first, end)| (*first..*end).contains(&offset))
+    pub(super) fn is_replayed(&self, offset: i64) -> bool {
+        offset < self.next
+            || self
+                .replayed_ranges
+                .iter()
+                .any(|(first, end)| (*first..*end).contains(&offset))
     }
 
     /// Drops the offsets below `first`, which have been handled or deleted.
-    pub(super) fn forget_below(&mut self, first: i64) {
+    pub(super) fn mark_replayed_below(&mut self, first: i64) {
         self.add(self.next, first);
     }
 
     /// Returns a copy with this range added, or `None` if the metadata would be too large.
-    pub(super) fn with(&self, first: i64, end: i64) -> Option<Self> {
+    pub(super) fn with_range(&self, first: i64, end: i64) -> Option<Self> {
         let mut more = self.clone();
         more.add(first, end);
         (more.metadata().len() <= MAX_METADATA_BYTES).then_some(more)
@@ -66,10 +73,10 @@ impl Ledger {
         if first >= end {
             return;
         }
-        self.done.push((first, end));
-        self.done.sort_unstable();
-        let mut merged: Vec<(i64, i64)> = Vec::with_capacity(self.done.len());
-        for (first, end) in self.done.drain(..) {
+        self.replayed_ranges.push((first, end));
+        self.replayed_ranges.sort_unstable();
+        let mut merged: Vec<(i64, i64)> = Vec::with_capacity(self.replayed_ranges.len());
+        for (first, end) in self.replayed_ranges.drain(..) {
             if first <= self.next {
                 self.next = self.next.max(end);
                 continue;
@@ -79,7 +86,7 @@ impl Ledger {
                 _ => merged.push((first, end)),
             }
         }
-        self.done = merged;
+        self.replayed_ranges = merged;
     }
 }
 
@@ -91,15 +98,15 @@ mod tests {
     fn replayed_ranges_round_trip() {
         let mut ledger = Ledger::default();
         for offset in [4, 5, 9, 12] {
-            ledger = ledger.with(offset, offset + 1).unwrap();
+            ledger = ledger.with_range(offset, offset + 1).unwrap();
         }
         assert_eq!((ledger.next, &*ledger.metadata()), (0, "r1:4+2,3+1,2+1"));
         assert_eq!(Ledger::read(0, &ledger.metadata()).as_ref(), Some(&ledger));
-        let has: Vec<i64> = (0..14).filter(|offset| ledger.has(*offset)).collect();
+        let has: Vec<i64> = (0..14).filter(|offset| ledger.is_replayed(*offset)).collect();
         assert_eq!(has, [4, 5, 9, 12]);
-        let all = ledger.with(0, 4).unwrap().with(6, 12).unwrap();
+        let all = ledger.with_range(0, 4).unwrap().with_range(6, 12).unwrap();
         assert_eq!((all.next, &*all.metadata()), (13, ""));
-        ledger.forget_below(5);
+        ledger.mark_replayed_below(5);
         assert_eq!((ledger.next, &*ledger.metadata()), (6, "r1:3+1,2+1"));
     }
 
@@ -107,11 +114,11 @@ mod tests {
     fn oversized_metadata_is_rejected() {
         let mut ledger = Ledger::default();
         let mut offset = 1;
-        while let Some(more) = ledger.with(offset, offset + 1) {
+        while let Some(more) = ledger.with_range(offset, offset + 1) {
             (ledger, offset) = (more, offset + 2);
         }
         assert!(ledger.metadata().len() <= 4096 && offset > 1000, "{offset}");
-        assert!(ledger.with(0, 1).is_some(), "a gap that closes makes room");
+        assert!(ledger.with_range(0, 1).is_some(), "a gap that closes makes room");
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(super) struct Source {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct RecordId {
     pub(super) source: Source,
-    payload: u64,
+    payload_hash: u64,
 }
 
 impl Letter {
@@ -86,12 +86,12 @@ impl Letter {
     pub(super) fn record_id(&self) -> Option<RecordId> {
         let mut hasher = DefaultHasher::new();
         (&self.key, &self.value).hash(&mut hasher);
-        let payload = hasher.finish();
-        self.source.clone().map(|source| RecordId { source, payload })
+        let payload_hash = hasher.finish();
+        self.source.clone().map(|source| RecordId { source, payload_hash })
     }
 
     /// Returns whether the letter matches the filter.
-    pub(super) fn passes(&self, filter: &Filter) -> bool {
+    pub(super) fn matches(&self, filter: &Filter) -> bool {
         let mentions = |text: &String| {
             let text = text.to_lowercase();
             self.error.to_lowercase().contains(&text) || self.message.to_lowercase().contains(&text)

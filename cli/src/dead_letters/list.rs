@@ -2,22 +2,22 @@
 use millstream::cluster::Cluster;
 use serde_json::{Value, json};
 
-use super::{hazard::Hazard, letter::Letter, scan::Extent};
+use super::{hazard::Hazard, letter::Letter, scan::OffsetRanges};
 use crate::{
+    admin::ClusterAdmin,
     arguments::Filter,
+    escape::{self, escape},
     failure::Result,
-    harmless::{self, harmless},
     moment::format_time,
-    operator::Operator,
     terminal::Terminal,
 };
 
 pub(super) fn run(cluster: &dyn Cluster, filter: &Filter, values: bool, terminal: &mut Terminal<'_>) -> Result {
-    let extent = Extent::of(&mut Operator::open(cluster)?, &filter.topic)?;
+    let ranges = OffsetRanges::of(&mut ClusterAdmin::open(cluster)?, &filter.topic)?;
     let mut count = 0_u64;
     // The progress bar is hidden, because it would be interleaved with the output.
-    extent.read(cluster, &indicatif::ProgressBar::hidden(), &mut |_, letter| {
-        if !letter.passes(filter) {
+    ranges.read(cluster, &indicatif::ProgressBar::hidden(), &mut |_, letter| {
+        if !letter.matches(filter) {
             return Ok(());
         }
         count += 1;
@@ -30,7 +30,7 @@ fn text(letter: &Letter, values: bool) -> String {
     let source = match &letter.source {
         Some(source) => format!(
             "{}-{} offset {}",
-            harmless(&source.topic),
+            escape(&source.topic),
             source.partition,
             source.offset
         ),
@@ -41,15 +41,15 @@ fn text(letter: &Letter, values: bool) -> String {
         letter.partition,
         letter.offset,
         format_time(letter.timestamp),
-        harmless::bytes(letter.key.as_deref()),
-        harmless(&letter.error),
-        harmless(&letter.message),
+        escape::bytes(letter.key.as_deref()),
+        escape(&letter.error),
+        escape(&letter.message),
     );
     if let Some(hazard) = letter.hazard {
         text += &format!("  replay skips it: {}\n", hazard.reason());
     }
     if values {
-        text += &format!("  value {}\n", harmless::bytes(letter.value.as_deref()));
+        text += &format!("  value {}\n", escape::bytes(letter.value.as_deref()));
     }
     text
 }
@@ -60,7 +60,7 @@ fn put(object: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => object[name] = Value::Null,
         Some((Ok(text), _)) => object[name] = text.into(),
-        Some((Err(_), bytes)) => object[format!("{name}_hex")] = harmless::hex(bytes).into(),
+        Some((Err(_), bytes)) => object[format!("{name}_hex")] = escape::hex(bytes).into(),
     }
 }
 

@@ -10,11 +10,11 @@ use super::{
     letter::{Letter, RecordId},
 };
 use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
     arguments::Filter,
+    escape::escape,
     failure::Result,
-    harmless::harmless,
     invocation::ReplayOptions,
-    operator::{Operator, REQUEST_TIMEOUT},
     terminal::{row, table},
 };
 
@@ -36,14 +36,14 @@ impl Entry {
             offset: letter.offset,
             record: letter.record_id(),
             hazard: letter.hazard,
-            passes_filter: letter.passes(filter),
+            passes_filter: letter.matches(filter),
         }
     }
 
-    fn is_in(&self, ledgers: &Ledgers) -> bool {
+    fn is_replayed(&self, ledgers: &Ledgers) -> bool {
         ledgers
             .get(&self.partition)
-            .is_some_and(|ledger| ledger.has(self.offset))
+            .is_some_and(|ledger| ledger.is_replayed(self.offset))
     }
 }
 
@@ -56,13 +56,13 @@ pub(super) enum Decision<'a> {
 }
 
 /// Facts about source records, gathered from all their letters regardless of the filter.
-pub(super) struct Records {
+pub(super) struct SourceRecords {
     options: ReplayOptions,
     sent: HashSet<RecordId>,
     with_effects: HashSet<RecordId>,
 }
 
-impl Records {
+impl SourceRecords {
     pub(super) fn new(entries: &[Entry], ledgers: &Ledgers, options: ReplayOptions) -> Self {
         let record = |entry: &Entry| entry.record.clone();
         let with_effects = entries.iter().filter(|entry| entry.hazard == Some(Hazard::HadEffects));
@@ -70,7 +70,7 @@ impl Records {
             options,
             sent: entries
                 .iter()
-                .filter(|entry| entry.is_in(ledgers))
+                .filter(|entry| entry.is_replayed(ledgers))
                 .filter_map(record)
                 .collect(),
             with_effects: with_effects.filter_map(record).collect(),
@@ -109,15 +109,15 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn make(
-        operator: &mut Operator,
+        admin: &mut ClusterAdmin,
         entries: &[Entry],
         ledgers: &Ledgers,
         options: ReplayOptions,
     ) -> Result<Self> {
-        let (mut plan, mut records) = (Self::default(), Records::new(entries, ledgers, options));
+        let (mut plan, mut records) = (Self::default(), SourceRecords::new(entries, ledgers, options));
         for entry in entries.iter().filter(|entry| entry.passes_filter) {
             match records.decide(entry) {
-                _ if entry.is_in(ledgers) => plan.replayed += 1,
+                _ if entry.is_replayed(ledgers) => plan.replayed += 1,
                 Decision::Duplicate => plan.duplicates += 1,
                 Decision::Skip(hazard) => *plan.skipped.entry(hazard).or_default() += 1,
                 Decision::Send(record) => {
@@ -128,8 +128,8 @@ impl Plan {
         }
         let names: Vec<String> = plan.letters.keys().cloned().collect();
         if !names.is_empty() {
-            plan.topics = operator
-                .admin
+            plan.topics = admin
+                .topics
                 .partition_counts(&names, REQUEST_TIMEOUT)?
                 .into_iter()
                 .collect();
@@ -156,7 +156,7 @@ impl Plan {
             let note = if exists { "" } else { "left: the topic does not exist" };
             [topic.clone(), count.to_string(), note.to_owned()]
         }));
-        let mut text = format!("replay of {}: {} to write\n", harmless(&filter.topic), self.to_write());
+        let mut text = format!("replay of {}: {} to write\n", escape(&filter.topic), self.to_write());
         if rows.len() > 1 {
             text += &table(&rows);
         }

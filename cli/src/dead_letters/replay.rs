@@ -7,21 +7,21 @@ use serde_json::json;
 use super::{
     ledger::Ledger,
     letter::Letter,
-    plan::{Decision, Entry, Ledgers, Plan, Records},
-    scan::Extent,
+    plan::{Decision, Entry, Ledgers, Plan, SourceRecords},
+    scan::OffsetRanges,
     writer::Writer,
 };
 use crate::{
+    admin::ClusterAdmin,
     arguments::Filter,
+    escape::escape,
     failure::{Exit, Failure, Result},
-    harmless::harmless,
     invocation::ReplayOptions,
-    operator::Operator,
     terminal::Terminal,
 };
 
 /// The number of letters per transaction.
-const BATCH: u64 = 500;
+const LETTERS_PER_TRANSACTION: u64 = 500;
 
 pub(super) fn run(
     cluster: &dyn Cluster,
@@ -31,17 +31,17 @@ pub(super) fn run(
     yes: bool,
     terminal: &mut Terminal<'_>,
 ) -> Result {
-    let mut operator = Operator::open(cluster)?;
+    let mut admin = ClusterAdmin::open(cluster)?;
     let id = format!("millstream-replay-{}", filter.topic);
-    let extent = Extent::of(&mut operator, &filter.topic)?;
-    let ledgers = ledgers(&mut operator, &id, &extent)?;
-    let bar = terminal.progress("looking", extent.offsets());
+    let ranges = OffsetRanges::of(&mut admin, &filter.topic)?;
+    let ledgers = ledgers(&mut admin, &id, &ranges)?;
+    let bar = terminal.progress("looking", ranges.offset_count());
     let mut entries = Vec::new();
-    extent.read(cluster, &bar, &mut |partition, letter| {
+    ranges.read(cluster, &bar, &mut |partition, letter| {
         entries.push(Entry::of(partition, &letter, filter));
         Ok(())
     })?;
-    let plan = Plan::make(&mut operator, &entries, &ledgers, options)?;
+    let plan = Plan::make(&mut admin, &entries, &ledgers, options)?;
     terminal.print(|| plan.text(filter), || plan.json(filter))?;
     if dry_run {
         return terminal.line("nothing was written (--dry-run)");
@@ -52,27 +52,29 @@ pub(super) fn run(
     terminal.confirm(yes)?;
     let writer = Writer::open(cluster, &id)?;
     // Read the ledgers again, because another replay may have been running until the writer fenced it.
-    let ledgers = self::ledgers(&mut operator, &id, &extent)?;
+    let ledgers = self::ledgers(&mut admin, &id, &ranges)?;
     let mut replay = Replay {
-        records: Records::new(&entries, &ledgers, options),
+        records: SourceRecords::new(&entries, &ledgers, options),
         ledgers,
         topics: &plan.topics,
         filter,
-        seen: extent
+        next_offsets: ranges
             .0
             .iter()
             .map(|(partition, (first, _))| (partition.clone(), *first))
             .collect(),
         writer,
         written: 0,
-        sent: 0,
-        left: 0,
+        uncommitted: 0,
+        not_sent: 0,
     };
-    let bar = terminal.progress("writing", extent.offsets());
-    let outcome = extent
-        .read(cluster, &bar, &mut |partition, letter| replay.take(partition, &letter))
+    let bar = terminal.progress("writing", ranges.offset_count());
+    let outcome = ranges
+        .read(cluster, &bar, &mut |partition, letter| {
+            replay.replay_letter(partition, &letter)
+        })
         .and_then(|()| replay.commit());
-    let (written, left) = (replay.written, replay.left);
+    let (written, not_sent) = (replay.written, replay.not_sent);
     if let Err(failure) = outcome {
         replay.writer.abort();
         let what =
@@ -80,25 +82,28 @@ pub(super) fn run(
         return Err(failure.during(&what));
     }
     terminal.print(
-        || format!("written: {written}; left, because brokers reject them or there are too many gaps: {left}\n"),
-        || json!({"written": written, "left": left}),
+        || format!("written: {written}; left, because brokers reject them or there are too many gaps: {not_sent}\n"),
+        || json!({"written": written, "left": not_sent}),
     )
 }
 
-fn ledgers(operator: &mut Operator, group: &str, extent: &Extent) -> Result<Ledgers> {
+fn ledgers(admin: &mut ClusterAdmin, group: &str, ranges: &OffsetRanges) -> Result<Ledgers> {
     let mut ledgers = Ledgers::new();
-    for offset in operator.committed(group)? {
+    for offset in admin.committed(group)? {
         let ledger = Ledger::read(offset.offset, &offset.metadata).ok_or_else(|| {
             let message = format!(
                 "the offsets of group {} are not those of a replay: delete the group",
-                harmless(group)
+                escape(group)
             );
             Failure::new(Exit::Failed, message)
         })?;
         ledgers.insert(offset.partition, ledger);
     }
-    for (partition, (first, _)) in &extent.0 {
-        ledgers.entry(partition.clone()).or_default().forget_below(*first);
+    for (partition, (first, _)) in &ranges.0 {
+        ledgers
+            .entry(partition.clone())
+            .or_default()
+            .mark_replayed_below(*first);
     }
     Ok(ledgers)
 }
@@ -106,33 +111,41 @@ fn ledgers(operator: &mut Operator, group: &str, extent: &Extent) -> Result<Ledg
 /// A replay in progress.
 struct Replay<'a> {
     ledgers: Ledgers,
-    records: Records,
+    records: SourceRecords,
     topics: &'a BTreeMap<String, i32>,
     filter: &'a Filter,
     /// The offset after the last letter examined. Offsets between two letters hold no letter, and are recorded with the
     /// second.
-    seen: BTreeMap<TopicPartition, i64>,
+    next_offsets: BTreeMap<TopicPartition, i64>,
     writer: Writer<'a>,
     /// The number of committed records.
     written: u64,
     /// The number of records in the open transaction.
-    sent: u64,
-    left: u64,
+    uncommitted: u64,
+    /// The number of letters that brokers rejected, or for which the ledger had no room.
+    not_sent: u64,
 }
 
 impl Replay<'_> {
-    fn take(&mut self, partition: &TopicPartition, letter: &Letter) -> Result {
+    fn replay_letter(&mut self, partition: &TopicPartition, letter: &Letter) -> Result {
         let end = letter.offset + 1;
-        let first = self.seen.insert(partition.clone(), end).unwrap_or(letter.offset);
-        let Some(ledger) = self.ledgers.get(partition).filter(|ledger| !ledger.has(letter.offset)) else {
+        let first = self
+            .next_offsets
+            .insert(partition.clone(), end)
+            .unwrap_or(letter.offset);
+        let Some(ledger) = self
+            .ledgers
+            .get(partition)
+            .filter(|ledger| !ledger.is_replayed(letter.offset))
+        else {
             return Ok(());
         };
         let entry = Entry::of(partition, letter, self.filter);
         let record = match self.records.decide(&entry) {
-            Decision::Send(record) if letter.passes(self.filter) => record,
+            Decision::Send(record) if letter.matches(self.filter) => record,
             Decision::Duplicate => {
                 // Recorded as replayed, because the letter that was sent may expire first.
-                if let Some(ledger) = ledger.with(first, end) {
+                if let Some(ledger) = ledger.with_range(first, end) {
                     self.ledgers.insert(partition.clone(), ledger);
                 }
                 return Ok(());
@@ -143,21 +156,21 @@ impl Replay<'_> {
         let Some(partitions) = self.topics.get(&source.topic) else {
             return Ok(());
         };
-        let Some(ledger) = ledger.with(first, end) else {
-            self.left += 1;
+        let Some(ledger) = ledger.with_range(first, end) else {
+            self.not_sent += 1;
             return Ok(());
         };
         // Commit before the next record instead of after the last one, so that the duplicates of the last one are in
         // its transaction.
-        if self.sent >= BATCH {
+        if self.uncommitted >= LETTERS_PER_TRANSACTION {
             self.commit()?;
         }
         if !self.writer.send(letter, source, *partitions)? {
-            self.left += 1;
+            self.not_sent += 1;
             return Ok(());
         }
         self.ledgers.insert(partition.clone(), ledger);
-        self.sent += 1;
+        self.uncommitted += 1;
         self.records.mark_sent(record);
         Ok(())
     }
@@ -170,8 +183,8 @@ impl Replay<'_> {
         };
         let progress: Vec<OffsetToCommit> = self.ledgers.iter().map(offset).collect();
         self.writer.commit(&progress)?;
-        self.written += self.sent;
-        self.sent = 0;
+        self.written += self.uncommitted;
+        self.uncommitted = 0;
         Ok(())
     }
 }

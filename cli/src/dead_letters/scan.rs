@@ -11,12 +11,12 @@ use millstream::dsl::engine::RawRecord;
 
 use super::letter::Letter;
 use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    escape::escape,
     failure::{Exit, Failure, Result},
-    harmless::harmless,
-    operator::{Operator, REQUEST_TIMEOUT},
 };
 
-const BATCH: usize = 500;
+const MAX_FETCH_RECORDS: usize = 500;
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest sleep between polls.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -39,22 +39,22 @@ impl Waker for ThreadWaker {
 type Visitor<'a> = dyn FnMut(&TopicPartition, &RawRecord<'_>) -> Result + 'a;
 
 /// The partitions of a topic with their start and end offsets.
-pub(crate) struct Extent(pub(crate) Vec<(TopicPartition, (i64, i64))>);
+pub(crate) struct OffsetRanges(pub(crate) Vec<(TopicPartition, (i64, i64))>);
 
-impl Extent {
-    pub(crate) fn of(operator: &mut Operator, topic: &str) -> Result<Self> {
-        let partitions = operator.admin.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+impl OffsetRanges {
+    pub(crate) fn of(admin: &mut ClusterAdmin, topic: &str) -> Result<Self> {
+        let partitions = admin.topics.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
         if partitions.is_empty() {
-            let message = format!("there is no topic {}: check its name and --bootstrap", harmless(topic));
+            let message = format!("there is no topic {}: check its name and --bootstrap", escape(topic));
             return Err(Failure::new(Exit::Missing, message));
         }
-        let bounds = operator
-            .admin
+        let bounds = admin
+            .topics
             .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         Ok(Self(partitions.into_iter().zip(bounds).collect()))
     }
 
-    pub(super) fn offsets(&self) -> u64 {
+    pub(super) fn offset_count(&self) -> u64 {
         let lengths = self
             .0
             .iter()
@@ -102,7 +102,7 @@ fn read_partition(
     while next < end {
         let before = next;
         consumer.serve()?;
-        match consumer.fetch(partition, BATCH)? {
+        match consumer.fetch(partition, MAX_FETCH_RECORDS)? {
             Fetched::Records(batch) => {
                 for index in 0..batch.len() {
                     let record = batch.get(index);

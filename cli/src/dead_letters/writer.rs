@@ -96,7 +96,7 @@ impl<'a> Writer<'a> {
         wait(|| producer.poll_commit(progress, &group))?;
         self.in_transaction = false;
         if !self.producer.is_settled() {
-            self.renew()?;
+            self.replace_producer()?;
         }
         Ok(())
     }
@@ -105,12 +105,12 @@ impl<'a> Writer<'a> {
     pub(super) fn abort(mut self) {
         if self.in_transaction {
             // If this fails too, the broker aborts the transaction after a minute.
-            let _ = self.renew();
+            let _ = self.replace_producer();
         }
     }
 
     /// Creates a new producer, which completes or aborts the previous one's transaction.
-    fn renew(&mut self) -> Result {
+    fn replace_producer(&mut self) -> Result {
         self.producer = producer(self.cluster, self.id)?;
         self.topics.clear();
         Ok(())

@@ -8,8 +8,8 @@ use millstream_schemas::SchemaRegistry;
 use serde_json::{Value, json};
 
 use crate::{
+    escape::{escape, hex},
     failure::{Exit, Failure, Result},
-    harmless::{harmless, hex},
 };
 
 #[derive(ValueEnum, Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl<'a> Decoder<'a> {
 
     fn decode(&self, bytes: &[u8], format: Format, at: &SerdeContext<'_>) -> Result<Value> {
         let decoded = match format {
-            Format::Auto if !has_schema_id(bytes, at) => Some(guess(bytes)),
+            Format::Auto if !has_schema_id(bytes, at) => Some(guess_value(bytes)),
             Format::Auto => match self.with_registry(bytes, at) {
                 Err(failure) if failure.exit == Exit::Usage => Some(self.without_schema(bytes, &failure)),
                 decoded => Some(decoded?),
@@ -85,7 +85,7 @@ impl<'a> Decoder<'a> {
         {
             Ok(()) => Ok(value.unwrap_or_default()),
             Err(error) if error.is_unavailable() => Err(Failure::new(Exit::Unreachable, error.to_string())),
-            Err(error) => Err(Failure::new(Exit::Usage, harmless(&error.to_string()))),
+            Err(error) => Err(Failure::new(Exit::Usage, escape(&error.to_string()))),
         }
     }
 
@@ -94,7 +94,7 @@ impl<'a> Decoder<'a> {
         if bytes.len() != 8 && !self.has_warned.replace(true) {
             tracing::warn!("records that seem to have a schema ID are not decoded: {failure}");
         }
-        guess(bytes)
+        guess_value(bytes)
     }
 }
 
@@ -116,7 +116,7 @@ pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// Reads JSON or text, then Kafka's big-endian numbers. Anything else is shown as hexadecimal.
-pub(super) fn guess(bytes: &[u8]) -> Value {
+pub(super) fn guess_value(bytes: &[u8]) -> Value {
     if let Some(text) = as_text(bytes) {
         // Text such as `007`, `1.50` or `null` must stay as it is.
         let is_structured = text.trim_start().starts_with(['{', '[', '"']);

@@ -2,7 +2,7 @@
 use millstream::{dsl::engine::RawRecord, is_marker, state::TaskDatabase, unstamped};
 use serde_json::{Value, json};
 
-use super::decode::{as_text, guess};
+use super::decode::{as_text, guess_value};
 use crate::{
     failure::Result,
     internal_topics::{is_changelog, is_subscription},
@@ -83,7 +83,7 @@ fn subscription(bytes: &[u8]) -> Option<Value> {
     } else {
         rest.split_last_chunk::<4>()?.0
     };
-    Some(json!({ "subscribed": *instruction >= 2, "primary_key": guess(key) }))
+    Some(json!({ "subscribed": *instruction >= 2, "primary_key": guess_value(key) }))
 }
 
 /// Decodes a subscription response: `version ++ hash ++ foreign value`.

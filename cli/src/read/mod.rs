@@ -16,11 +16,11 @@ use self::{
     window::Windows,
 };
 use crate::{
-    dead_letters::scan::Extent,
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    dead_letters::scan::OffsetRanges,
+    escape::{self, escape},
     failure::{Exit, Failure, Result},
-    harmless::{self, harmless},
     moment::{Begin, begin, format_time},
-    operator::{Operator, REQUEST_TIMEOUT},
     terminal::Terminal,
 };
 
@@ -60,11 +60,11 @@ pub(crate) struct Read {
 impl Read {
     pub(crate) fn run(&self, cluster: &dyn Cluster, config: &StreamsConfig, terminal: &mut Terminal<'_>) -> Result {
         let decoder = Decoder::new(&self.topic, self.registry(config)?);
-        let mut operator = Operator::open(cluster)?;
-        let mut extent = self.first_extent(&mut operator)?;
+        let mut admin = ClusterAdmin::open(cluster)?;
+        let mut ranges = self.first_ranges(&mut admin)?;
         let mut printed = 0;
         loop {
-            let outcome = extent.read_raw(cluster, &ProgressBar::hidden(), &mut |partition, record| {
+            let outcome = ranges.read_raw(cluster, &ProgressBar::hidden(), &mut |partition, record| {
                 let Some(line) = self.line(&decoder, partition.partition, record)? else {
                     return Ok(());
                 };
@@ -82,7 +82,7 @@ impl Read {
             if !self.follow {
                 return Ok(());
             }
-            extent = self.next_extent(&mut operator, &extent)?;
+            ranges = self.next_ranges(&mut admin, &ranges)?;
         }
     }
 
@@ -97,34 +97,34 @@ impl Read {
         registry.map_err(|error| Failure::new(Exit::Usage, error.to_string()))
     }
 
-    fn first_extent(&self, operator: &mut Operator) -> Result<Extent> {
-        let mut extent = Extent::of(operator, &self.topic)?;
-        let partitions: Vec<_> = extent.0.iter().map(|(partition, _)| partition.clone()).collect();
+    fn first_ranges(&self, admin: &mut ClusterAdmin) -> Result<OffsetRanges> {
+        let mut ranges = OffsetRanges::of(admin, &self.topic)?;
+        let partitions: Vec<_> = ranges.0.iter().map(|(partition, _)| partition.clone()).collect();
         let starts = match self.from {
-            Begin::Earliest => return Ok(extent),
+            Begin::Earliest => return Ok(ranges),
             Begin::Latest => vec![None; partitions.len()],
-            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
+            Begin::Since(since_ms) => admin.topics.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
         };
-        for ((_, (first, end)), start) in extent.0.iter_mut().zip(starts) {
+        for ((_, (first, end)), start) in ranges.0.iter_mut().zip(starts) {
             *first = start.unwrap_or(*end);
         }
-        Ok(extent)
+        Ok(ranges)
     }
 
     /// Waits for records after those of `before`, also in new partitions.
-    fn next_extent(&self, operator: &mut Operator, before: &Extent) -> Result<Extent> {
+    fn next_ranges(&self, admin: &mut ClusterAdmin, before: &OffsetRanges) -> Result<OffsetRanges> {
         loop {
             thread::sleep(FOLLOW_INTERVAL);
-            let mut extent = Extent::of(operator, &self.topic)?;
-            for (partition, (first, end)) in &mut extent.0 {
+            let mut ranges = OffsetRanges::of(admin, &self.topic)?;
+            for (partition, (first, end)) in &mut ranges.0 {
                 if let Some((_, (from, to))) = before.0.iter().find(|(known, _)| known == partition) {
                     *first = (*first).max(*from).max(*to);
                     // A new leader may briefly report an earlier end.
                     *end = (*end).max(*first);
                 }
             }
-            if extent.0.iter().any(|(_, (first, end))| first < end) {
-                return Ok(extent);
+            if ranges.0.iter().any(|(_, (first, end))| first < end) {
+                return Ok(ranges);
             }
         }
     }
@@ -151,7 +151,7 @@ impl Read {
         let decode = |bytes: &[u8]| decoder.value(bytes, self.value_format, &headers);
         let value = internal::value(&self.topic, record.value, &decode).map_err(place)?;
         let mut pairs = Vec::new();
-        headers.for_each(|name, value| pairs.push(json!([name, value.map(decode::guess)])));
+        headers.for_each(|name, value| pairs.push(json!([name, value.map(decode::guess_value)])));
         Ok(Some(json!({
             "partition": partition,
             "offset": record.offset,
@@ -166,7 +166,7 @@ impl Read {
 
 /// Formats a value without the quotes of a string.
 fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| harmless::json(value), harmless)
+    value.as_str().map_or_else(|| escape::json(value), escape)
 }
 
 fn text(line: &Value) -> String {

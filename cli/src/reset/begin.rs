@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use millstream::cluster::{Isolation, OffsetToCommit};
 
 use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    escape::escape,
     failure::{Exit, Failure, Result},
-    harmless::harmless,
     moment::Begin,
-    operator::{Operator, REQUEST_TIMEOUT},
 };
 
 /// Returns the start position of each input topic. A position that would have no effect is an error.
@@ -16,7 +16,7 @@ pub(super) fn positions(
     default: Begin,
     by_topic: &[(String, Begin)],
 ) -> Result<BTreeMap<String, Begin>> {
-    let usage = |message: &str| Err(Failure::new(Exit::Usage, harmless(message)));
+    let usage = |message: &str| Err(Failure::new(Exit::Usage, escape(message)));
     let mut positions = BTreeMap::new();
     for (topic, begin) in by_topic {
         if !inputs.contains(topic) {
@@ -44,21 +44,19 @@ pub(super) fn positions(
 /// Returns an offset for every partition, and warnings. Even the earliest offset is committed, because a source may
 /// have another reset policy.
 pub(super) fn offsets(
-    operator: &mut Operator,
+    admin: &mut ClusterAdmin,
     positions: &BTreeMap<String, Begin>,
     deletes_changelogs: bool,
 ) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {
     let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
     for (topic, &begin) in positions {
-        let partitions = operator
-            .admin
-            .partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
-        let bounds = operator
-            .admin
+        let partitions = admin.topics.partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
+        let bounds = admin
+            .topics
             .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         let starts = match begin {
             Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
-            Begin::Since(since_ms) => operator.admin.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
+            Begin::Since(since_ms) => admin.topics.offsets_since(&partitions, since_ms, REQUEST_TIMEOUT)?,
             Begin::Latest => vec![None; partitions.len()],
         };
         let (mut skips, mut truncated) = (false, false);
@@ -73,7 +71,7 @@ pub(super) fn offsets(
             });
         }
         if skips || truncated && deletes_changelogs {
-            warnings.extend(warning(operator, topic, skips));
+            warnings.extend(warning(admin, topic, skips));
         }
     }
     Ok((offsets, warnings))
@@ -81,10 +79,10 @@ pub(super) fn offsets(
 
 /// Returns a warning about state that the reset may lose. The cluster does not record which topics an application reads
 /// as tables, so compaction is the only hint.
-fn warning(operator: &mut Operator, topic: &str, skips: bool) -> Option<String> {
+fn warning(admin: &mut ClusterAdmin, topic: &str, skips: bool) -> Option<String> {
     // Without the DescribeConfigs ACL the warning is only less specific.
-    let policies = operator
-        .admin
+    let policies = admin
+        .topics
         .topic_setting(&[topic.to_owned()], "cleanup.policy", REQUEST_TIMEOUT);
     let policy = policies.unwrap_or_default().pop().flatten().unwrap_or_default();
     let loss = format!("loses the rows before the start position; --topic-from {topic}=earliest keeps them");

@@ -10,10 +10,10 @@ use serde_json::json;
 
 use self::plan::Plan;
 use crate::{
+    admin::ClusterAdmin,
     arguments::Reset,
     failure::{Exit, Failure, Result},
     invocation::ResetOptions,
-    operator::Operator,
     terminal::Terminal,
 };
 
@@ -23,15 +23,15 @@ pub(crate) fn run(
     options: &ResetOptions,
     terminal: &mut Terminal<'_>,
 ) -> Result {
-    let mut operator = Operator::open(cluster)?;
-    let plan = Plan::make(cluster, &mut operator, wanted, options)?;
+    let mut admin = ClusterAdmin::open(cluster)?;
+    let plan = Plan::make(cluster, &mut admin, wanted, options)?;
     terminal.print(|| plan.text(), || plan.json())?;
     if wanted.dry_run {
         return terminal.line("nothing was changed (--dry-run)");
     }
     terminal.confirm(wanted.yes)?;
     let mut done = Vec::new();
-    let outcome = steps::apply(&mut operator, &plan, &mut |step| {
+    let outcome = steps::apply(&mut admin, &plan, &mut |step| {
         done.push(step);
         // Finish the reset even if the output has been closed.
         let _ = terminal.line(&format!("done: {step}"));

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 
 use super::begin;
 use crate::{
+    admin::{Application, ClusterAdmin, REQUEST_TIMEOUT},
     arguments::Reset,
-    connectors::{self, Positions, SinkGroup},
+    connectors::{self, SinkGroup, StoredPositions},
+    escape::escape,
     failure::{Exit, Failure, Result},
-    harmless::harmless,
     internal_topics::{is_changelog, is_internal},
     invocation::ResetOptions,
-    operator::{Application, Operator, REQUEST_TIMEOUT},
     terminal::{row, table},
 };
 
@@ -35,10 +35,10 @@ pub(super) struct Plan<'a> {
     /// The changelogs to delete, and the manifest topic, which must not be deleted before the state that it describes.
     pub(super) changelogs: Vec<String>,
     /// Topics that may belong to another application, with that application's ID.
-    others: BTreeMap<String, String>,
+    foreign_topics: BTreeMap<String, String>,
     /// The topics of sources and sinks are kept, so their progress is too. Without it a source would store its messages
     /// again, and a sink would repeat the old results.
-    pub(super) kept_positions: Positions,
+    pub(super) kept_positions: StoredPositions,
     kept_sinks: Vec<SinkGroup>,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn backup_group(application: &str) -> String {
 impl<'a> Plan<'a> {
     pub(super) fn make(
         cluster: &'a dyn Cluster,
-        operator: &mut Operator,
+        admin: &mut ClusterAdmin,
         wanted: &Reset,
         options: &ResetOptions,
     ) -> Result<Self> {
@@ -63,22 +63,22 @@ impl<'a> Plan<'a> {
         if let Some(topic) = wanted.internal_topic.iter().find(|topic| !is_internal(name, topic)) {
             let message = format!(
                 "{} is not a changelog, repartition or subscription topic of {name}",
-                harmless(topic)
+                escape(topic)
             );
             return Err(Failure::new(Exit::Usage, message));
         }
-        let found = operator.application(name)?;
+        let found = admin.application(name)?;
         require_no_members(name, &found)?;
-        let known = known_topics(operator, &found, wanted, options)?;
-        let existing = operator.admin.topics(REQUEST_TIMEOUT)?;
-        let mut kept_positions = Positions::read(cluster, name, &existing)?;
-        let (mut own, mut inputs, mut others) = (Vec::new(), Vec::new(), BTreeMap::new());
-        let mut owners = Owners::default();
+        let known = known_topics(admin, &found, wanted, options)?;
+        let existing = admin.topics.topics(REQUEST_TIMEOUT)?;
+        let mut kept_positions = StoredPositions::read(cluster, name, &existing)?;
+        let (mut own, mut inputs, mut foreign_topics) = (Vec::new(), Vec::new(), BTreeMap::new());
+        let mut owners = OtherApplications::default();
         for topic in existing {
             match (is_internal(name, &topic), known.contains(&topic)) {
                 (true, true) => own.push(topic),
-                (true, false) => match owners.other(operator, name, &topic)? {
-                    Some(other) => _ = others.insert(topic, other),
+                (true, false) => match owners.owner_of(admin, name, &topic)? {
+                    Some(other) => _ = foreign_topics.insert(topic, other),
                     None => own.push(topic),
                 },
                 (false, true) => inputs.push(topic),
@@ -97,23 +97,23 @@ impl<'a> Plan<'a> {
             false => own.retain(|topic| *topic != HistoryPlan::positions_topic(name)),
         }
         // The groups are only displayed, so the ACL to list them is not required.
-        let groups = operator.groups.groups(REQUEST_TIMEOUT).unwrap_or_default();
+        let groups = admin.groups.groups(REQUEST_TIMEOUT).unwrap_or_default();
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
         let positions = begin::positions(&inputs, wanted.from, &options.topic_from)?;
-        let (begin, warnings) = begin::offsets(operator, &positions, !changelogs.is_empty())?;
+        let (begin, warnings) = begin::offsets(admin, &positions, !changelogs.is_empty())?;
         changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest::topic(name)));
         Ok(Self {
             cluster,
             kept_positions,
-            kept_sinks: connectors::sinks(operator, name, &groups),
+            kept_sinks: connectors::sinks(admin, name, &groups),
             application: name.clone(),
             state,
             begin,
             warnings,
             repartition,
             changelogs,
-            others,
+            foreign_topics,
         })
     }
 
@@ -129,7 +129,7 @@ impl<'a> Plan<'a> {
             let place = format!("{}-{}", o.partition.topic, o.partition.partition);
             rows.push(["begin".into(), format!("at offset {}", o.offset), place]);
         }
-        for (topic, other) in &self.others {
+        for (topic, other) in &self.foreign_topics {
             rows.push(["leave".into(), format!("may belong to {other}"), topic.clone()]);
         }
         let positions = HistoryPlan::positions_topic(&self.application);
@@ -142,8 +142,8 @@ impl<'a> Plan<'a> {
         for SinkGroup { name, group, .. } in &self.kept_sinks {
             rows.push(row(["keep", &format!("offsets of the sink {name}"), group]));
         }
-        let mut text = format!("reset of {}\n{}", harmless(&self.application), table(&rows));
-        if !self.others.is_empty() {
+        let mut text = format!("reset of {}\n{}", escape(&self.application), table(&rows));
+        if !self.foreign_topics.is_empty() {
             text += "topics that are left can be added with --internal-topic\n";
         }
         if !self.kept_positions.sources.is_empty() || !self.kept_sinks.is_empty() {
@@ -153,7 +153,7 @@ impl<'a> Plan<'a> {
             text += "no local state is deleted: delete it on every machine, with --state-dir or manually\n";
         }
         for warning in &self.warnings {
-            text += &format!("warning: {}\n", harmless(warning));
+            text += &format!("warning: {}\n", escape(warning));
         }
         text
     }
@@ -165,7 +165,7 @@ impl<'a> Plan<'a> {
             "delete_state": self.state.as_ref().map(|(_, own)| own.display().to_string()),
             "delete_topics": self.repartition.iter().chain(&self.changelogs).collect::<Vec<_>>(),
             "begin": self.begin.iter().map(begin).collect::<Value>(),
-            "leave_topics": self.others,
+            "leave_topics": self.foreign_topics,
             "keep_sources": self.kept_positions.sources.keys().collect::<Vec<_>>(),
             "keep_sinks": self.kept_sinks.iter().map(|sink| &sink.name).collect::<Vec<_>>(),
             "warnings": self.warnings,
@@ -175,7 +175,7 @@ impl<'a> Plan<'a> {
 
 /// Returns the topics that certainly belong to the application, as its input or as internal ones.
 fn known_topics(
-    operator: &mut Operator,
+    admin: &mut ClusterAdmin,
     found: &Application,
     wanted: &Reset,
     options: &ResetOptions,
@@ -185,7 +185,7 @@ fn known_topics(
     let described = found.topology.iter().flat_map(|topology| &topology.subtopologies);
     known.extend(described.flat_map(|s| s.internal_topics().map(|topic| topic.name.clone())));
     for other in [progress_group(name), backup_group(name)] {
-        let offsets = operator.committed(&other)?.into_iter();
+        let offsets = admin.committed(&other)?.into_iter();
         known.extend(offsets.map(|o| o.partition.topic.to_string()));
     }
     known.extend(wanted.internal_topic.iter().cloned());
@@ -200,7 +200,7 @@ fn known_topics(
 
 pub(super) fn require_no_members(name: &str, application: &Application) -> Result {
     let members = application.members.iter().flat_map(|group| &group.members);
-    let places: Vec<String> = members.map(|m| harmless(&format!("{} {}", m.id, m.host))).collect();
+    let places: Vec<String> = members.map(|m| escape(&format!("{} {}", m.id, m.host))).collect();
     if places.is_empty() {
         return Ok(());
     }
@@ -215,17 +215,17 @@ pub(super) fn require_no_members(name: &str, application: &Application) -> Resul
 
 /// Other applications whose IDs start with this one's.
 #[derive(Default)]
-struct Owners(BTreeMap<String, bool>);
+struct OtherApplications(BTreeMap<String, bool>);
 
-impl Owners {
+impl OtherApplications {
     /// Returns the other application that may own a topic. `shop-eu-counts-changelog` looks like a topic of `shop`, but
     /// belongs to `shop-eu` if that group exists. A group that the principal may not describe is assumed to exist.
-    fn other(&mut self, operator: &mut Operator, name: &str, topic: &str) -> Result<Option<String>> {
+    fn owner_of(&mut self, admin: &mut ClusterAdmin, name: &str, topic: &str) -> Result<Option<String>> {
         for (at, _) in topic.match_indices('-').filter(|(at, _)| *at > name.len()) {
             let candidate = topic.get(..at).unwrap_or_default();
             let is_there = match self.0.get(candidate) {
                 Some(known) => *known,
-                None => match operator.groups.members(candidate, REQUEST_TIMEOUT) {
+                None => match admin.groups.members(candidate, REQUEST_TIMEOUT) {
                     Err(error) if error.code == GROUP_AUTHORIZATION_FAILED => true,
                     group => group?.is_some(),
                 },

@@ -16,55 +16,56 @@ use millstream::{
 
 use super::plan::{Plan, backup_group, progress_group, require_no_members};
 use crate::{
+    admin::{ClusterAdmin, REQUEST_TIMEOUT},
     failure::{Exit, Failure, Result},
-    operator::{Operator, REQUEST_TIMEOUT},
 };
 
 /// How long to wait for deleted topics, which can stay in the metadata for a while.
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-type Step = fn(&mut Operator, &Plan<'_>) -> Result;
+type Step = fn(&mut ClusterAdmin, &Plan<'_>) -> Result;
 
 const STEPS: [(&str, Step); 8] = [
     ("delete the local state", delete_state),
     ("record the affected topics", record_topics),
     (
         "delete the offset backup of an interrupted deployment",
-        |operator, plan| delete_group(operator, &backup_group(&plan.application)),
+        |admin, plan| delete_group(admin, &backup_group(&plan.application)),
     ),
-    ("delete the group with its committed offsets", |operator, plan| {
-        delete_group(operator, &plan.application)
+    ("delete the group with its committed offsets", |admin, plan| {
+        delete_group(admin, &plan.application)
     }),
-    ("delete the repartition topics", |operator, plan| {
-        plan.kept_positions.forget_histories(plan.cluster, &plan.application)?;
-        delete_topics(operator, &plan.repartition)
+    ("delete the repartition topics", |admin, plan| {
+        plan.kept_positions
+            .delete_history_positions(plan.cluster, &plan.application)?;
+        delete_topics(admin, &plan.repartition)
     }),
-    ("delete the changelogs", |operator, plan| {
-        delete_topics(operator, &plan.changelogs)
+    ("delete the changelogs", |admin, plan| {
+        delete_topics(admin, &plan.changelogs)
     }),
     ("commit the start offsets", commit),
-    ("delete the record of the affected topics", |operator, plan| {
-        delete_group(operator, &progress_group(&plan.application))
+    ("delete the record of the affected topics", |admin, plan| {
+        delete_group(admin, &progress_group(&plan.application))
     }),
 ];
 
 /// Runs all steps and reports each completed one. An error names the step that failed.
 pub(super) fn apply(
-    operator: &mut Operator,
+    admin: &mut ClusterAdmin,
     plan: &Plan<'_>,
     done: &mut dyn FnMut(&'static str),
 ) -> std::result::Result<(), (&'static str, Failure)> {
     for (name, step) in STEPS {
-        step(operator, plan).map_err(|failure| (name, failure))?;
+        step(admin, plan).map_err(|failure| (name, failure))?;
         done(name);
     }
     Ok(())
 }
 
-fn delete_state(operator: &mut Operator, plan: &Plan<'_>) -> Result {
+fn delete_state(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
     // Check again, because members may have joined while the prompt was waiting.
-    require_no_members(&plan.application, &operator.application(&plan.application)?)?;
+    require_no_members(&plan.application, &admin.application(&plan.application)?)?;
     let Some((dir, _)) = &plan.state else { return Ok(()) };
     state::clean_up(dir, &plan.application).map_err(|error| match error {
         StateError::Locked { .. } => Failure::new(Exit::Refused, format!("{error}; stop the instance that uses it")),
@@ -72,7 +73,7 @@ fn delete_state(operator: &mut Operator, plan: &Plan<'_>) -> Result {
     })
 }
 
-fn record_topics(operator: &mut Operator, plan: &Plan<'_>) -> Result {
+fn record_topics(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
     let inputs = plan.begin.iter().map(|o| &*o.partition.topic);
     let own = plan.repartition.iter().chain(&plan.changelogs).map(String::as_str);
     let mut topics: Vec<&str> = inputs.chain(own).collect();
@@ -83,25 +84,25 @@ fn record_topics(operator: &mut Operator, plan: &Plan<'_>) -> Result {
         metadata: String::new(),
     };
     let offsets: Vec<OffsetToCommit> = topics.into_iter().map(offset).collect();
-    commit_to(operator, &progress_group(&plan.application), &offsets)
+    commit_to(admin, &progress_group(&plan.application), &offsets)
 }
 
-fn commit(operator: &mut Operator, plan: &Plan<'_>) -> Result {
-    commit_to(operator, &plan.application, &plan.begin)
+fn commit(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
+    commit_to(admin, &plan.application, &plan.begin)
 }
 
-fn commit_to(operator: &mut Operator, group: &str, offsets: &[OffsetToCommit]) -> Result {
+fn commit_to(admin: &mut ClusterAdmin, group: &str, offsets: &[OffsetToCommit]) -> Result {
     if offsets.is_empty() {
         return Ok(());
     }
-    operator
+    admin
         .groups
         .commit(group, offsets, REQUEST_TIMEOUT)
         .map_err(group_failure)
 }
 
-fn delete_group(operator: &mut Operator, group: &str) -> Result {
-    operator.groups.delete(group, REQUEST_TIMEOUT).map_err(group_failure)
+fn delete_group(admin: &mut ClusterAdmin, group: &str) -> Result {
+    admin.groups.delete(group, REQUEST_TIMEOUT).map_err(group_failure)
 }
 
 fn group_failure(error: ClusterError) -> Failure {
@@ -114,30 +115,30 @@ fn group_failure(error: ClusterError) -> Failure {
     }
 }
 
-fn delete_topics(operator: &mut Operator, topics: &[String]) -> Result {
+fn delete_topics(admin: &mut ClusterAdmin, topics: &[String]) -> Result {
     if topics.is_empty() {
         return Ok(());
     }
     let start = Instant::now();
     loop {
-        let left = operator.admin.partition_counts(topics, REQUEST_TIMEOUT)?;
+        let remaining = admin.topics.partition_counts(topics, REQUEST_TIMEOUT)?;
         // Delete only the requested topics, whatever the response contains.
-        let left = left
+        let remaining = remaining
             .into_iter()
             .map(|(topic, _)| topic)
             .filter(|topic| topics.contains(topic));
-        let left: Vec<String> = left.collect();
-        if left.is_empty() {
+        let remaining: Vec<String> = remaining.collect();
+        if remaining.is_empty() {
             return Ok(());
         }
         if start.elapsed() > DELETION_TIMEOUT {
             let message = format!(
                 "deleted topics are still listed after {DELETION_TIMEOUT:?}: {}",
-                left.join(", ")
+                remaining.join(", ")
             );
             return Err(Failure::new(Exit::Unreachable, message));
         }
-        match operator.admin.delete_topics(&left, DELETION_TIMEOUT) {
+        match admin.topics.delete_topics(&remaining, DELETION_TIMEOUT) {
             // Already deleted, but not every broker has the new metadata.
             Err(error) if error.is_unknown_topic() => {}
             deleted => deleted?,

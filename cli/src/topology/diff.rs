@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use super::{
     parse::{Operators, TIMER_INDEX, TTL_INDEX},
-    shape::{Shape, generated, hash, is_repartition, shapes},
+    shape::{Shape, hash, is_repartition, shapes, strip_generated_numbers},
 };
 
 type Shapes = BTreeMap<String, Shape>;
@@ -39,9 +39,9 @@ impl Diff {
         Self {
             misread: names.filter(taken).cloned().collect(),
             stores,
-            ttls: indexed(old, new, TTL_INDEX),
-            timers: indexed(old, new, TIMER_INDEX),
-            operators: changes(&named(shapes(old)), &named(shapes(new))),
+            ttls: index_changes(old, new, TTL_INDEX),
+            timers: index_changes(old, new, TIMER_INDEX),
+            operators: changes(&with_owned_names(shapes(old)), &with_owned_names(shapes(new))),
             repartition_topics: changes(&repartition_topics(old), &repartition_topics(new)),
         }
     }
@@ -52,7 +52,7 @@ impl Diff {
 }
 
 /// Compares the stores that have a time index of one kind.
-fn indexed(old: &Operators, new: &Operators, suffix: &str) -> Changes {
+fn index_changes(old: &Operators, new: &Operators, suffix: &str) -> Changes {
     let only_in = |own: &Operators, other: &Operators| {
         let indexes = own.values().flat_map(|operator| &operator.indexes);
         let missing = indexes.filter(|index| other.values().all(|operator| !operator.indexes.contains(*index)));
@@ -68,7 +68,7 @@ fn indexed(old: &Operators, new: &Operators, suffix: &str) -> Changes {
     }
 }
 
-fn named(shapes: BTreeMap<&str, Shape>) -> Shapes {
+fn with_owned_names(shapes: BTreeMap<&str, Shape>) -> Shapes {
     shapes
         .into_iter()
         .map(|(name, shape)| (name.to_owned(), shape))
@@ -76,7 +76,7 @@ fn named(shapes: BTreeMap<&str, Shape>) -> Shapes {
 }
 
 /// Derives the shape of each store or topic from the shapes of the operators that use it.
-fn used<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
+fn shapes_from_users<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
     let mut shapes: BTreeMap<String, Vec<Shape>> = BTreeMap::new();
     for (name, shape) in users {
         shapes.entry(name.clone()).or_default().push(shape);
@@ -86,7 +86,7 @@ fn used<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
         let all = |part: fn(&Shape) -> u64| hash(shapes.iter().map(part).collect::<Vec<_>>());
         Shape {
             exact: all(|shape| shape.exact),
-            nameless: all(|shape| shape.nameless),
+            structure: all(|shape| shape.structure),
             origin: all(|shape| shape.origin),
         }
     };
@@ -96,7 +96,7 @@ fn used<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Shapes {
 fn stores(operators: &Operators) -> Shapes {
     let shapes = shapes(operators);
     let with_state = operators.iter().filter(|(_, operator)| !operator.is_global);
-    used(with_state.flat_map(|(name, operator)| {
+    shapes_from_users(with_state.flat_map(|(name, operator)| {
         let shape = shapes.get(&**name).copied().unwrap_or_default();
         operator.stores.iter().map(move |store| (store, shape))
     }))
@@ -105,7 +105,7 @@ fn stores(operators: &Operators) -> Shapes {
 fn repartition_topics(operators: &Operators) -> Shapes {
     let shapes = shapes(operators);
     let writers = operators.iter().filter(|(_, operator)| operator.is_sink);
-    used(writers.flat_map(|(name, operator)| {
+    shapes_from_users(writers.flat_map(|(name, operator)| {
         let shape = shapes.get(&**name).copied().unwrap_or_default();
         let topics = operator.topics.iter().filter(|topic| is_repartition(topic));
         topics.map(move |topic| (topic, shape))
@@ -129,12 +129,12 @@ fn changes(old: &Shapes, new: &Shapes) -> Changes {
         });
     };
     // An explicit name always identifies the same resource.
-    pair(&|(a, _), (b, _)| a == b && generated(a).is_none());
+    pair(&|(a, _), (b, _)| a == b && strip_generated_numbers(a).is_none());
     pair(&|(a, before), (b, after)| a == b && before.exact == after.exact);
     pair(&|(_, before), (_, after)| before.exact == after.exact);
     pair(&|(a, before), (b, after)| a == b && before.origin == after.origin);
     pair(&|(_, before), (_, after)| before.origin == after.origin);
-    pair(&|(_, before), (_, after)| before.nameless == after.nameless);
+    pair(&|(_, before), (_, after)| before.structure == after.structure);
     renamed.sort();
     Changes {
         added: new.into_keys().collect(),

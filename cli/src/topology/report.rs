@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::diff::{Changes, Diff};
 use crate::{
-    harmless::harmless,
+    escape::escape,
     terminal::{row, table},
 };
 
@@ -30,7 +30,7 @@ pub(super) fn text(diff: &Diff) -> String {
 
 /// Lists the verdict of each change, and the names that would avoid a rejection.
 pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
-    let line = |change: &Change| format!("{:<10}  {}\n", change.verdict.name(), harmless(&change.to_string()));
+    let line = |change: &Change| format!("{:<10}  {}\n", change.verdict.name(), escape(&change.to_string()));
     let mut text: String = changes.iter().map(line).collect();
     if changes.is_empty() {
         text += "compatible  the stores, their settings and the repartition topics are the same\n";
@@ -51,7 +51,7 @@ pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
 fn renamed(diff: &Diff) -> String {
     let mut text = String::new();
     for (old, new) in &diff.stores.renamed {
-        let (old, new) = (harmless(old), harmless(new));
+        let (old, new) = (escape(old), escape(new));
         text += &format!(
             "  {old}\n    is called {new} now; it is kept if the store gets its old name: Materialized::named(\"{old}\")\n"
         );
@@ -62,7 +62,7 @@ fn renamed(diff: &Diff) -> String {
 fn misread(diff: &Diff) -> String {
     let mut text = String::new();
     for store in &diff.misread {
-        let store = harmless(store);
+        let store = escape(store);
         text += &format!(
             "  {store}\n    would be read by another operator than the one that wrote it: choose names for both\n"
         );
@@ -77,7 +77,7 @@ fn advice(diff: &Diff) -> String {
     }
     text += &renamed(diff);
     for store in &diff.stores.lost {
-        let store = harmless(store);
+        let store = escape(store);
         text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
         if let Some(operator) = store.strip_suffix(HELD_RECORDS) {
             text += &format!(
@@ -91,7 +91,7 @@ fn advice(diff: &Diff) -> String {
         text += "Then compare again: adding a name may change the numbers in later generated names.\n";
     }
     for store in &diff.timers.lost {
-        text += &format!("\nthe pending timers in {} would never fire\n", harmless(store));
+        text += &format!("\nthe pending timers in {} would never fire\n", escape(store));
     }
     for store in diff
         .ttls
@@ -101,12 +101,12 @@ fn advice(diff: &Diff) -> String {
     {
         text += &format!(
             "\nthe rows of {} that are older than its new TTL would be deleted\n",
-            harmless(store)
+            escape(store)
         );
     }
     let topics = &diff.repartition_topics;
     let left = topics.lost.iter().chain(topics.renamed.iter().map(|(old, _)| old));
-    let left: Vec<String> = left.map(|topic| format!("  {}\n", harmless(topic))).collect();
+    let left: Vec<String> = left.map(|topic| format!("  {}\n", escape(topic))).collect();
     if !left.is_empty() {
         text += "\nin-flight records that would never be read; let the old version process them first (millstream lag \
              APP)\n";

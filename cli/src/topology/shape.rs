@@ -12,18 +12,18 @@ pub(super) struct Shape {
     /// Covers the operator and everything upstream.
     pub(super) exact: u64,
     /// Like `exact`, without the operator kinds in generated names.
-    pub(super) nameless: u64,
+    pub(super) structure: u64,
     /// Covers the operator and its source topics.
     pub(super) origin: u64,
 }
 
 /// The number of upstream steps that are hashed.
-const STEPS: usize = 32;
+const MAX_UPSTREAM_STEPS: usize = 32;
 /// The length of the number in a generated name.
-const DIGITS: usize = 10;
+const GENERATED_NUMBER_DIGITS: usize = 10;
 
 /// Returns a generated name without its numbers, or `None` for an explicit name.
-pub(super) fn generated(name: &str) -> Option<String> {
+pub(super) fn strip_generated_numbers(name: &str) -> Option<String> {
     let mut kind = String::new();
     let mut rest = name;
     while let Some(at) = rest.find(|c: char| c.is_ascii_digit()) {
@@ -31,7 +31,7 @@ pub(super) fn generated(name: &str) -> Option<String> {
         let length = digits.bytes().take_while(u8::is_ascii_digit).count();
         let (number, behind) = digits.split_at(length);
         kind += text;
-        if length != DIGITS {
+        if length != GENERATED_NUMBER_DIGITS {
             kind += number;
         }
         rest = behind;
@@ -60,7 +60,7 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
         let topics: Vec<&String> = operator.topics.iter().filter(|topic| !is_repartition(topic)).collect();
         hash((topics, operator.stores.len(), operator.is_sink))
     };
-    let kind = |name: &str| generated(name).unwrap_or_else(|| name.to_owned());
+    let kind = |name: &str| strip_generated_numbers(name).unwrap_or_else(|| name.to_owned());
     let exact = with_upstream(
         &upstream,
         operators
@@ -68,14 +68,14 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<&str, Shape> {
             .map(|(name, o)| (&**name, hash((alone(o), kind(name)))))
             .collect(),
     );
-    let nameless = with_upstream(
+    let structure = with_upstream(
         &upstream,
         operators.iter().map(|(name, o)| (&**name, alone(o))).collect(),
     );
     let shapes = exact.into_iter().map(|(name, exact)| {
         let shape = Shape {
             exact,
-            nameless: nameless.get(name).copied().unwrap_or_default(),
+            structure: structure.get(name).copied().unwrap_or_default(),
             origin: hash((kind(name), origin(operators, &upstream, name))),
         };
         (name, shape)
@@ -89,7 +89,7 @@ fn with_upstream<'a>(
     own: BTreeMap<&'a str, u64>,
 ) -> BTreeMap<&'a str, u64> {
     let mut hashes = own.clone();
-    for _ in 0..STEPS.min(own.len()) {
+    for _ in 0..MAX_UPSTREAM_STEPS.min(own.len()) {
         let next = own.iter().map(|(name, own)| {
             let parents = upstream.get(name).into_iter().flatten();
             let mut parents: Vec<u64> = parents.filter_map(|parent| hashes.get(parent)).copied().collect();
@@ -140,11 +140,11 @@ fn parents<'a>(operators: &'a Operators, operator: &'a Operator) -> Vec<&'a str>
 
 #[cfg(test)]
 mod tests {
-    use super::generated;
+    use super::strip_generated_numbers;
 
     #[test]
     fn only_generated_numbers_are_stripped() {
-        let kind = |name| generated(name);
+        let kind = |name| strip_generated_numbers(name);
         assert_eq!(kind("KSTREAM-MAP-0000000003").as_deref(), Some("KSTREAM-MAP-"));
         assert_eq!(
             kind("KSTREAM-X-0000000003-repartition").as_deref(),

@@ -17,8 +17,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// An admin client that is not a member of any group.
-pub(crate) struct Operator {
-    pub(crate) admin: Box<dyn Admin>,
+pub(crate) struct ClusterAdmin {
+    pub(crate) topics: Box<dyn Admin>,
     pub(crate) groups: Box<dyn GroupAdmin>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct Application {
 }
 
 /// A partition of a topic that the application reads.
-pub(crate) struct Position {
+pub(crate) struct PartitionLag {
     pub(crate) partition: TopicPartition,
     pub(crate) committed: Option<i64>,
     pub(crate) end: i64,
@@ -39,14 +39,14 @@ pub(crate) struct Position {
     pub(crate) lag: i64,
 }
 
-impl Operator {
+impl ClusterAdmin {
     pub(crate) fn open(cluster: &dyn Cluster) -> Result<Self> {
         const CLIENT: &str = "millstream-cli";
         let groups = cluster.group_admin(CLIENT)?;
         let groups =
             groups.ok_or_else(|| Failure::new(Exit::Failed, "this cluster does not support group administration"))?;
-        let admin = cluster.admin(CLIENT)?;
-        Ok(Self { admin, groups })
+        let topics = cluster.admin(CLIENT)?;
+        Ok(Self { topics, groups })
     }
 
     /// Returns every committed offset of a group.
@@ -77,8 +77,8 @@ impl Operator {
         })
     }
 
-    /// Like `application`, but fails if it does not exist.
-    pub(crate) fn existing(&mut self, name: &str) -> Result<Application> {
+    /// Like `application`, but fails if the application does not exist.
+    pub(crate) fn existing_application(&mut self, name: &str) -> Result<Application> {
         let application = self.application(name)?;
         if application.members.is_none() && application.committed.is_empty() {
             let message = format!(
@@ -91,15 +91,15 @@ impl Operator {
     }
 
     /// Returns the application's position in each input partition.
-    pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<Position>> {
+    pub(crate) fn positions(&mut self, application: &Application) -> Result<Vec<PartitionLag>> {
         let topics: Vec<String> = application.inputs().into_iter().collect();
-        let partitions = self.admin.partitions(&topics, REQUEST_TIMEOUT)?;
+        let partitions = self.topics.partitions(&topics, REQUEST_TIMEOUT)?;
         let bounds = self
-            .admin
+            .topics
             .offsets(&partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT)?;
         let position = |(partition, (first, end)): (TopicPartition, (i64, i64))| {
             let committed = application.committed.get(&partition).copied();
-            Position {
+            PartitionLag {
                 committed,
                 end,
                 lag: (end - committed.unwrap_or(first).max(first)).max(0),

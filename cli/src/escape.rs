@@ -2,7 +2,7 @@
 use std::fmt::Write as _;
 
 /// Escapes invisible characters, such as control codes and bidirectional overrides.
-pub(crate) fn harmless(text: &str) -> String {
+pub(crate) fn escape(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
@@ -17,7 +17,7 @@ pub(crate) fn harmless(text: &str) -> String {
 pub(crate) fn bytes(bytes: Option<&[u8]>) -> String {
     match bytes.map(|bytes| (std::str::from_utf8(bytes), bytes)) {
         None => "null".to_owned(),
-        Some((Ok(text), _)) => harmless(text),
+        Some((Ok(text), _)) => escape(text),
         Some((Err(_), bytes)) => hex(bytes),
     }
 }
@@ -51,10 +51,10 @@ mod tests {
     #[test]
     fn control_characters_are_escaped() {
         assert_eq!(
-            harmless("a\u{1b}[2J\u{9b}1m\r\u{202e}b"),
+            escape("a\u{1b}[2J\u{9b}1m\r\u{202e}b"),
             r"a\u{1b}[2J\u{9b}1m\r\u{202e}b"
         );
-        assert_eq!(harmless("it's \"öl\""), "it's \"öl\"");
+        assert_eq!(escape("it's \"öl\""), "it's \"öl\"");
         assert_eq!(bytes(Some(b"\xff\x00")), "0xff00");
         assert_eq!(bytes(None), "null");
     }
