@@ -346,7 +346,7 @@ fn round_down(time: i64, tolerance: Duration) -> i64 {
 
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
-    if let Some(suppressed) = log_throttle::left_out(MESSAGE) {
-        tracing::warn!(%error, suppressed, "{MESSAGE}");
+    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+        tracing::warn!(%error, left_out, "{MESSAGE}");
     }
 }

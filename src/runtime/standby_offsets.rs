@@ -106,7 +106,7 @@ fn table_partitions(topology: &Topology, task: TaskId) -> Vec<TopicPartition> {
 fn log(error: &ClusterError) {
     if error.class == ErrorClass::Retry {
         tracing::debug!(%error, "the committed offsets for a standby task are not available yet");
-    } else if let Some(suppressed) = log_throttle::left_out(&error.message) {
-        tracing::warn!(%error, suppressed, "could not fetch the committed offsets for a standby task; retrying");
+    } else if let Some(left_out) = log_throttle::left_out(&error.message) {
+        tracing::warn!(%error, left_out, "could not fetch the committed offsets for a standby task; retrying");
     }
 }

@@ -58,8 +58,8 @@ impl WatermarkTracker {
             Err(Failure::Fatal(error)) => return Err(error),
             Err(Failure::Pending(error) | Failure::Retriable(error)) => {
                 const MESSAGE: &str = "the positions topic cannot be read, so event time waits; retrying";
-                if let Some(suppressed) = log_throttle::left_out(MESSAGE) {
-                    tracing::warn!(%error, suppressed, "{MESSAGE}");
+                if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+                    tracing::warn!(%error, left_out, "{MESSAGE}");
                 }
                 cx.consumer()?.unassign(&self.positions);
                 self.assign_at = Some(now + BACKOFF);

@@ -279,8 +279,8 @@ impl GroupLeader {
                 return;
             }
             Err(error) if error.class != ErrorClass::Fatal && now.elapsed < planning.deadline => {
-                if let Some(suppressed) = crate::log_throttle::left_out(&format!("assignment: {error}")) {
-                    tracing::warn!(%error, suppressed, "the group leader cannot assign tasks; retrying");
+                if let Some(left_out) = crate::log_throttle::left_out(&format!("assignment: {error}")) {
+                    tracing::warn!(%error, left_out, "the group leader cannot assign tasks; retrying");
                 }
                 planning.retry_at = now.elapsed + BACKOFF;
                 self.planning = Some(planning);

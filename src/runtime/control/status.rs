@@ -131,9 +131,9 @@ impl CoordinatorOutage {
         };
         let since = *self.since.get_or_insert(now);
         if now >= since + OUTAGE_WARNING_DELAY
-            && let Some(suppressed) = log_throttle::left_out(&error.message)
+            && let Some(left_out) = log_throttle::left_out(&error.message)
         {
-            tracing::warn!(%error, suppressed, "no usable response from the group coordinator; retrying");
+            tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");
         }
     }
 }

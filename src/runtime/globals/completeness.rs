@@ -117,8 +117,8 @@ fn end_offsets(topics: &[String], admin: &mut dyn Admin) -> cluster::Result<Vec<
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str =
         "the end offsets of a versioned global table cannot be looked up, so its joins wait; retrying";
-    if let Some(suppressed) = log_throttle::left_out(MESSAGE) {
-        tracing::warn!(%error, suppressed, "{MESSAGE}");
+    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+        tracing::warn!(%error, left_out, "{MESSAGE}");
     }
 }
 

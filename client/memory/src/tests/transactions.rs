@@ -136,7 +136,7 @@ fn duplicate_batch_is_stored_once_and_a_gap_or_old_epoch_is_rejected() {
         let request = Produce {
             partition: partition(0),
             transactional: true,
-            stamp,
+            identity: stamp,
             batch: Arc::new(batch),
         };
         world.cluster.apply(request).map_err(|e| (e.class, e.code))

@@ -52,7 +52,7 @@ impl InputOrder {
             Self::Source(source) => metadata.last_stamp_ms = Some(source.time),
             Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
         }
-        metadata.max_fetched_ms = Some(self.max_fetched_ms());
+        metadata.max_fetched_ms = Some(self.seen());
     }
 
     /// Prepares to read the partition again from `position`.

@@ -130,8 +130,8 @@ fn offset_rejected(
         return task.out_of_range(input, bounds, has_state(&cx.topology));
     }
     let place = format!("{}-{}", partition.topic, partition.partition);
-    if let Some(suppressed) = log_throttle::left_out(&format!("{place} {error}")) {
-        tracing::warn!(%error, suppressed, place, "a broker rejected an offset that is not known to be outside the log; retrying");
+    if let Some(left_out) = log_throttle::left_out(&format!("{place} {error}")) {
+        tracing::warn!(%error, left_out, place, "a broker rejected an offset that is not known to be outside the log; retrying");
     }
     Ok(())
 }
