@@ -189,7 +189,7 @@ impl NativeProducer {
 
     /// Builds the error for a record that cannot be sent. The producer remains usable.
     #[cold]
-    fn refusal_error(&self, record: &ProducerRecord<'_>, pushed: PushResult) -> ClusterError {
+    fn rejection_error(&self, record: &ProducerRecord<'_>, pushed: PushResult) -> ClusterError {
         let partition = self.partition(record.topic.0, record.partition);
         let to = format!("{}-{}", partition.topic, partition.partition);
         let (code, message) = match pushed {
@@ -262,10 +262,10 @@ impl Producer for NativeProducer {
                 match self.accumulator.push(record, timestamp) {
                     PushResult::Appended | PushResult::BatchReady => Ok(Sent::Queued),
                     PushResult::Full => Ok(Sent::Full),
-                    refused => Err(self.refusal_error(record, refused)),
+                    refused => Err(self.rejection_error(record, refused)),
                 }
             }
-            refused => Err(self.refusal_error(record, refused)),
+            refused => Err(self.rejection_error(record, refused)),
         }
     }
 
