@@ -8,18 +8,20 @@ const LISTED_COLUMNS: usize = 40;
 /// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
 /// not reach a log. Not a stable interface.
 ///
-/// A row of data has a time or a number, and names such as `V1` do not count as numbers. A name for which `is_known`
-/// returns true indicates a header.
+/// Text alone cannot be told from a header, so `is_known` must return true for a name, and no name may be a number.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
-    let has_long_number = |name: &String| name.bytes().filter(u8::is_ascii_digit).count() >= 6;
-    let has_number = |name: &String| {
-        let mut words = name.split(|c: char| !c.is_alphanumeric() && c != '_');
-        words.any(|word| word.starts_with(char::is_numeric))
+    let is_number = |name: &String| {
+        let digits = name.bytes().filter(u8::is_ascii_digit).count();
+        digits >= 6 || digits > 0 && !name.contains(char::is_alphabetic)
     };
-    let is_header = names.iter().any(|name| is_known(name)) || !names.iter().any(has_number);
+    let is_header = names.iter().any(|name| is_known(name)) && !names.iter().any(is_number);
+    is_header.then(|| join_columns(names))
+}
+
+pub(super) fn join_columns(names: &[String]) -> String {
     let listed = names[..names.len().min(LISTED_COLUMNS)].join(", ");
-    (is_header && !names.iter().any(has_long_number)).then(|| listed.replace(char::is_control, " "))
+    listed.replace(char::is_control, " ")
 }
 
 /// Compares names without regard to case, spaces and punctuation.

@@ -78,6 +78,10 @@ impl Source for CsvSource {
         &self.names
     }
 
+    fn names_may_be_data(&self) -> bool {
+        true
+    }
+
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem> {
         let text = str::from_utf8(self.records.field(index)).map_err(|_| not_unicode())?;
         Ok(Cell::Untyped(

@@ -5,7 +5,7 @@ use millstream::replay::{InputError, Row};
 use serde::de::DeserializeOwned;
 
 use super::{
-    binding::{Binding, Bindings, list_columns, same_name},
+    binding::{Binding, Bindings, join_columns, list_columns, same_name},
     cell::Cell,
     csv::CsvSource,
     deserializer::{CellDeserializer, Entries, RowDeserializer},
@@ -20,6 +20,11 @@ pub(super) trait Source: Send {
     /// Moves to the next row. Returns `false` at the end.
     fn advance(&mut self) -> Result<bool, Problem>;
     fn names(&self) -> &[String];
+
+    /// Returns whether the names come from a row, which is data if the file has no header.
+    fn names_may_be_data(&self) -> bool {
+        false
+    }
     fn cell(&self, index: usize) -> Result<Cell<'_>, Problem>;
     /// Returns the position of the current row, such as `line 7`.
     fn position(&self) -> String;
@@ -176,13 +181,17 @@ impl Reader {
         if let Some(name) = problem.missing_column().filter(|_| self.source.json_line().is_none()) {
             let expected = settings.expected_names();
             let is_known = |name: &str| expected.iter().any(|other| same_name(name, other));
-            return match list_columns(names, is_known) {
+            let listed = match self.source.names_may_be_data() {
+                true => list_columns(names, is_known),
+                false => Some(join_columns(names)),
+            };
+            return match listed {
                 Some(listed) => Problem::setting(
                     format!("there is no column `{name}`; the columns are {listed}"),
                     "give the column's name (`column`), or make the field optional",
                 ),
                 None => Problem::setting(
-                    format!("there is no column `{name}`, and the header looks like a row of data"),
+                    format!("there is no column `{name}`, and the header may be a row of data"),
                     "add a header line, or give the column's name (`column`)",
                 ),
             };

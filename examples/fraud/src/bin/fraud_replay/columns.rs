@@ -133,8 +133,8 @@ mod tests {
             label: None,
         };
         let error = |second: &str| columns.choose(&["ann".to_owned(), second.to_owned()]).err().unwrap();
-        assert!(error("V28").contains("ann, V28"));
-        for value in ["7.5", "7,50", "$1,200", "2025-03-04T10:00:00Z"] {
+        assert!(error("Amount").contains("ann, Amount"));
+        for value in ["Bob Lee", "7.5", "7,50", "$1,200", "2025-03-04T10:00:00Z"] {
             assert!(!error(value).contains("ann"), "{value}");
         }
     }
