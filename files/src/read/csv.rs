@@ -9,6 +9,7 @@ use std::{
 };
 
 use super::{
+    binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
     number::DecimalMark,
@@ -18,7 +19,7 @@ use super::{
     text::{Text, not_unicode},
 };
 use crate::{
-    MAX_ROW_BYTES,
+    MAX_ROW_BYTES, VALUE_COLUMN,
     problem::{EXPORT_AGAIN, Problem},
 };
 
@@ -29,6 +30,9 @@ pub(super) struct CsvSource {
     /// The header's width with its trailing unnamed columns, which a row may have or omit.
     max_width: usize,
     decimal_marks: Vec<DecimalMark>,
+    /// Whether the header has none of the expected names, and no row has followed it yet. An output without rows
+    /// has the column `value` instead of its fields.
+    is_header_in_doubt: bool,
 }
 
 impl CsvSource {
@@ -39,8 +43,16 @@ impl CsvSource {
         records.skip_lines(dialect.header_line - 1)?;
         records.advance()?;
         let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
+        let (names, expected) = (
+            Vec::from_iter((0..records.used_width()).map(name)),
+            settings.expected_names(),
+        );
+        let is_in_header = |wanted: &&str| names.iter().any(|name| same_name(name, wanted));
         Ok(Self {
-            names: (0..records.used_width()).map(name).collect(),
+            is_header_in_doubt: !expected.is_empty()
+                && !expected.iter().any(is_in_header)
+                && !is_in_header(&VALUE_COLUMN),
+            names,
             max_width: records.width(),
             records,
             bytes_read: text.bytes_read,
@@ -65,13 +77,21 @@ impl CsvSource {
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
+            self.is_header_in_doubt &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
                 used if used <= self.max_width && self.records.width() >= self.names.len() => return Ok(true),
                 _ => return Err(self.wrong_width()),
             }
         }
-        Ok(false)
+        // Columns are otherwise checked with the first row, so the only row of a file without a header would be lost.
+        match self.is_header_in_doubt {
+            true => Err(Problem::setting(
+                "the only row has none of the expected column names",
+                "add a header line, or give the columns' names (`column`)",
+            )),
+            false => Ok(false),
+        }
     }
 
     fn names(&self) -> &[String] {

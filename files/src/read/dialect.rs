@@ -53,12 +53,15 @@ impl Dialect {
                         header_line: header.line,
                         decimal_marks: decimal_marks(below, header.width, delimiter, settings),
                     };
-                    best = Some((score, dialect));
+                    let outcome = check_titles(&rows[..index], header, below).map(|()| dialect);
+                    best = Some((score, outcome));
                 }
             }
         }
-        best.map(|(_, dialect)| dialect)
-            .ok_or_else(|| first_problem.unwrap_or_else(|| no_header(sample)))
+        match best {
+            Some((_, outcome)) => outcome,
+            None => Err(first_problem.unwrap_or_else(|| no_header(sample))),
+        }
     }
 }
 
@@ -96,12 +99,41 @@ fn sample_rows(sample: &[u8], delimiter: u8, first_line: u64) -> (Vec<SampleRow>
 /// Returns whether a row can be the header: it has no numbers or times, and is wider than the titles above it. Without
 /// this check, rows of data could be skipped.
 fn is_plausible_header(header: &SampleRow, above: &[SampleRow]) -> bool {
-    let is_value = |field: &String| {
+    let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
+    value_columns(header).is_empty() && above.iter().all(is_narrower)
+}
+
+/// Returns the columns in which a row has a number or a time.
+fn value_columns(row: &SampleRow) -> Vec<usize> {
+    let is_value = |field: &str| {
         let is_part = |c: char| c.is_ascii_digit() || " +-.,:;|/\tTZ".contains(c);
         field.contains(|c: char| c.is_ascii_digit()) && field.chars().all(is_part) && !field.starts_with(['T', 'Z'])
     };
-    let is_narrower = |row: &SampleRow| row.fields.len() < header.fields.len();
-    !header.fields.iter().any(is_value) && above.iter().all(is_narrower)
+    (0..row.fields.len())
+        .filter(|column| is_value(&row.fields[*column]))
+        .collect()
+}
+
+/// Rejects a row above the header that has its numbers and times where the data has them, because titles are skipped.
+fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
+    let is_data = |row: &&SampleRow| {
+        let (values, width) = (value_columns(row), header.fields.len());
+        let is_like_data = match below {
+            [] => row.fields.len() >= width,
+            _ => row.width >= width && below.iter().any(|data| value_columns(data) == values),
+        };
+        is_like_data && !values.is_empty()
+    };
+    match above.iter().find(is_data) {
+        Some(row) => Err(Problem::setting(
+            format!(
+                "line {} looks like data, but is above the header in line {}",
+                row.line, header.line
+            ),
+            "move the header to the top, or give its line (`header_line`) to skip the lines above it",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Returns whether a row looks like a title. Spreadsheets pad a title with empty fields to the width of the table.
