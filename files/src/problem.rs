@@ -72,6 +72,11 @@ impl Problem {
         )
     }
 
+    pub(crate) fn with_advice(mut self, advice: &'static str) -> Self {
+        self.0.advice = advice;
+        self
+    }
+
     /// Adds the name of the enclosing column.
     pub(crate) fn in_column(mut self, name: &str) -> Self {
         self.0.column = Some(match self.0.column.take() {

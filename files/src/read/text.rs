@@ -139,7 +139,7 @@ impl Read for Utf16 {
 }
 
 pub(super) fn not_unicode() -> Problem {
-    Problem::row("the text is neither UTF-8 nor UTF-16 (save the file as UTF-8)")
+    Problem::row("the text is neither UTF-8 nor UTF-16").with_advice("save the file as UTF-8")
 }
 
 pub(super) fn too_long(advice: &'static str) -> Problem {
