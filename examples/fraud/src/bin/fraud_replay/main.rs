@@ -53,10 +53,18 @@ fn main() -> ExitCode {
     match run(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {error}");
+            eprintln!("error: {}", with_flags(error.to_string()));
             ExitCode::FAILURE
         }
     }
+}
+
+/// Replaces the library's options in an error with the flags that set them.
+fn with_flags(error: String) -> String {
+    let options = ["time_format", "time_unit", "delimiter", "decimal_mark", "header_line"];
+    options.iter().fold(error, |error, option| {
+        error.replace(&format!("`{option}`"), &format!("`--{}`", option.replace('_', "-")))
+    })
 }
 
 fn run(arguments: &Arguments) -> Result<(), BoxError> {

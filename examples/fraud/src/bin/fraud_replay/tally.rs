@@ -10,20 +10,29 @@ pub(crate) struct Tally {
     pub(crate) checked: u64,
     pub(crate) alerts: u64,
     labelled_alerts: u64,
+    blank_labels: u64,
     frauds: u64,
     caught: u64,
 }
 
 impl Tally {
-    /// Formats precision and recall. Payments with an empty label count for neither.
+    /// Formats precision and recall. A blank label means unknown, unless the file marks only its frauds.
     pub(crate) fn quality(&self) -> String {
         let share = |whole: u64| match whole {
             0 => "undefined".to_owned(),
             _ => format!("{:.1} %", 100.0 * self.caught as f64 / whole as f64),
         };
-        let (caught, alerts, frauds) = (self.caught, self.labelled_alerts, self.frauds);
+        let (caught, blank, frauds) = (self.caught, self.blank_labels, self.frauds);
+        let (alerts, meaning) = match frauds > 0 && frauds + blank == self.checked {
+            true => (self.alerts, "count as no fraud"),
+            false => (self.labelled_alerts, "are left out"),
+        };
+        let labels = match blank {
+            0 => String::new(),
+            _ => format!("labels     {blank} are blank and {meaning}\n"),
+        };
         format!(
-            "precision  {} ({caught} of {alerts} alerts are fraud)\nrecall     {} ({caught} of {frauds} frauds have an alert)",
+            "{labels}precision  {} ({caught} of {alerts} alerts are fraud)\nrecall     {} ({caught} of {frauds} frauds have an alert)",
             share(alerts),
             share(frauds)
         )
@@ -49,6 +58,7 @@ impl Output for TallyOutput {
         self.0.checked += 1;
         self.0.alerts += u64::from(is_alert);
         self.0.labelled_alerts += u64::from(is_alert && label.is_some());
+        self.0.blank_labels += u64::from(label.is_none());
         self.0.frauds += u64::from(label == Some(true));
         self.0.caught += u64::from(is_alert && label == Some(true));
         Ok(true)
