@@ -37,6 +37,22 @@ fn unsorted_file_with_labels_gives_precision_and_recall() {
 }
 
 #[test]
+fn blank_labels_mean_no_fraud_unless_another_label_does() {
+    let mut file = "time,card,amount,fraud\n2025-03-09,a,99,yes\n2025-03-09,b,99,\n".to_owned();
+    file.extend((1..=5).map(|day| format!("2025-03-0{day},a,10,\n2025-03-0{day},b,10,\n")));
+    let (_, text) = replay(&file, &[]);
+    assert!(
+        text.contains("precision  50.0 %") && text.contains("11 are blank and count as no fraud"),
+        "{text}"
+    );
+    let (_, text) = replay(&format!("{file}2025-03-09,c,10,no\n"), &[]);
+    assert!(
+        text.contains("precision  100.0 %") && text.contains("11 are blank and are left out"),
+        "{text}"
+    );
+}
+
+#[test]
 fn the_error_for_a_missing_header_has_no_card_number() {
     let (code, text) = replay(&"2025-03-04,4111111111111111,12.5\n".repeat(2), &[]);
     assert!(
@@ -55,6 +71,7 @@ fn unusual_names_and_dates_need_flags() {
     );
     let (code, text) = replay(file, &["--time", "when"]);
     assert!(code == Some(1) && text.contains("time format"), "{text}");
+    assert!(text.contains("`--time-format`"), "{text}");
     let (code, text) = replay(file, &["--time", "when", "--time-format", "%d/%m/%Y"]);
     assert!(
         code == Some(0) && text.contains("1 checked") && !text.contains("undefined"),

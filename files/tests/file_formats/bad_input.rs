@@ -81,14 +81,37 @@ fn wrong_columns_end_the_input() {
 #[test]
 fn first_row_of_a_file_without_a_header_is_not_in_the_error() {
     let folder = Folder::new();
-    for row in ["ann;7,50", "ann;7 EUR", "ann,1e3", "ann\t$7", "ann|4 March|7.5"] {
+    for row in [
+        "ann;7,50",
+        "ann;7 EUR",
+        "ann,1e3",
+        "ann\t$7",
+        "ann|4 March|7.5",
+        "ann lee,ann@example.com",
+        "ann,note,7",
+    ] {
         let error = read(folder.payments("p.csv", format!("{row}\n{row}\n"))).fatal.unwrap();
         assert!(error.contains("header") && !error.contains("ann"), "{error}");
     }
-    let numbered = folder.payments("p.csv", "V1,V2,spent_30d\n1,0,2\n");
-    fails(numbered, &["the columns are V1, V2, spent_30d"]);
     let partly_known = folder.payments("p.csv", "card_id,at,30 day sum\n1,0,2\n");
     fails(partly_known, &["the columns are card_id, at, 30 day sum"]);
+}
+
+#[test]
+fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
+    let folder = Folder::new();
+    for only_row in ["c1,2025-03-10 10:00:00,12.5\n", "c1;0;1.234"] {
+        fails(folder.payments("p.csv", only_row), &["add a header"]);
+    }
+    assert_eq!(values(folder.payments("p.csv", "card_id,at,amount\n")), []);
+    for below in ["", "c2,0,3\n"] {
+        let late_header = folder.payments("p.csv", format!("c1,0,2\ncard_id,at,amount\n{below}"));
+        fails(late_header, &["line 1", "header in line 2", "`header_line`"]);
+    }
+    let chosen = folder.payments("p.csv", "c1,0,2\ncard_id,at,amount\nc2,0,3\n");
+    assert_eq!(values(chosen.header_line(2)).len(), 1);
+    let titled = folder.payments("p.csv", "From,2025-03-04,\ncard_id,at,amount\nc2,0,3\n");
+    assert_eq!(values(titled).len(), 1);
 }
 
 #[test]
