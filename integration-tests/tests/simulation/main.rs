@@ -329,6 +329,11 @@ fn no_row_of_a_replay_overtakes_a_repeated_subscription() {
 }
 
 #[test]
+fn a_foreign_key_result_does_not_see_a_suppressed_update_of_its_own_table() {
+    run_without_failure(3_435_974_757_033..3_435_974_757_034);
+}
+
+#[test]
 fn a_rollback_is_compared_with_a_version_that_has_only_just_started() {
     run_without_failure(3_985_729_653_275..3_985_729_653_276);
 }

@@ -94,7 +94,7 @@ impl Model<'_> {
     }
 
     /// Applies an update to a foreign-key join. Only the final table is defined, so this ignores partitions and
-    /// timestamps.
+    /// timestamps. Results arrive through the response topic, after the update has passed the table's other operators.
     pub(super) fn join_foreign(&mut self, n: usize, left: bool, side: usize, update: Record) {
         let rows = &mut self.states[n].logs[side];
         rows.retain(|row| row.key != update.key);
@@ -110,7 +110,7 @@ impl Model<'_> {
                 .iter()
                 .find(|other| Some(other.key) == target(&row));
             let new = self.joined(n, join_type(left), [row.new, other.and_then(|other| other.new)]);
-            self.update_table(n, row, new);
+            self.send(n, Record { new, ..row });
         }
         self.partition = cause;
     }

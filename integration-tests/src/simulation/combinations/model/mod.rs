@@ -209,6 +209,7 @@ impl Model<'_> {
                 self.partition = partition(record.key.id, self.plan.partitions);
                 match self.plan.nodes[n].op {
                     Op::Regroup { .. } => self.aggregate_group(n, record),
+                    Op::ForeignKey { .. } => self.update_table(n, record, record.new),
                     Op::TopN { n: length, .. } => self.merge_ranking(n, length, record),
                     _ => self.forward(n, record),
                 }
