@@ -7,16 +7,19 @@ const LISTED_COLUMNS: usize = 40;
 
 /// Lists the columns of a file for an error, unless they may be the first row of a file without a header, which must
 /// not reach a log. Not a stable interface.
-///
-/// Text alone cannot be told from a header, so `is_known` must return true for a name, and no name may be a number.
 #[doc(hidden)]
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
+    is_header(names, is_known).then(|| join_columns(names))
+}
+
+/// Returns whether a row is clearly not data. Text alone cannot be told from a header, so `is_known` must return true for
+/// a name, and no name may be a number.
+pub(super) fn is_header(names: &[String], is_known: impl Fn(&str) -> bool) -> bool {
     let is_number = |name: &String| {
         let digits = name.bytes().filter(u8::is_ascii_digit).count();
         digits >= 6 || digits > 0 && !name.contains(char::is_alphabetic)
     };
-    let is_header = names.iter().any(|name| is_known(name)) && !names.iter().any(is_number);
-    is_header.then(|| join_columns(names))
+    names.iter().any(|name| is_known(name)) && !names.iter().any(is_number)
 }
 
 pub(super) fn join_columns(names: &[String]) -> String {

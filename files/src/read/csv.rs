@@ -9,7 +9,6 @@ use std::{
 };
 
 use super::{
-    binding::same_name,
     cell::Cell,
     dialect::{Dialect, SAMPLE_BYTES},
     number::DecimalMark,
@@ -19,7 +18,7 @@ use super::{
     text::{Text, not_unicode},
 };
 use crate::{
-    MAX_ROW_BYTES, VALUE_COLUMN,
+    MAX_ROW_BYTES,
     problem::{EXPORT_AGAIN, Problem},
 };
 
@@ -30,8 +29,7 @@ pub(super) struct CsvSource {
     /// The header's width with its trailing unnamed columns, which a row may have or omit.
     max_width: usize,
     decimal_marks: Vec<DecimalMark>,
-    /// Whether the header has none of the expected names, and no row has followed it yet. An output without rows
-    /// has the column `value` instead of its fields.
+    /// Whether the header may be a row of data, and no row has followed it yet.
     is_header_in_doubt: bool,
 }
 
@@ -43,16 +41,9 @@ impl CsvSource {
         records.skip_lines(dialect.header_line - 1)?;
         records.advance()?;
         let name = |index| String::from_utf8_lossy(records.field(index)).trim().to_owned();
-        let (names, expected) = (
-            Vec::from_iter((0..records.used_width()).map(name)),
-            settings.expected_names(),
-        );
-        let is_in_header = |wanted: &&str| names.iter().any(|name| same_name(name, wanted));
         Ok(Self {
-            is_header_in_doubt: !expected.is_empty()
-                && !expected.iter().any(is_in_header)
-                && !is_in_header(&VALUE_COLUMN),
-            names,
+            is_header_in_doubt: dialect.header_may_be_data,
+            names: (0..records.used_width()).map(name).collect(),
             max_width: records.width(),
             records,
             bytes_read: text.bytes_read,
@@ -87,7 +78,7 @@ impl Source for CsvSource {
         // Columns are otherwise checked with the first row, so the only row of a file without a header would be lost.
         match self.is_header_in_doubt {
             true => Err(Problem::setting(
-                "the only row has none of the expected column names",
+                "the only row is not a header with the expected column names",
                 "add a header line, or give the columns' names (`column`)",
             )),
             false => Ok(false),

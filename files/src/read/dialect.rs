@@ -1,8 +1,13 @@
 //! Detects the delimiter, the header and the decimal marks of a CSV file from its first rows.
-use std::cmp::Reverse;
+use std::{cmp::Reverse, rc::Rc};
 
-use super::{binding::same_name, number::DecimalMark, records::Records, settings::Settings};
-use crate::{MAX_ROW_BYTES, problem::Problem};
+use super::{
+    binding::{is_header, same_name},
+    number::DecimalMark,
+    records::Records,
+    settings::Settings,
+};
+use crate::{MAX_ROW_BYTES, VALUE_COLUMN, problem::Problem};
 
 pub(super) const SAMPLE_BYTES: usize = 256 << 10;
 const SAMPLE_ROWS: usize = 200;
@@ -14,6 +19,8 @@ const DELIMITERS: [u8; 4] = *b",;\t|";
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) header_line: u64,
+    /// Whether the header could be the first row of a file that has none.
+    pub(super) header_may_be_data: bool,
     /// The decimal mark of each column of the header.
     pub(super) decimal_marks: Vec<DecimalMark>,
 }
@@ -33,6 +40,7 @@ impl Dialect {
         let mut first_problem = None;
         for delimiter in delimiters {
             let (rows, problem) = sample_rows(sample, delimiter, settings.header_line.unwrap_or(1));
+            let rows = Rc::new(rows);
             first_problem = first_problem.or(problem.filter(|_| rows.is_empty()));
             let candidates = if settings.header_line.is_some() { 1 } else { HEADER_ROWS };
             for (index, header) in rows.iter().enumerate().take(candidates) {
@@ -47,21 +55,33 @@ impl Dialect {
                     .filter(|row| row.width >= width && row.fields.len() <= header.width);
                 let fits = fitting.count() * 2 >= below.len() && !is_title(header, below.first());
                 let score = (found, fits, width > 1, Reverse(header.line), width);
-                if best.as_ref().is_none_or(|(best, _)| score > *best) {
-                    let dialect = Self {
-                        delimiter,
-                        header_line: header.line,
-                        decimal_marks: decimal_marks(below, header.width, delimiter, settings),
-                    };
-                    let outcome = check_titles(&rows[..index], header, below).map(|()| dialect);
-                    best = Some((score, outcome));
+                if best.as_ref().is_none_or(|(best, _, _, _)| score > *best) {
+                    best = Some((score, delimiter, rows.clone(), index));
                 }
             }
         }
-        match best {
-            Some((_, outcome)) => outcome,
-            None => Err(first_problem.unwrap_or_else(|| no_header(sample))),
-        }
+        let Some((_, delimiter, rows, index)) = best else {
+            return Err(first_problem.unwrap_or_else(|| no_header(sample)));
+        };
+        let (header, below) = (&rows[index], &rows[index + 1..]);
+        check_titles(&rows[..index], header, below)?;
+        // An output without rows has the column `value` instead of its fields.
+        let is_known = |name: &str| {
+            expected
+                .iter()
+                .chain([&VALUE_COLUMN])
+                .any(|known| same_name(name, known))
+        };
+        let is_field =
+            |name: &&String| is_known(name) || name.split_once('.').is_some_and(|(first, _)| is_known(first));
+        // A row of data can contain one of the names by chance.
+        let is_certain = header.fields.iter().filter(is_field).count() > 1 || is_header(&header.fields, is_known);
+        Ok(Self {
+            delimiter,
+            header_line: header.line,
+            header_may_be_data: !expected.is_empty() && !is_certain,
+            decimal_marks: decimal_marks(below, header.width, delimiter, settings),
+        })
     }
 }
 

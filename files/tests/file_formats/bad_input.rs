@@ -100,10 +100,19 @@ fn first_row_of_a_file_without_a_header_is_not_in_the_error() {
 #[test]
 fn rows_of_data_are_not_taken_for_a_header_or_a_title() {
     let folder = Folder::new();
-    for only_row in ["c1,2025-03-10 10:00:00,12.5\n", "c1;0;1.234"] {
+    for only_row in [
+        "c1,2025-03-10 10:00:00,12.5\n",
+        "c1;0;1.234",
+        "value,0,2\n",
+        "c1,0,2,Amount\n",
+    ] {
         fails(folder.payments("p.csv", only_row), &["add a header"]);
     }
-    assert_eq!(values(folder.payments("p.csv", "card_id,at,amount\n")), []);
+    let single = FileInput::<i64>::open(folder.file("v.csv", "value,0,2\n"));
+    fails(single.time(|_| 0), &["add a header"]);
+    for header in ["card_id,at,amount\n", "card_id,at,amount,2024\n", "value\n"] {
+        assert_eq!(values(folder.payments("p.csv", header)), []);
+    }
     for below in ["", "c2,0,3\n"] {
         let late_header = folder.payments("p.csv", format!("c1,0,2\ncard_id,at,amount\n{below}"));
         fails(late_header, &["line 1", "header in line 2", "`header_line`"]);
