@@ -53,6 +53,14 @@ fn blank_labels_mean_no_fraud_unless_another_label_does() {
 }
 
 #[test]
+fn the_advice_for_a_bad_row_needs_no_program() {
+    let (code, text) = replay("time,card,amount\n2025-03-09,a,99\n2025-03-10,a,much\n", &[]);
+    assert_ne!(code, Some(0));
+    assert!(text.contains("line 3") && text.contains("correct the row"), "{text}");
+    assert!(!text.contains("handler"), "{text}");
+}
+
+#[test]
 fn the_error_for_a_missing_header_has_no_card_number() {
     let (code, text) = replay(&"2025-03-04,4111111111111111,12.5\n".repeat(2), &[]);
     assert!(

@@ -53,14 +53,18 @@ fn main() -> ExitCode {
     match run(&Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", with_flags(error.to_string()));
+            eprintln!("error: {}", with_flags(&error.to_string()));
             ExitCode::FAILURE
         }
     }
 }
 
-/// Replaces the library's options in an error with the flags that set them.
-fn with_flags(error: String) -> String {
+/// Replaces the library's options in an error with the flags that set them, and removes advice that has no flag.
+fn with_flags(error: &str) -> String {
+    let error = error.replace(
+        " or the field's type, or install a deserialization handler that skips the row",
+        "",
+    );
     let options = ["time_format", "time_unit", "delimiter", "decimal_mark", "header_line"];
     options.iter().fold(error, |error, option| {
         error.replace(&format!("`{option}`"), &format!("`--{}`", option.replace('_', "-")))
