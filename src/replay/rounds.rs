@@ -130,14 +130,22 @@ impl<'scope> Rounds<'scope> {
     /// global row precedes all other rows with the same time.
     #[inline]
     fn next_row(&self) -> Option<(u128, usize, bool)> {
-        let head = |(index, reader): (usize, &ReaderThread<'_>)| {
-            let stamp = reader.head()?.stamp();
-            Some(match self.plan.topics[reader.topic].reader {
-                Some((Reader::Global, _)) => (stamp_after(time_of(stamp) - 1), index, true),
-                _ => (stamp, index, false),
-            })
+        let is_global = |index: usize| {
+            let topic = &self.plan.topics[self.readers[index].topic];
+            matches!(topic.reader, Some((Reader::Global, _)))
         };
-        self.readers.iter().enumerate().filter_map(head).min()
+        let (mut lowest, mut first) = (0, None);
+        for (index, reader) in self.readers.iter().enumerate() {
+            let stamp = match reader.head() {
+                Some(row) if is_global(index) => stamp_after(time_of(row.stamp()) - 1),
+                Some(row) => row.stamp(),
+                None => continue,
+            };
+            if first.is_none() || stamp < lowest {
+                (lowest, first) = (stamp, Some(index));
+            }
+        }
+        first.map(|index| (lowest, index, is_global(index)))
     }
 
     /// Applies the global rows at the round's first timestamp, and collects the other rows up to the next global one.

@@ -55,6 +55,20 @@ impl<'a> Reader<'a> {
             self.0 = rest;
             return Ok(u64::from(*byte));
         }
+        self.long_varint()
+    }
+
+    fn long_varint(&mut self) -> Result<u64, Malformed> {
+        // A timestamp takes six bytes, so join up to eight groups of seven bits at once.
+        if let Some(word) = self.0.first_chunk().map(|bytes| u64::from_le_bytes(*bytes))
+            && let ends @ 1.. = !word & 0x8080_8080_8080_8080
+        {
+            self.0 = &self.0[ends.trailing_zeros() as usize / 8 + 1..];
+            let mut n = word & (ends ^ (ends - 1));
+            n = (n & 0x007f_007f_007f_007f) | (n & 0x7f00_7f00_7f00_7f00) >> 1;
+            n = (n & 0x0000_3fff_0000_3fff) | (n & 0x3fff_0000_3fff_0000) >> 2;
+            return Ok((n & 0x0fff_ffff) | (n & 0x0fff_ffff_0000_0000) >> 4);
+        }
         let (mut n, mut shift) = (0, 0);
         while let ([byte, rest @ ..], ..64) = (self.0, shift) {
             self.0 = rest;
@@ -148,5 +162,29 @@ impl<A, B> Serde<Vec<(A, B)>> for PairsSerde<A, B> {
         };
         let pairs: Option<Vec<_>> = pairs.iter().map(pair).collect();
         Some(format!("[{}]", pairs?.join(",")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn varints_of_every_length_are_unsigned_leb128() {
+        let patterns = [1, u64::MAX, 0x9e37_79b9_7f4a_7c15, 1 << 63];
+        for n in (0..64).flat_map(|shift| patterns.map(|pattern| pattern >> shift)) {
+            let mut expected = Vec::from_iter((0..10).map(|group| (n >> (7 * group)) as u8 | 0x80));
+            while expected.len() > 1 && expected.pop_if(|last| *last == 0x80).is_some() {}
+            *expected.last_mut().unwrap() &= 0x7f;
+            let mut written = vec![9];
+            put_varint(n, &mut written);
+            assert_eq!(written[1..], expected, "{n}");
+            for rest in [&[][..], &[0xff; 9], &[0; 9]] {
+                let bytes = [&expected, rest].concat();
+                let mut reader = Reader(&bytes);
+                assert_eq!((reader.varint().unwrap(), reader.0), (n, rest));
+            }
+            assert!(Reader(&expected[..expected.len() - 1]).varint().is_err());
+        }
     }
 }

@@ -75,6 +75,7 @@ impl KeyValueStore {
         Ok(found)
     }
     /// Records a read in the LRU order, unless the record cache served it, as in Kafka Streams.
+    #[inline]
     fn record_use(&self, key: &[u8], found: bool) {
         let tracks_recency = self.max_entries.is_some() && !self.core.is_read_only();
         if tracks_recency && found && self.core.read_missed_cache(key) {

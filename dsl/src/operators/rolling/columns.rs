@@ -2,6 +2,7 @@
 use std::{
     any::{Any, TypeId},
     fmt,
+    ops::Range,
 };
 
 use serde::{
@@ -83,9 +84,22 @@ impl Cell {
     }
 }
 
-/// A column of a definition.
-pub(super) struct Column {
-    name: String,
+/// The columns of a definition.
+#[derive(Default)]
+pub(super) struct Columns {
+    /// All names in one buffer, so that a row copies them at once.
+    names: String,
+    all: Vec<Column>,
+}
+
+impl Columns {
+    fn name(&self, column: &Column) -> &str {
+        &self.names[column.name.clone()]
+    }
+}
+
+struct Column {
+    name: Range<usize>,
     /// The indexes of its input, its feature, and its element of a list.
     input: usize,
     feature: usize,
@@ -104,10 +118,10 @@ fn suffix(ms: i64) -> String {
 }
 
 impl Plan {
-    pub(super) fn name_columns(&self) -> Vec<Column> {
+    pub(super) fn name_columns(&self) -> Columns {
         let inputs = self.inputs.iter().enumerate();
         let features = inputs.flat_map(|(index, input)| input.horizons.iter().map(move |ms| (index, *ms)));
-        let mut columns: Vec<Column> = Vec::new();
+        let mut columns = Columns::default();
         for (feature, (input, ms)) in features.enumerate() {
             let name = format!("{}_{}_{}", self.name, self.inputs[input].name, suffix(ms));
             let names = match &self.inputs[input].kind {
@@ -115,14 +129,19 @@ impl Plan {
                 _ => vec![name],
             };
             // A horizon may be listed twice.
-            if columns.iter().all(|column| Some(&column.name) != names.first()) {
-                let column = |(element, name)| Column {
-                    name,
+            let first = names.first().map(String::as_str);
+            if columns.all.iter().any(|column| Some(columns.name(column)) == first) {
+                continue;
+            }
+            for (element, name) in names.iter().enumerate() {
+                let start = columns.names.len();
+                columns.names.push_str(name);
+                columns.all.push(Column {
+                    name: start..columns.names.len(),
                     input,
                     feature,
                     element,
-                };
-                columns.extend(names.into_iter().enumerate().map(column));
+                });
             }
         }
         columns
@@ -188,10 +207,12 @@ impl FeatureColumns {
     /// Appends the features of another operator.
     #[must_use]
     pub fn and(mut self, features: &Features) -> Self {
-        let columns = &features.plan.columns;
-        self.names.reserve(columns.iter().map(|column| column.name.len()).sum());
-        self.cells.reserve(columns.len());
-        features.cells().for_each(|(name, cell)| self.push(name, cell));
+        let (Columns { names, all }, start) = (&features.plan.columns, self.names.len());
+        self.names.push_str(names);
+        self.cells.extend(
+            all.iter()
+                .map(|column| (start + column.name.end, features.cell(column))),
+        );
         self
     }
 
@@ -213,7 +234,6 @@ impl FeatureColumns {
         self.entries().map(|(name, cell)| (name, cell.number()))
     }
 
-    #[inline]
     fn push(&mut self, name: &str, cell: Cell) {
         self.names.push_str(name);
         self.cells.push((self.names.len(), cell));
@@ -232,11 +252,10 @@ impl Features {
         FeatureColumns::default().and(self)
     }
 
-    fn cells(&self) -> impl ExactSizeIterator<Item = (&str, Cell)> {
-        self.plan.columns.iter().map(|column| {
-            let (value, kind) = (&self.values[column.feature].0, &self.plan.inputs[column.input].kind);
-            (&*column.name, Cell::of(value, kind, column.element))
-        })
+    #[inline]
+    fn cell(&self, column: &Column) -> Cell {
+        let (value, kind) = (&self.values[column.feature].0, &self.plan.inputs[column.input].kind);
+        Cell::of(value, kind, column.element)
     }
 }
 
@@ -259,8 +278,8 @@ impl Topology {
         for assembler in self.all_stores().filter_map(|store| self.assembler(&store.spec.name)) {
             if let Some(Assembler { serde, .. }) = (&*assembler as &dyn Any).downcast_ref() {
                 let plan = &serde.plan;
-                for column in &plan.columns {
-                    sample.push(&column.name, plan.inputs[column.input].sample.clone());
+                for column in &plan.columns.all {
+                    sample.push(plan.columns.name(column), plan.inputs[column.input].sample.clone());
                 }
             }
         }
@@ -277,7 +296,13 @@ impl fmt::Debug for FeatureColumns {
 /// The same map as that of [`columns`](Features::columns).
 impl Serialize for Features {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map(self.cells())
+        let columns = &self.plan.columns;
+        to.collect_map(
+            columns
+                .all
+                .iter()
+                .map(|column| (columns.name(column), self.cell(column))),
+        )
     }
 }
 

@@ -2,7 +2,7 @@
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use super::{
-    columns::Cell,
+    columns::{Cell, Columns},
     features::{Feature, Features},
     histogram::Histogram,
     layout::{Input, Plan},
@@ -53,7 +53,7 @@ impl<V: 'static> Rolling<V> {
             tile: 1,
             exact_up_to: i64::MAX,
             inputs: Vec::new(),
-            columns: Vec::new(),
+            columns: Columns::default(),
         };
         Self {
             plan,

@@ -9,7 +9,7 @@ use super::{
     features::{Features, Value},
     history::History,
     layout::Layout,
-    log::{Visitor, each_entry},
+    log::{Run, Visitor, each_entry},
     partial::{Kind, Partial, cell},
     rows::{Result, RollingError, Rows},
 };
@@ -78,15 +78,15 @@ impl Visitor for BandVisitor<'_> {
                 }
             })?;
         }
-        // Consecutive entries are mostly in one band.
+        // Consecutive entries are mostly in one band, and have the same length.
         let (layout, mut entries) = (self.layout, Reader(entries));
         while !entries.is_empty() {
             let (times, totals) = self.span(Reader(entries.0).long()?);
-            while let Some((time, rest)) = entries.0.split_first_chunk()
-                && times.contains(&i64::from_be_bytes(*time))
-            {
-                entries.0 = rest;
-                layout.add(totals, entries.bytes()?)?;
+            while let Some(run) = Run::take(&mut entries, &times)? {
+                match run.entries.len() == run.length {
+                    true => layout.add(totals, &run.entries[run.cells_offset..])?,
+                    false => layout.add_all(totals, run.entries, run.length, run.cells_offset)?,
+                }
             }
         }
         Ok(())

@@ -2,14 +2,14 @@
 //!
 //! Entries have one cell per slot. A catalog row assigns slots to inputs by name and never reuses one, so that features
 //! can be added, removed and reordered without rewriting a row.
-use std::sync::Arc;
+use std::{iter::once, sync::Arc};
 
 use millstream_state::KeyValueStore;
 
 use super::{
     catalog::Catalog,
-    columns::{Cell, Column},
-    partial::{Kind, Partial},
+    columns::{Cell, Columns},
+    partial::{Kind, Partial, Sum},
     rows::Result,
 };
 use crate::serde::framing::{Reader, put_field};
@@ -33,7 +33,7 @@ pub(super) struct Plan {
     pub(super) exact_up_to: i64,
     pub(super) inputs: Vec<Input>,
     /// Empty until the definition is complete.
-    pub(super) columns: Vec<Column>,
+    pub(super) columns: Columns,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -147,8 +147,8 @@ pub(super) struct Layout {
     pub(super) generation: u64,
     /// The input in each slot, or `None` if it has been removed.
     pub(super) slots: Vec<Option<Slot>>,
-    /// Whether each slot is a count, a sum or a mean.
-    is_sum_by_slot: Vec<bool>,
+    /// The number type of each slot that is a count, a sum or a mean.
+    sums: Vec<Option<Sum>>,
     pub(super) features: Vec<PlacedFeature>,
     /// The slots and horizons of the distinct counts, sorted.
     pub(super) distinct: Vec<(usize, Horizon)>,
@@ -203,10 +203,9 @@ impl Layout {
         distinct.sort_unstable();
         distinct.dedup();
         let slots: Vec<_> = ids.iter().map(slot).collect();
-        let is_sum = |slot: &Option<Slot>| slot.as_ref().is_some_and(|slot| slot.kind.is_sum());
         let layout = Self {
             generation,
-            is_sum_by_slot: slots.iter().map(is_sum).collect(),
+            sums: slots.iter().map(|slot| slot.as_ref()?.kind.sum()).collect(),
             slots,
             features,
             distinct,
@@ -226,12 +225,37 @@ impl Layout {
 
     /// Merges the cells of an entry or summary into one total per slot.
     #[inline(always)]
-    pub(super) fn add(&self, totals: &mut [Partial], mut cells: &[u8]) -> Result<()> {
-        for (index, (is_sum, total)) in self.is_sum_by_slot.iter().zip(totals).enumerate() {
+    pub(super) fn add(&self, totals: &mut [Partial], cells: &[u8]) -> Result<()> {
+        self.add_from(0, totals, cells)
+    }
+
+    /// Like [`add`](Self::add), for consecutive entries of `length` bytes each, whose cells start at `offset`. It sums one
+    /// slot at a time for as long as all entries have short cells.
+    #[inline]
+    pub(super) fn add_all(
+        &self,
+        totals: &mut [Partial],
+        entries: &[u8],
+        length: usize,
+        mut offset: usize,
+    ) -> Result<()> {
+        let cells_at = |offset: usize| entries.chunks_exact(length).map(move |entry| &entry[offset..]);
+        for (slot, sum) in self.sums.iter().enumerate().take(totals.len()) {
+            match sum.and_then(|sum| sum.add_short(&mut totals[slot], cells_at(offset))) {
+                Some(bytes) => offset += bytes,
+                None => return cells_at(offset).try_for_each(|cells| self.add_from(slot, totals, cells)),
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn add_from(&self, first_slot: usize, totals: &mut [Partial], mut cells: &[u8]) -> Result<()> {
+        for (index, (sum, total)) in self.sums.iter().zip(totals).enumerate().skip(first_slot) {
             cells = match cells {
                 [] => break,
                 [0, rest @ ..] => rest,
-                _ if *is_sum && let Some(rest) = total.add_short(cells) => rest,
+                _ if let Some(bytes) = sum.and_then(|sum| sum.add_short(total, once(cells))) => &cells[bytes..],
                 _ => self.add_cell(index, total, cells)?,
             };
         }

@@ -3,7 +3,10 @@
 //! The newest entries are in the head row. Full pages are immutable rows. As in a Fenwick tree, page `n` has summaries
 //! of the last 1, 2, 4 ... pages, for each power of two that divides `n + 1`. A walk from the end takes the largest
 //! summary that crosses no boundary of interest, so it reads single entries only near a boundary.
-use std::{ops::Range, rc::Rc};
+use std::{
+    ops::{Range, RangeInclusive},
+    rc::Rc,
+};
 
 use millstream_state::UpdateContext;
 
@@ -79,6 +82,41 @@ pub(super) fn each_entry(entries: &[u8], mut f: impl FnMut(i64, &[u8]) -> Result
         f(entries.long()?, entries.bytes()?)?;
     }
     Ok(())
+}
+
+/// Consecutive entries of equal length.
+pub(super) struct Run<'a> {
+    pub(super) entries: &'a [u8],
+    pub(super) length: usize,
+    /// The position of the cells in each entry.
+    pub(super) cells_offset: usize,
+}
+
+impl<'a> Run<'a> {
+    /// Takes the longest run whose times are all in a range. Returns `None` if there is no entry, or the first is outside.
+    #[inline(always)]
+    pub(super) fn take(entries: &mut Reader<'a>, times: &RangeInclusive<i64>) -> Result<Option<Self>> {
+        let (all, mut first, range) = (entries.0, *entries, *times.start()..=*times.end());
+        if first.is_empty() || !range.contains(&first.long()?) {
+            return Ok(None);
+        }
+        let cells = first.bytes()?;
+        let (length, mut rest) = (all.len() - first.0.len(), first.0);
+        // Only a length below 128 is the single byte after the time.
+        while let Some([time @ .., length_byte @ ..0x80]) = rest.first_chunk::<9>()
+            && *length_byte == all[8]
+            && range.contains(&i64::from_be_bytes(*time))
+            && let Some(next) = rest.get(length..)
+        {
+            rest = next;
+        }
+        entries.0 = rest;
+        Ok(Some(Self {
+            entries: &all[..all.len() - rest.len()],
+            length,
+            cells_offset: length - cells.len(),
+        }))
+    }
 }
 
 impl Log {

@@ -71,33 +71,56 @@ pub(super) enum Partial {
     Recent(Recent),
 }
 
-impl Partial {
-    /// Adds the first cell to a sum if it has the most common length, and returns the remaining cells. This is the fast
-    /// path: one record reads dozens of entries.
+/// The number type of a count, a sum or a mean. Their cells have a fast path, because one record reads dozens of entries.
+#[derive(Clone, Copy)]
+pub(super) enum Sum {
+    Int,
+    Float,
+}
+
+impl Sum {
+    /// Adds the first cell of each item to `total` if all have the most common length, and returns that length.
     #[inline(always)]
-    pub(super) fn add_short<'a>(&mut self, cells: &'a [u8]) -> Option<&'a [u8]> {
-        match (self, cells) {
-            (Self::Int(sum), [2, n, rest @ ..]) => {
-                *sum = sum.saturating_add(i128::from(*n as i8));
-                Some(rest)
+    pub(super) fn add_short<'a>(self, total: &mut Partial, items: impl Iterator<Item = &'a [u8]>) -> Option<usize> {
+        match self {
+            Self::Int => {
+                let mut sum = 0_i64;
+                for cells in items {
+                    let [2, n, ..] = cells else { return None };
+                    sum += i64::from(*n as i8);
+                }
+                add_int(Op::Sum, total, sum.into());
+                Some(2)
             }
-            (Self::Float(sum, count), [10, cell @ ..])
-                if let Some((x, [n @ ..0x80, rest @ ..])) = cell.split_first_chunk() =>
-            {
-                (*sum, *count) = (*sum + f64::from_be_bytes(*x), count.saturating_add(u64::from(*n)));
-                Some(rest)
+            Self::Float => {
+                // Adding to -0.0 changes no number, not even the sign of a zero.
+                let (mut sum, mut count) = match total {
+                    Partial::Float(sum, count) => (*sum, *count),
+                    _ => (-0.0, 0),
+                };
+                for cells in items {
+                    let &[10, ref x @ .., n @ ..0x80] = cells.first_chunk::<10>()? else {
+                        return None;
+                    };
+                    (sum, count) = (sum + f64::from_be_bytes(*x), count.saturating_add(u64::from(n)));
+                }
+                match total {
+                    Partial::Float(old_sum, old_count) => (*old_sum, *old_count) = (sum, count),
+                    _ => *total = Partial::Float(sum, count),
+                }
+                Some(10)
             }
-            _ => None,
         }
     }
 }
 
 impl Kind {
-    pub(super) fn is_sum(&self) -> bool {
-        matches!(
-            self,
-            Self::Count | Self::Int(Op::Sum | Op::Mean) | Self::Float(Op::Sum | Op::Mean)
-        )
+    pub(super) fn sum(&self) -> Option<Sum> {
+        match self {
+            Self::Count | Self::Int(Op::Sum | Op::Mean) => Some(Sum::Int),
+            Self::Float(Op::Sum | Op::Mean) => Some(Sum::Float),
+            _ => None,
+        }
     }
 
     /// Returns whether the cell of one record can take a result out of range.

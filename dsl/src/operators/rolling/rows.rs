@@ -139,6 +139,7 @@ impl Rows {
         self.obsolete.clear();
     }
 
+    #[inline(always)]
     fn seek(&mut self, row: Row<'_>) {
         self.key.truncate(self.prefix_len);
         match row {

@@ -120,6 +120,7 @@ impl Table {
 
     /// Like [`get`](Self::get) if the row or its absence is cached. Otherwise returns the hash for
     /// [`fetch`](Self::fetch).
+    #[inline]
     pub(crate) fn get_cached(&mut self, key: &[u8], out: &mut Vec<u8>) -> std::result::Result<Option<i64>, u64> {
         let position = self.overlay.look_up(key)?;
         Ok(self.copy(position, out).or_else(|| self.copy_lingering(key, out)))
