@@ -53,7 +53,16 @@ impl<'a> Cell<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn to_text(&self) -> Option<Cow<'_, str>> {
+        match self {
+            // This is the name of each field of each row.
+            Self::Text(text) => Some(Cow::Borrowed(text)),
+            _ => self.formatted(),
+        }
+    }
+
+    fn formatted(&self) -> Option<Cow<'_, str>> {
         Some(Cow::Owned(match self {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),

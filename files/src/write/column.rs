@@ -41,11 +41,7 @@ pub(super) enum Data {
         ends: Vec<usize>,
         items: Box<Column>,
     },
-    /// `key` is a buffer for the keys of a map.
-    Struct {
-        fields: Vec<(String, Column)>,
-        key: Box<Column>,
-    },
+    Struct(Vec<(String, Column)>),
 }
 
 impl Data {
@@ -59,7 +55,7 @@ impl Data {
             Self::Text { .. } => "text",
             Self::Bytes { .. } => "bytes",
             Self::List { .. } => "lists",
-            Self::Struct { .. } => "structs",
+            Self::Struct(_) => "structs",
         }
     }
 
@@ -81,7 +77,7 @@ impl Data {
             Self::Text { ends, .. } | Self::Bytes { ends, .. } | Self::List { ends, .. } => {
                 ends.resize(length, ends.last().copied().unwrap_or(0));
             }
-            Self::Struct { fields, .. } => fields.iter_mut().for_each(|(_, field)| field.pad(length)),
+            Self::Struct(fields) => fields.iter_mut().for_each(|(_, field)| field.pad(length)),
         }
     }
 }
@@ -98,7 +94,7 @@ impl Column {
 
     /// Gives each field that has had only nulls the type of the sample with its name.
     pub(super) fn type_null_fields(&mut self, samples: &serde_json::Value) {
-        let Data::Struct { fields, .. } = &mut self.data else {
+        let Data::Struct(fields) = &mut self.data else {
             return;
         };
         for (name, field) in fields {
@@ -123,6 +119,7 @@ impl Column {
     }
 
     /// Starts a row that is not null. The caller adds its value to the result.
+    #[inline]
     pub(super) fn begin(&mut self, empty: impl FnOnce() -> Data) -> &mut Data {
         if matches!(self.data, Data::Unknown) {
             self.data = empty();
@@ -133,8 +130,12 @@ impl Column {
     }
 
     pub(super) fn push_int(&mut self, value: i128) -> Result<(), Problem> {
-        let (values, min, max) = (Vec::new(), 0, 0);
-        match self.begin(|| Data::Int { values, min, max }) {
+        let empty = || Data::Int {
+            values: Vec::new(),
+            min: 0,
+            max: 0,
+        };
+        match self.begin(empty) {
             Data::Int { values, min, max } => {
                 values.push(value);
                 (*min, *max) = (value.min(*min), value.max(*max));
@@ -166,7 +167,7 @@ impl Column {
         match &mut self.data {
             Data::Text { bytes, .. } | Data::Bytes { bytes, .. } => bytes.clear(),
             Data::List { items, .. } => items.clear(),
-            Data::Struct { fields, .. } => fields.iter_mut().for_each(|(_, field)| field.clear()),
+            Data::Struct(fields) => fields.iter_mut().for_each(|(_, field)| field.clear()),
             _ => {}
         }
     }
@@ -177,7 +178,7 @@ impl Column {
             + match &self.data {
                 Data::Text { bytes, .. } | Data::Bytes { bytes, .. } => bytes.len(),
                 Data::List { items, .. } => items.size(),
-                Data::Struct { fields, .. } => fields.iter().map(|(_, field)| field.size()).sum(),
+                Data::Struct(fields) => fields.iter().map(|(_, field)| field.size()).sum(),
                 _ => 0,
             }
     }
@@ -185,7 +186,7 @@ impl Column {
     /// Returns the fields of a struct, if it has any.
     pub(super) fn fields(&self) -> Option<&[(String, Column)]> {
         match &self.data {
-            Data::Struct { fields, .. } if !fields.is_empty() => Some(fields),
+            Data::Struct(fields) if !fields.is_empty() => Some(fields),
             _ => None,
         }
     }

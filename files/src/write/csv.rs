@@ -108,7 +108,7 @@ impl CsvEncoder {
         let out = &mut self.buffer;
         // Writing to a vector cannot fail.
         let _ = match &column.data {
-            Data::Unknown | Data::Struct { .. } => Ok(()),
+            Data::Unknown | Data::Struct(_) => Ok(()),
             Data::Bool(values) => write!(out, "{}", values[row]),
             Data::Int { values, .. } => write!(out, "{}", values[row]),
             Data::Float(values) => write!(out, "{:?}", values[row]),
@@ -144,7 +144,7 @@ fn json(column: &Column, row: usize, out: &mut Vec<u8>) -> serde_json::Result<()
             out.push(b']');
             Ok(())
         }
-        Data::Struct { fields, .. } => {
+        Data::Struct(fields) => {
             out.push(b'{');
             for (index, (name, field)) in fields.iter().enumerate() {
                 out.extend((index > 0).then_some(b','));

@@ -2,6 +2,7 @@
 mod column;
 mod csv;
 mod json;
+mod key_name;
 #[cfg(feature = "parquet")]
 mod parquet;
 mod serializer;

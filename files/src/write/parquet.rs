@@ -27,6 +27,8 @@ use crate::problem::Problem;
 /// A row group is held in memory until it has this many rows or bytes.
 const ROW_GROUP_ROWS: usize = 128 << 10;
 const ROW_GROUP_BYTES: usize = 32 << 20;
+/// A column of integers or times gives up its dictionary beyond 16,384 values in a row group.
+const NUMBER_DICTIONARY_BYTES: usize = 128 << 10;
 
 pub(super) struct ParquetEncoder {
     target: PathBuf,
@@ -64,9 +66,14 @@ impl ParquetEncoder {
             .set_compression(Compression::SNAPPY)
             .set_max_row_group_row_count(Some(ROW_GROUP_ROWS))
             .set_max_row_group_bytes(Some(ROW_GROUP_BYTES));
-        // Computed floats rarely repeat, so a dictionary would only take time.
-        for field in fields.iter().filter(|field| field.data_type().is_floating()) {
-            properties = properties.set_column_dictionary_enabled(ColumnPath::new(vec![field.name().clone()]), false);
+        // Computed floats and IDs rarely repeat, so a dictionary would only take time.
+        for field in &fields {
+            let column = ColumnPath::new(vec![field.name().clone()]);
+            if field.data_type().is_floating() {
+                properties = properties.set_column_dictionary_enabled(column, false);
+            } else if field.data_type().is_primitive() {
+                properties = properties.set_column_dictionary_page_size_limit(column, NUMBER_DICTIONARY_BYTES);
+            }
         }
         let (temporary, file) = TemporaryFile::create(&self.target)?;
         let schema = Arc::new(Schema::new(fields.clone()));
@@ -152,12 +159,12 @@ fn array(column: &Column) -> Result<ArrayRef, Problem> {
             let field = Arc::new(Field::new("element", items.data_type().clone(), true));
             Arc::new(ListArray::try_new(field, offsets(ends)?, items, nulls).map_err(invalid)?)
         }
-        Data::Struct { fields, .. } if !fields.is_empty() => {
+        Data::Struct(fields) if !fields.is_empty() => {
             let (fields, arrays) = arrays(fields.iter().map(|(name, field)| (name.as_str(), field)))?;
             Arc::new(StructArray::try_new(fields, arrays, nulls).map_err(invalid)?)
         }
         // Parquet has no struct without fields.
-        Data::Unknown | Data::Struct { .. } => Arc::new(NullArray::new(column.len())),
+        Data::Unknown | Data::Struct(_) => Arc::new(NullArray::new(column.len())),
     })
 }
 

@@ -1,7 +1,10 @@
 //! Appends serde values to a column. Structs, tuples, maps and enum variants with data become struct columns.
 use serde::{Serialize, Serializer, ser};
 
-use super::column::{Column, Data, duplicate_column};
+use super::{
+    column::{Column, Data, duplicate_column},
+    key_name::KeyName,
+};
 use crate::{MAX_COLUMNS, problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 type Done = Result<(), Problem>;
@@ -194,7 +197,6 @@ impl ser::SerializeSeq for Items<'_> {
 /// Adds one row to a struct column.
 pub(super) struct Fields<'a> {
     fields: &'a mut Vec<(String, Column)>,
-    key: &'a mut Column,
     row: usize,
     /// The index of the field that probably comes next.
     next: usize,
@@ -203,19 +205,19 @@ pub(super) struct Fields<'a> {
 impl<'a> Fields<'a> {
     fn of(column: &'a mut Column) -> Result<Self, Problem> {
         let (row, next) = (column.len(), 0);
-        let empty = || Data::Struct {
-            fields: Vec::new(),
-            key: Box::default(),
-        };
-        match column.begin(empty) {
-            Data::Struct { fields, key } => Ok(Self { fields, key, row, next }),
+        match column.begin(|| Data::Struct(Vec::new())) {
+            Data::Struct(fields) => Ok(Self { fields, row, next }),
             other => Err(other.conflict("structs")),
         }
     }
 
     /// Makes a field the current one.
+    #[inline]
     fn select(&mut self, name: &str) -> Done {
-        self.next = 1 + find(self.fields, name.as_bytes(), self.next, self.row)?;
+        self.next = 1 + match self.fields.get(self.next) {
+            Some((next, column)) if next == name && column.len() <= self.row => self.next,
+            _ => find(self.fields, name, self.row)?,
+        };
         Ok(())
     }
 
@@ -237,7 +239,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the column of the only field of this row.
     fn only_field(self, name: &str) -> Result<&'a mut Column, Problem> {
-        let index = find(self.fields, name.as_bytes(), 0, self.row)?;
+        let index = find(self.fields, name, self.row)?;
         for (_, (_, field)) in self.fields.iter_mut().enumerate().filter(|(other, _)| *other != index) {
             field.pad(self.row + 1);
         }
@@ -246,10 +248,8 @@ impl<'a> Fields<'a> {
 }
 
 /// Returns the index of a field. A new one is null in all earlier rows.
-fn find(fields: &mut Vec<(String, Column)>, name: &[u8], guess: usize, row: usize) -> Result<usize, Problem> {
-    let is_match = |(other, _): &(String, Column)| other.as_bytes() == name;
-    let found = fields.get(guess).is_some_and(is_match).then_some(guess);
-    match found.or_else(|| fields.iter().position(is_match)) {
+fn find(fields: &mut Vec<(String, Column)>, name: &str, row: usize) -> Result<usize, Problem> {
+    match fields.iter().position(|(other, _)| other == name) {
         Some(index) if fields[index].1.len() > row => Err(duplicate_column(&fields[index].0)),
         Some(index) => Ok(index),
         None if fields.len() >= MAX_COLUMNS => Err(Problem::file(
@@ -259,7 +259,7 @@ fn find(fields: &mut Vec<(String, Column)>, name: &[u8], guess: usize, row: usiz
         None => {
             let mut column = Column::default();
             column.pad(row);
-            fields.push((String::from_utf8_lossy(name).into_owned(), column));
+            fields.push((name.to_owned(), column));
             Ok(fields.len() - 1)
         }
     }
@@ -270,15 +270,7 @@ impl ser::SerializeMap for Fields<'_> {
     type Error = Problem;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Done {
-        self.key.clear();
-        key.serialize(&mut *self.key)?;
-        let index = match &self.key.data {
-            Data::Text { bytes, .. } => find(self.fields, bytes, self.next, self.row)?,
-            Data::Int { values, .. } => find(self.fields, values[0].to_string().as_bytes(), self.next, self.row)?,
-            _ => return Err(ser::Error::custom("the keys of a map must be text or integers")),
-        };
-        self.next = index + 1;
-        Ok(())
+        key.serialize(KeyName(|name: &str| self.select(name)))
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Done {

@@ -107,6 +107,25 @@ fn flattened_maps_become_columns_and_integers_widen_to_floats() {
 }
 
 #[test]
+fn the_keys_of_a_map_name_its_columns() {
+    #[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+    enum Channel {
+        Web,
+    }
+    fn text<K: Ord + Serialize + Send + 'static>(key: K) -> Result<String, String> {
+        let (folder, map) = (Folder::new(), BTreeMap::from([(key, 1)]));
+        write(FileOutput::create(folder.path("o.csv")), [map]).map_err(|error| error.to_string())?;
+        Ok(folder.text("o.csv").replace('\r', ""))
+    }
+    assert_eq!(text(7_u8).unwrap(), "7\n1\n");
+    assert_eq!(text(Some('x')).unwrap(), "x\n1\n");
+    assert_eq!(text(Channel::Web).unwrap(), "Web\n1\n");
+    for result in [text(true), text((1, 2)), text(None::<u8>), text(Timestamp(0))] {
+        has(&result.unwrap_err(), &["o.csv", "text or integers"]);
+    }
+}
+
+#[test]
 fn plain_values_and_tombstones_have_a_value_column() {
     let folder = Folder::new();
     for name in NAMES {

@@ -1,0 +1,91 @@
+//! Turns the key of a map into the name of a column.
+use serde::{
+    Serialize, Serializer,
+    ser::{Error as _, Impossible},
+};
+
+use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
+
+type Done = Result<(), Problem>;
+type Never = Impossible<(), Problem>;
+
+/// Passes the name to a function, so that a text key is not copied.
+pub(super) struct KeyName<F>(pub(super) F);
+
+fn unsupported<T>() -> Result<T, Problem> {
+    Err(Problem::custom("the keys of a map must be text or integers"))
+}
+
+macro_rules! displayed {
+    ($($method:ident($type:ty))*) => {
+        $(fn $method(self, value: $type) -> Done {
+            self.0(&value.to_string())
+        })*
+    };
+}
+
+macro_rules! unsupported {
+    ($($method:ident($($argument:ty),*) -> $result:ty;)*) => {
+        $(fn $method(self, $(_: $argument),*) -> Result<$result, Problem> {
+            unsupported()
+        })*
+    };
+}
+
+impl<F: FnOnce(&str) -> Done> Serializer for KeyName<F> {
+    type Ok = ();
+    type Error = Problem;
+    type SerializeSeq = Never;
+    type SerializeTuple = Never;
+    type SerializeTupleStruct = Never;
+    type SerializeTupleVariant = Never;
+    type SerializeMap = Never;
+    type SerializeStruct = Never;
+    type SerializeStructVariant = Never;
+
+    displayed! {
+        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
+        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
+        serialize_char(char)
+    }
+
+    unsupported! {
+        serialize_bool(bool) -> ();
+        serialize_f32(f32) -> ();
+        serialize_f64(f64) -> ();
+        serialize_bytes(&[u8]) -> ();
+        serialize_none() -> ();
+        serialize_unit() -> ();
+        serialize_unit_struct(&'static str) -> ();
+        serialize_seq(Option<usize>) -> Never;
+        serialize_tuple(usize) -> Never;
+        serialize_tuple_struct(&'static str, usize) -> Never;
+        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> Never;
+        serialize_map(Option<usize>) -> Never;
+        serialize_struct(&'static str, usize) -> Never;
+        serialize_struct_variant(&'static str, u32, &'static str, usize) -> Never;
+    }
+
+    fn serialize_str(self, value: &str) -> Done {
+        self.0(value)
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Done {
+        value.serialize(self)
+    }
+
+    fn serialize_unit_variant(self, _: &'static str, _: u32, variant: &'static str) -> Done {
+        self.0(variant)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &'static str, value: &T) -> Done {
+        match name {
+            TIMESTAMP_NEWTYPE => unsupported(),
+            _ => value.serialize(self),
+        }
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(self, _: &'static str, _: u32, _: &'static str, _: &T) -> Done {
+        unsupported()
+    }
+}
