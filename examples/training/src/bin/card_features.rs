@@ -16,7 +16,6 @@ struct Label {
 /// A label, or the terminal, the ID and the customer's features of a payment.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Event(Option<i64>, i64, i64, FeatureColumns);
-millstream::json_serde!(Payment, Label);
 
 fn main() -> Result<(), BoxError> {
     let path = |n| std::env::args().nth(n).ok_or("pass the input and the output file");
@@ -26,13 +25,15 @@ fn main() -> Result<(), BoxError> {
     customer.mean("amount", horizons, |payment: &Payment| payment.tx_amount);
     terminal.count_if("payments", horizons, |event: &Event| event.0.is_some());
     terminal.mean("risk", horizons, |event| event.0);
+    builder.default_serde::<Payment>(msgpack());
+    builder.default_serde::<Label>(msgpack());
     builder.default_serde::<Event>(msgpack());
     builder.default_serde::<FeatureColumns>(msgpack());
     builder.event_time(EventTime::ordered());
     // The first source goes first, so a payment sees a label of the same instant.
     let known = |label: &Label| Event(Some(label.tx_fraud), 0, 0, FeatureColumns::default());
-    let labels = builder.stream::<i64, Label>("labels").map_values(known);
-    let customers = builder.stream::<i64, Payment>("payments").group_by_key();
+    let labels = builder.stream(Consumed::topic("labels")).map_values(known);
+    let customers = builder.stream(Consumed::<i64, _>::topic("payments")).group_by_key();
     let event = |p: &Payment, r: &Features| Event(None, p.terminal_id, p.transaction_id, r.columns());
     let payments = customers.rolling(customer, event).select_key(|_, event| event.1);
     let row = |e: &Event, r: &Features| (e.2, e.3.clone().and(r).fill_nulls(0.0));
