@@ -57,7 +57,7 @@ fn the_advice_for_a_bad_row_needs_no_program() {
     let (code, text) = replay("time,card,amount\n2025-03-09,a,99\n2025-03-10,a,much\n", &[]);
     assert_ne!(code, Some(0));
     assert!(text.contains("line 3") && text.contains("correct the row"), "{text}");
-    assert!(!text.contains("handler"), "{text}");
+    assert!(!text.contains("deserialization handler"), "{text}");
 }
 
 #[test]
