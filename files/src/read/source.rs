@@ -185,11 +185,15 @@ impl Reader {
                 true => list_columns(names, is_known),
                 false => Some(join_columns(names)),
             };
+            let options = [&settings.key_column, &settings.time_column, &settings.tombstone_column];
+            let advice = match options.iter().any(|option| option.as_deref() == Some(name)) {
+                true => "correct the name in `key_column`, `time_column` or `tombstone_column`",
+                false => "give the column's name (`column`), or make the field optional",
+            };
             return match listed {
-                Some(listed) => Problem::setting(
-                    format!("there is no column `{name}`; the columns are {listed}"),
-                    "give the column's name (`column`), or make the field optional",
-                ),
+                Some(listed) => {
+                    Problem::setting(format!("there is no column `{name}`; the columns are {listed}"), advice)
+                }
                 None => Problem::setting(
                     format!("there is no column `{name}`, and the header may be a row of data"),
                     "add a header line, or give the column's name (`column`)",

@@ -69,6 +69,8 @@ fn wrong_columns_end_the_input() {
     let folder = Folder::new();
     let missing = folder.payments("p.csv", "card_id,at,sum\n1,0,2\n");
     fails(missing, &["no column `amount`", "card_id, at, sum", "`column`"]);
+    let no_time = folder.payments("p.csv", "card_id,at,amount\n1,0,2\n");
+    fails(no_time.time_column("booked"), &["no column `booked`", "`time_column`"]);
     let twice = folder.payments("p.csv", "card_id,at,Amount,AMOUNT\n1,0,2,3\n");
     fails(twice, &["several columns", "`amount`"]);
     let headless = read(folder.payments("p.csv", "4242,0,2\n4242,0,3\n")).fatal.unwrap();
