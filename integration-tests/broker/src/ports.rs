@@ -82,7 +82,9 @@ mod tests {
 
     #[test]
     fn wait_fails_when_the_server_exits() {
-        let port = free_ports(1).unwrap()[0];
+        // A process that another test is starting can briefly keep the listener of `is_free` open.
+        let is_closed = |port: &u16| TcpStream::connect((Ipv4Addr::LOCALHOST, *port)).is_err();
+        let port = free_ports(12).unwrap().into_iter().find(is_closed).unwrap();
         let mut ended = std::process::Command::new("false").spawn().unwrap();
         let why = wait_until_open(port, Some(&mut ended), Duration::from_secs(60)).unwrap_err();
         assert!(why.contains("it ended with"), "{why}");
