@@ -118,14 +118,11 @@ impl BackfillJob {
     fn run(&mut self, graph: &TaskGraph, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         while let Some(route) = self.routes.front() {
             if self.cursor.is_none() {
-                route
-                    .switches
-                    .iter()
-                    .for_each(|(switch, position)| switch.0.set(*position));
-                self.cursor = graph.backfill.parts[route.table]
-                    .rows
-                    .as_ref()
-                    .map(|rows| (rows.scan)());
+                for (switch, position) in &route.switches {
+                    switch.0.set(*position);
+                }
+                let rows = graph.backfill.parts[route.table].rows.as_ref();
+                self.cursor = rows.map(|rows| (rows.scan)());
             }
             while let Some(cursor) = &mut self.cursor
                 && cursor(&graph.context, self.scanned_rows >= self.progress / 2)?
@@ -138,10 +135,9 @@ impl BackfillJob {
             }
             // Cached results must not take the route of the next operator.
             graph.flush_caches()?;
-            route
-                .switches
-                .iter()
-                .for_each(|(switch, _)| switch.0.set(SwitchPosition::Open));
+            for (switch, _) in &route.switches {
+                switch.0.set(SwitchPosition::Open);
+            }
             self.cursor = None;
             self.routes.pop_front();
         }

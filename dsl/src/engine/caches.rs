@@ -39,6 +39,15 @@ impl TableCache {
         self.context.state().limit_next_flush(self.store, updates);
         (self.flush)(&self.context)
     }
+
+    /// Logs and forwards all cached updates, if there are any.
+    pub(super) fn drain(&self) -> ProcessResult {
+        if self.updates() > 0 {
+            self.flush(usize::MAX)
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl NodeScope<'_> {
@@ -79,12 +88,8 @@ impl TaskGraph {
         if self.last_source.replace(Some(source)) == Some(source) {
             return Ok(());
         }
-        let mut caches = self
-            .hooks
-            .caches
-            .iter()
-            .filter(|cache| cache.feeds_join && cache.updates() > 0);
-        caches.try_for_each(|cache| cache.flush(usize::MAX))
+        let mut caches = self.hooks.caches.iter().filter(|cache| cache.feeds_join);
+        caches.try_for_each(TableCache::drain)
     }
 
     /// Returns the record caches of tables, upstream ones first.

@@ -247,10 +247,8 @@ impl TaskContext {
         f: impl FnOnce() -> T,
     ) -> T {
         let saved_topic = self.record.topic.replace(topic);
-        let (saved_partition, saved_offset) = (
-            self.record.partition.replace(partition),
-            self.record.offset.replace(offset),
-        );
+        let saved_partition = self.record.partition.replace(partition);
+        let saved_offset = self.record.offset.replace(offset);
         let saved_source = self.record.source.replace(source);
         let in_source_record = self.effects.in_source_record.replace(false);
         let cause = self.poll.cause.replace(super::poll::ForwardCause::Deferred);
@@ -265,7 +263,8 @@ impl TaskContext {
     }
 }
 
-fn copy_into(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
+/// Copies `bytes` into `slot`, reusing its allocation.
+pub(crate) fn copy_into(slot: &mut Option<Vec<u8>>, bytes: Option<&[u8]>) {
     match bytes {
         None => *slot = None,
         Some(bytes) => {

@@ -62,7 +62,7 @@ pub struct DroppedRecords([u64; DropReason::ALL.len()]);
 impl DroppedRecords {
     /// Returns how many were dropped for this reason.
     pub fn of(&self, reason: DropReason) -> u64 {
-        self.0.get(reason as usize).copied().unwrap_or_default()
+        self.0[reason as usize]
     }
 
     /// Returns how many were dropped for any reason.
@@ -98,13 +98,11 @@ pub(super) struct DropCounters([Cell<u64>; DropReason::ALL.len()]);
 
 impl DropCounters {
     pub(super) fn count(&self, reason: DropReason) {
-        if let Some(counter) = self.0.get(reason as usize) {
-            counter.set(counter.get() + 1);
-        }
+        self.0[reason as usize].update(|count| count + 1);
     }
 
     pub(super) fn read(&self) -> DroppedRecords {
-        DroppedRecords(std::array::from_fn(|n| self.0.get(n).map_or(0, Cell::get)))
+        DroppedRecords(self.0.each_ref().map(Cell::get))
     }
 }
 

@@ -93,15 +93,10 @@ impl ProcessError {
     }
     /// Creates an error with a cause.
     pub fn caused(kind: ProcessErrorKind, node: &Arc<str>, source: impl Into<BoxError>) -> Box<Self> {
-        let source = source.into();
-        Box::new(Self {
-            kind,
-            node: node.clone(),
-            message: source.to_string(),
-            source: Some(source),
-            handler_state: HandlerState::Unhandled,
-            input: None,
-        })
+        let source: BoxError = source.into();
+        let mut error = Self::new(kind, node, source.to_string());
+        error.source = Some(source);
+        error
     }
     /// Returns the failed record's topic, partition and offset. `None` in a punctuation, or before the error has left
     /// its operator.

@@ -87,7 +87,7 @@ impl TaskContext {
     #[cold]
     pub fn processing_failed(&self, mut error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
         error.handler_state = HandlerState::Handled;
-        let handlers = self.errors.handlers.clone();
+        let handlers = self.handlers();
         if self.in_global.get() && !handlers.processing_of_global_tables && self.source_handler().is_none() {
             return Err(error);
         }
@@ -104,7 +104,7 @@ impl TaskContext {
         headers: &Headers,
     ) -> ProcessResult {
         self.record.keep_source(raw);
-        let handlers = self.errors.handlers.clone();
+        let handlers = self.handlers();
         let reason = match error.kind {
             ProcessErrorKind::InvalidTimestamp => DropReason::InvalidTimestamp,
             _ => DropReason::Deserialization,
@@ -118,19 +118,15 @@ impl TaskContext {
     /// Calls the production handler for a record that could not be written.
     #[cold]
     pub fn production_failed(&self, error: Box<ProcessError>, timestamp: i64, headers: &Headers) -> ProcessResult {
-        let handlers = self.errors.handlers.clone();
         self.call_handler(DropReason::Production, error, timestamp, headers, |context, error| {
-            handlers.production.on_production_error(context, error)
+            self.handlers().production.on_production_error(context, error)
         })
     }
 
     /// Returns the handler that the source of the current record has set.
     fn source_handler(&self) -> Option<&dyn ErrorHandler> {
-        self.errors
-            .by_source
-            .of(&self.topic().unwrap_or_default())?
-            .handler
-            .as_deref()
+        let topic = self.topic().unwrap_or_default();
+        self.errors.by_source.of(&topic)?.handler.as_deref()
     }
 
     /// Calls the source's own handler or else `default_handler`, sends the dead letter and applies the response.

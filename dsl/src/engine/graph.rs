@@ -221,10 +221,7 @@ impl TaskGraph {
         self.context.report_drops(i64::MAX);
         let mut result = Ok(());
         for f in &self.hooks.close {
-            let closed = f(&self.context);
-            if result.is_ok() {
-                result = closed;
-            }
+            result = result.and(f(&self.context));
         }
         result
     }

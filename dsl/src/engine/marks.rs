@@ -144,13 +144,8 @@ impl TaskGraph {
     /// Restores the marks from the committed entries. `source_times` has the highest timestamp of each source.
     pub fn restore_marks(&self, committed: &[(String, i64)], source_times: &[i64]) {
         let marks = &self.context.marks;
-        marks.values.replace(
-            committed
-                .iter()
-                .filter(|(name, _)| Self::is_mark(name))
-                .cloned()
-                .collect(),
-        );
+        let values = committed.iter().filter(|(name, _)| Self::is_mark(name));
+        marks.values.replace(values.cloned().collect());
         marks.source_times.replace(source_times.to_vec());
         let closed = marks.take(Mark::ClosedUntil);
         for node in &self.timed {

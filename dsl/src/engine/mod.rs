@@ -51,6 +51,7 @@ mod wrapper;
 pub use crate::topology::{StoreDefinition, Subtopology, Topology};
 #[doc(inline)]
 pub use calls::CallMetrics;
+pub(crate) use current_record::copy_into;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::HandlerState;
 pub use error::{BoxError, ProcessError, ProcessErrorKind, ProcessResult, with_causes};

@@ -85,29 +85,18 @@ impl TaskContext {
     }
     pub(crate) fn punctuate_wall_clock(&self, has_time: &mut dyn FnMut() -> bool) -> Result<bool, Box<ProcessError>> {
         let fired = self.fire_by_wall_clock(has_time)? | self.punctuations.steps.run(self, self.tick(), has_time)?;
-        Ok(self
-            .punctuations
-            .wall_clock
-            .run(self, self.wall_clock_ms.get(), has_time)?
-            || fired)
+        let now = self.wall_clock_ms();
+        Ok(self.punctuations.wall_clock.run(self, now, has_time)? || fired)
     }
     pub(super) fn next_stream_time_punctuation(&self) -> Option<i64> {
         let queues = [&self.punctuations.stream_time, &self.poll.punctuations];
         queues.into_iter().filter_map(PunctuationQueue::next_due).min()
     }
     pub(crate) fn next_wall_clock_punctuation(&self) -> Option<i64> {
-        self.punctuations
-            .wall_clock
-            .next_due()
-            .into_iter()
-            .chain(
-                self.punctuations
-                    .steps
-                    .next_due()
-                    .map(|_| self.punctuations.ticks.get().1.saturating_add(1)),
-            )
-            .chain(self.deadlines.next_by_wall_clock())
-            .min()
+        let (own, next_deadline) = (&self.punctuations, self.deadlines.next_by_wall_clock());
+        let next_step = own.steps.next_due().map(|_| own.ticks.get().1.saturating_add(1));
+        let due_times = [own.wall_clock.next_due(), next_step, next_deadline];
+        due_times.into_iter().flatten().min()
     }
 }
 

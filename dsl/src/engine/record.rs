@@ -173,12 +173,9 @@ impl<'a, K: ?Sized, V: ?Sized> Record<'a, K, V> {
         'a: 'b,
     {
         Record {
-            key: self.key,
-            value: self.value,
-            timestamp: self.timestamp,
             headers,
-            key_bytes: self.key_bytes,
             is_copy: true,
+            ..self
         }
     }
     /// Shares header changes with the record that this one was derived from. By default, as in Kafka Streams, a

@@ -4,9 +4,11 @@
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
+
+use super::calls::lock;
 
 /// How long a new warning is delayed to collect the same warning from other tasks.
 const COLLECTION_DELAY: Duration = Duration::from_secs(2);
@@ -38,7 +40,7 @@ pub fn warn_times(count: u64, message: &str, location: String) {
     let Some(repeats) = Repeats::current() else {
         return log(message, count, &location);
     };
-    let mut all = repeats.lock();
+    let mut all = lock(&repeats.0);
     let pending = all.entry(message.to_owned()).or_default();
     if pending.count == 0 {
         pending.first = location;
@@ -63,7 +65,7 @@ impl Repeats {
 
     /// Logs the warnings that are due. `Duration::MAX` logs all.
     pub fn log_due(&self, now: Duration) {
-        self.lock().retain(|message, pending| {
+        lock(&self.0).retain(|message, pending| {
             if now < *pending.due.get_or_insert(now.saturating_add(COLLECTION_DELAY)) {
                 return true;
             }
@@ -74,9 +76,5 @@ impl Repeats {
             pending.due = Some(now.saturating_add(INTERVAL));
             count > 0
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Pending>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -38,16 +38,12 @@ impl ErrorsByTopic {
     }
 
     pub(super) fn of(&self, topic: &str) -> Option<&SourceErrors> {
-        let named = self
-            .names
-            .iter()
-            .find(|(name, _)| name == topic)
-            .map(|(_, errors)| errors);
-        let mut matching = self
-            .patterns
-            .iter()
-            .filter(|(pattern, _)| !topic.is_empty() && pattern.is_match(topic));
-        named.or_else(|| matching.next().map(|(_, errors)| errors))
+        if let Some((_, errors)) = self.names.iter().find(|(name, _)| name == topic) {
+            return Some(errors);
+        }
+        let mut patterns = self.patterns.iter();
+        let (_, errors) = patterns.find(|(pattern, _)| !topic.is_empty() && pattern.is_match(topic))?;
+        Some(errors)
     }
 
     fn all(&self) -> impl Iterator<Item = &SourceErrors> {

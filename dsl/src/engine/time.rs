@@ -330,15 +330,14 @@ impl TaskGraph {
             let reached = reached.filter(|_| node.scheduled.is_none() && node.follows_idle_time);
             let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
             if (time > clock.now() || finishes) && !is_blocked {
-                let caches = self.hooks.caches.iter().take(node.caches);
-                for cache in caches.filter(|cache| cache.updates() > 0) {
-                    cache.flush(usize::MAX)?;
+                for cache in self.hooks.caches.iter().take(node.caches) {
+                    cache.drain()?;
                 }
                 let held = self.held_time(index);
                 let time = time.min(held.saturating_sub(node.lag_ms));
                 let end = if finishes && held == i64::MAX { node.end() } else { -1 };
                 worked |= end > clock.now();
-                clock.now.set(clock.now().max(time).max(end));
+                clock.advance(time.max(end));
             }
             if self.is_full_after(if node.operator.follows_sources() { 0 } else { index + 1 }) && node.is_due() {
                 // Later operators still emit, because the async operator may be waiting for them.
@@ -362,12 +361,8 @@ impl TaskGraph {
     /// Ignores the emit interval if held results go to a repartition topic or another clock, where they would be overtaken.
     #[doc(hidden)]
     pub fn emit_promptly_before_clocks(&self) {
-        if self
-            .timed
-            .iter()
-            .any(|node| node.operator.clock().feeds_timed_operator.get())
-            && !is_injected("HeldResultsThrottled")
-        {
+        let mut clocks = self.timed.iter().map(|node| node.operator.clock());
+        if clocks.any(|clock| clock.feeds_timed_operator.get()) && !is_injected("HeldResultsThrottled") {
             self.context.time.emits_promptly.set(true);
         }
     }
@@ -387,13 +382,9 @@ impl TaskGraph {
     /// Whether advancing to `time` would move the clock of an operator or of a stream-time punctuation.
     #[doc(hidden)]
     pub fn is_behind(&self, time: i64) -> bool {
-        self.timed
-            .iter()
-            .any(|node| node.follows_idle_time && node.input_time() < time)
-            || self
-                .context
-                .next_stream_time_punctuation()
-                .is_some_and(|due| due <= time)
+        let is_behind = |node: &TimedNode| node.follows_idle_time && node.input_time() < time;
+        let next_punctuation = || self.context.next_stream_time_punctuation();
+        self.timed.iter().any(is_behind) || next_punctuation().is_some_and(|due| due <= time)
     }
 
     /// Returns the input time up to which the operators upstream of a sink have emitted their held results.

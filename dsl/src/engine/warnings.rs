@@ -73,21 +73,15 @@ pub(crate) struct Warnings {
 /// Returns a suffix for a message if the timestamp would be a date between 2001 and 2096 in another unit.
 pub(crate) fn unit_hint(timestamp: i64) -> &'static str {
     let fits = |per_second: i64| (1_000_000_000..4_000_000_000).contains(&(timestamp / per_second));
-    let hints = [
-        (1, "; the timestamp seems to be in seconds, but must be in milliseconds"),
-        (
-            1_000_000,
-            "; the timestamp seems to be in microseconds, but must be in milliseconds",
-        ),
-        (
-            1_000_000_000,
-            "; the timestamp seems to be in nanoseconds, but must be in milliseconds",
-        ),
-    ];
-    hints
-        .into_iter()
-        .find(|(unit, _)| fits(*unit))
-        .map_or("", |(_, hint)| hint)
+    if fits(1) {
+        "; the timestamp seems to be in seconds, but must be in milliseconds"
+    } else if fits(1_000_000) {
+        "; the timestamp seems to be in microseconds, but must be in milliseconds"
+    } else if fits(1_000_000_000) {
+        "; the timestamp seems to be in nanoseconds, but must be in milliseconds"
+    } else {
+        ""
+    }
 }
 
 /// Returns advice for the warning, or `None` if the drop is part of normal operation.
@@ -148,11 +142,8 @@ impl TaskContext {
             };
             let jump = self.last_jump().filter(|_| drops.reason == DropReason::Late);
             let jump = jump.map(|jump| format!("; {jump}")).unwrap_or_default();
-            let (operator, reason, remedy) = (
-                &drops.operator,
-                drops.reason.name(),
-                drop_advice(drops.reason).unwrap_or_default(),
-            );
+            let (operator, reason) = (&drops.operator, drops.reason.name());
+            let remedy = drop_advice(drops.reason).unwrap_or_default();
             repeats::warn_times(
                 count,
                 &format!("an operator dropped records ({operator}, {reason}): {remedy}"),
@@ -189,9 +180,8 @@ impl TaskContext {
         if !is_suspect || !self.warnings.reports_jumps.get() || self.restores_until.get().is_some() {
             return;
         }
-        let mut jumps = self.warnings.jumps.borrow_mut();
-        jumps.count += 1;
-        if let Some(count) = jumps.take(now) {
+        let due = self.warnings.jumps.borrow_mut().add(now);
+        if let Some(count) = due {
             let (task, input) = (self.task_id(), self.position());
             let place =
                 format!("task {task}, operator {source}, {input} from {from} to {timestamp} at wall-clock time {now}");

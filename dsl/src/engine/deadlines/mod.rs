@@ -104,11 +104,7 @@ impl Expiry {
     }
 
     fn flush_caches(&self) -> ProcessResult {
-        let caches = self.run.caches.borrow();
-        caches
-            .iter()
-            .filter(|cache| cache.updates() > 0)
-            .try_for_each(|cache| cache.flush(usize::MAX))
+        self.run.caches.borrow().iter().try_for_each(TableCache::drain)
     }
 
     /// Handles the earliest row if it is due at `due`. Otherwise only corrects the store's time index.
@@ -344,16 +340,11 @@ impl TaskGraph {
         times: &[i64],
         has_time: HasTime<'_>,
     ) -> Result<bool, Box<ProcessError>> {
-        for node in self
-            .timed
-            .iter()
-            .filter(|node| node.stage < stages && node.operator.follows_sources())
-        {
+        let nodes = self.timed.iter().filter(|node| node.stage < stages);
+        for node in nodes.filter(|node| node.operator.follows_sources()) {
             let reached = node.sources.iter().map(|n| times.get(*n).copied().unwrap_or(-1)).min();
-            let clock = node.operator.clock();
-            clock
-                .now
-                .set(clock.now().max(reached.unwrap_or(-1).saturating_sub(node.lag_ms)));
+            let time = reached.unwrap_or(-1).saturating_sub(node.lag_ms);
+            node.operator.clock().advance(time);
         }
         self.context.fire(Scope::EventTime, has_time)
     }
@@ -401,9 +392,7 @@ impl TaskGraph {
     /// Returns the numbers of timers fired and of rows expired since the last call.
     #[doc(hidden)]
     pub fn take_deadline_counts(&self) -> (u64, u64) {
-        (
-            self.context.deadlines.fired.take(),
-            self.context.deadlines.expired.take(),
-        )
+        let deadlines = &self.context.deadlines;
+        (deadlines.fired.take(), deadlines.expired.take())
     }
 }
