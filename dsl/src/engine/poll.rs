@@ -1,12 +1,7 @@
 //! The poll hook: forwards the results of async operators between records, and keeps time behind the records they hold.
 //!
 //! An operator waits only for operators that come later in topology order, so the last one always makes progress.
-use std::{
-    cell::{Cell, OnceCell},
-    collections::BTreeSet,
-    rc::Rc,
-    sync::Arc,
-};
+use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{
     ProcessError, ProcessResult, SourceIndex, TaskContext, TaskGraph,
@@ -74,15 +69,9 @@ pub(crate) struct PollState {
     pub(crate) call: Cell<u64>,
     pub(crate) is_polling: Cell<bool>,
     /// The nodes downstream of an async operator.
-    pub(crate) delayed_nodes: OnceCell<BTreeSet<Arc<str>>>,
+    pub(crate) delayed_nodes: BTreeSet<Arc<str>>,
     /// The stream-time punctuations of `delayed_nodes`.
     pub(super) punctuations: PunctuationQueue,
-}
-
-impl PollState {
-    pub(super) fn is_delayed(&self, node: &Arc<str>) -> bool {
-        self.delayed_nodes.get().is_some_and(|nodes| nodes.contains(node))
-    }
 }
 
 impl TaskContext {

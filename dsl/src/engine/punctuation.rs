@@ -58,7 +58,7 @@ impl TaskContext {
             None => f,
         };
         match kind {
-            PunctuationType::StreamTime if self.poll.is_delayed(node) => {
+            PunctuationType::StreamTime if self.poll.delayed_nodes.contains(node) => {
                 self.poll.punctuations.schedule(node, 0, interval_ms, f)
             }
             PunctuationType::StreamTime => self.punctuations.stream_time.schedule(node, 0, interval_ms, f),

@@ -19,10 +19,8 @@ use crate::{
         keys::{Content, KeyFormat},
         manifest::{Kind, Settings},
     },
-    window::whole_millis,
+    window::{DAY_MS, whole_millis},
 };
-
-const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Name, serdes and kind of a table's store. Kafka Streams: `Materialized`.
 ///

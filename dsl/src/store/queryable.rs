@@ -53,11 +53,7 @@ impl<K: 'static, V: 'static> Queryable<K, V> {
     /// Returns the store's row format, or describes the mismatch.
     pub fn format(&self, topology: &Topology) -> Result<RowFormat<K, V>, String> {
         let store = &self.store;
-        let data = &topology.inner;
-        let known = data.stores.iter().chain(&data.global_stores_built);
-        let known = known
-            .filter(|known| known.spec.name == *store)
-            .find_map(|known| known.serdes.as_ref());
+        let known = topology.any_store_named(store).and_then(|known| known.serdes.as_ref());
         let serdes = known.ok_or_else(|| format!("the topology has no store `{store}` that can be queried"))?;
         let collection = serdes.downcast_ref::<super::collection::Collection>();
         let serdes = collection.map_or(serdes, |collection| &collection.whole);

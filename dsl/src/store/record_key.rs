@@ -9,7 +9,7 @@ impl Topology {
     /// several encodings, whose partitions are checked when a task opens.
     #[doc(hidden)]
     pub fn record_key(&self, store: &str, logged: &[u8]) -> Option<Vec<u8>> {
-        let store = self.inner.stores.iter().find(|known| *known.spec.name == *store)?;
+        let store = self.store_named(store)?;
         if store.assembler.is_some() {
             return key_of(logged);
         }

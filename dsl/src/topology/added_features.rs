@@ -13,13 +13,9 @@ type Committed<'a> = &'a dyn Fn(&TopicRef, &str) -> Option<i64>;
 impl TopologyData {
     /// Returns the topics from which records reach a node, also through repartition topics.
     fn topics_upstream(&self, index: usize) -> Vec<TopicRef> {
-        let sources = self
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, node)| node.parents.is_empty());
-        let upstream = sources.filter(|(n, _)| reachable_from(&self.nodes, *n).contains(&index));
-        upstream.flat_map(|(_, node)| node.source_topics()).collect()
+        let sources = (0..self.nodes.len()).filter(|n| self.nodes[*n].parents.is_empty());
+        let upstream = sources.filter(|n| reachable_from(&self.nodes, *n).contains(&index));
+        upstream.flat_map(|n| self.nodes[n].source_topics()).collect()
     }
 }
 

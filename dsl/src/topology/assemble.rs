@@ -56,7 +56,6 @@ impl Topology {
     /// Returns the assembler of a store, or `None` if the store has one row per key.
     #[doc(hidden)]
     pub fn assembler(&self, store: &str) -> Option<Arc<dyn Assemble>> {
-        let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
-        stores.find(|known| *known.spec.name == *store)?.assembler.clone()
+        self.any_store_named(store)?.assembler.clone()
     }
 }

@@ -60,12 +60,9 @@ pub(super) fn targets(data: &TopologyData, parts: &[TablePart]) -> BTreeMap<usiz
     for (index, part) in parts.iter().enumerate() {
         match (&part.role, &part.rows) {
             (TableRole::Grouping, _) => {
-                targets.extend(
-                    data.nodes[index]
-                        .children
-                        .iter()
-                        .map(|sink| (*sink, aggregates(data, *sink))),
-                );
+                for sink in &data.nodes[index].children {
+                    targets.insert(*sink, aggregates(data, *sink));
+                }
             }
             (TableRole::Consumer { id, .. }, _) => {
                 let earlier = seen.iter().filter(|other| **other == id).count();

@@ -45,29 +45,24 @@ fn merge_sources(builder: &mut Builder) {
             .take(index)
             .find(|other| overlaps(&other.topics, &source.topics));
         let Some(first) = earlier else { continue };
-        let name = builder
-            .nodes
-            .get(source.node.0)
-            .map(|n| n.name.clone())
-            .unwrap_or_else(|| "source".into());
-        if first.topics != source.topics {
-            builder.violation(&name, "it shares topics with another stream, but not all of them");
+        let problem = if first.topics != source.topics {
+            "it shares topics with another stream, but not all of them"
         } else if first.reset != source.reset {
-            builder.violation(&name, "another stream of its topics has a different offset reset");
+            "another stream of its topics has a different offset reset"
         } else if first.max_ahead != source.max_ahead {
-            builder.violation(&name, "another stream of its topics has a different max_ahead");
+            "another stream of its topics has a different max_ahead"
         } else if source.handles_errors {
-            builder.violation(
-                &name,
-                "set on_error and dead_letters on the first stream of its topics; they apply to all",
-            );
+            "set on_error and dead_letters on the first stream of its topics; they apply to all"
         } else if first.cut_over != source.cut_over {
-            builder.violation(&name, "another stream of its topics has a different history_before");
+            "another stream of its topics has a different history_before"
         } else if first.types != source.types {
-            builder.violation(&name, "another stream of its topics has different types");
+            "another stream of its topics has different types"
         } else {
             move_children(builder, source.node, first.node);
-        }
+            continue;
+        };
+        let name = builder.nodes[source.node.0].name.clone();
+        builder.violation(&name, problem);
     }
     builder.stream_sources = sources;
 }
@@ -77,14 +72,8 @@ fn overlaps(a: &SourceTopics, b: &SourceTopics) -> bool {
 }
 
 fn move_children(builder: &mut Builder, from: GraphId, to: GraphId) {
-    let children = match builder.nodes.get_mut(from.0) {
-        Some(node) => {
-            node.removed = true;
-            std::mem::take(&mut node.children)
-        }
-        None => return,
-    };
-    for child in children {
+    builder.nodes[from.0].removed = true;
+    for child in std::mem::take(&mut builder.nodes[from.0].children) {
         // A child of both sources keeps a single edge.
         builder.unlink(from, child);
         builder.link(to, child);
@@ -111,12 +100,12 @@ fn can_repartition(draft: &TopologyWriter, name: &Arc<str>) -> bool {
 /// Writes all logical nodes. `draft` is the same topology written without the optional repartition topics.
 fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&TopologyWriter>) {
     let mut written = vec![false; builder.nodes.len()];
-    let priority = |id: GraphId| (builder.nodes.get(id.0).map_or(0, |n| n.priority), id);
+    let priority = |id: GraphId| (builder.nodes[id.0].priority, id);
     let mut queue = BTreeSet::from([priority(Builder::ROOT)]);
     while let Some((_, id)) = queue.pop_first() {
-        let Some(node) = builder.nodes.get(id.0) else { continue };
+        let node = &builder.nodes[id.0];
         let ready = node.parents.iter().all(|p| written.get(p.0).copied().unwrap_or(true));
-        if !ready || written.get(id.0).copied().unwrap_or(true) {
+        if !ready || written[id.0] {
             continue;
         }
         if !node.removed {
@@ -127,23 +116,13 @@ fn write_all(builder: &Builder, writer: &mut TopologyWriter, draft: Option<&Topo
             write(&node.name, &parent_names(builder, id), writer);
             writer.site = None;
         }
-        if let Some(flag) = written.get_mut(id.0) {
-            *flag = true;
-        }
+        written[id.0] = true;
         queue.extend(node.children.iter().map(|child| priority(*child)));
     }
 }
 
 fn parent_names(builder: &Builder, id: GraphId) -> Vec<Arc<str>> {
-    let parents = builder
-        .nodes
-        .get(id.0)
-        .map(|n| n.parents.as_slice())
-        .unwrap_or_default();
-    parents
-        .iter()
-        .filter(|p| **p != Builder::ROOT)
-        .filter_map(|p| builder.nodes.get(p.0))
-        .map(|n| n.name.clone())
-        .collect()
+    let parents = builder.nodes[id.0].parents.iter().filter(|p| **p != Builder::ROOT);
+    let parents = parents.filter_map(|p| builder.nodes.get(p.0));
+    parents.map(|parent| parent.name.clone()).collect()
 }

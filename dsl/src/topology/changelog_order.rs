@@ -9,7 +9,7 @@ use std::sync::Arc;
 use millstream_state::StoreKind;
 
 use super::{
-    StoreBuilder, Topology,
+    Topology,
     holding::holding,
     node::{owner, reachable, users},
 };
@@ -65,9 +65,5 @@ impl Topology {
             }
         }
         Some(affected)
-    }
-
-    fn store_named(&self, name: &Arc<str>) -> Option<&StoreBuilder> {
-        self.inner.stores.iter().find(|store| store.spec.name == *name)
     }
 }

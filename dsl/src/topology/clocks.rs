@@ -40,11 +40,11 @@ pub(super) fn with_due_work(writer: &TopologyWriter) -> BTreeSet<usize> {
             found.extend(&flows[index].windows);
         }
     }
-    let deadline_stores = deadline_stores(nodes, &writer.stores);
-    let by_event_time = deadline_stores
-        .iter()
-        .filter(|timed_store| timed_store.store.ttl.is_none_or(|ttl| !ttl.by_wall_clock));
-    found.extend(by_event_time.map(|timed_store| timed_store.owner));
+    for timed in deadline_stores(nodes, &writer.stores) {
+        if timed.store.has_event_time_deadlines() {
+            found.insert(timed.owner);
+        }
+    }
     found
 }
 
@@ -74,10 +74,8 @@ fn detached_from_clock(
         let mut affected = reachable_from(nodes, index);
         affected.extend(is_in_cycle.then_some(index));
         // The order plan warns about the other two causes.
-        if let Some(target) = affected
-            .intersection(due)
-            .next()
-            .filter(|_| node.role == Role::Processor(None))
+        if node.role == Role::Processor(None)
+            && let Some(target) = affected.intersection(due).next()
         {
             let [processor, target] = [index, *target].map(|n| writer.name_with_location(n));
             writer.warnings.push(format!(

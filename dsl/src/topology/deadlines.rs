@@ -47,6 +47,11 @@ impl StoreBuilder {
         self.ttl.is_some() || self.timer_keys.is_some()
     }
 
+    /// Whether the store has timers or an event-time TTL.
+    pub(super) fn has_event_time_deadlines(&self) -> bool {
+        self.has_deadlines() && self.ttl.is_none_or(|ttl| !ttl.by_wall_clock)
+    }
+
     fn ttl_problem(&self) -> Option<&'static str> {
         if self.ttl?.ms < 1 {
             Some("the TTL must be at least one millisecond")
@@ -67,29 +72,20 @@ impl StoreBuilder {
 impl TopologyWriter {
     /// Whether the node uses a store with timers or an event-time TTL.
     pub(super) fn has_deadlines(&self, node: &Node) -> bool {
-        let mut own = self
-            .stores
-            .iter()
-            .filter(|store| node.stores.contains(&store.spec.name));
-        own.any(|store| store.has_deadlines() && store.ttl.is_none_or(|ttl| !ttl.by_wall_clock))
+        let mut own = self.stores.iter().filter(|store| node.uses(store));
+        own.any(StoreBuilder::has_event_time_deadlines)
     }
 
     /// Checks the stores with a TTL, and gives them and the timer stores an index.
     pub(super) fn add_time_indexes(&mut self) {
-        let stores = self
-            .stores
-            .iter()
-            .chain(&self.global_stores)
-            .filter(|store| store.has_deadlines());
+        let stores = self.all_stores().filter(|store| store.has_deadlines());
         for store in stores.cloned().collect::<Vec<_>>() {
             if let Some(problem) = store.ttl_problem() {
                 self.invalid_argument(&store.spec.name, problem);
-            } else if let Some(owner) = self.nodes.iter().find(|node| node.stores.contains(&store.spec.name)) {
+            } else if let Some(owner) = self.nodes.iter().find(|node| node.uses(&store)) {
                 let owner = owner.name.clone();
-                self.add_store(
-                    StoreBuilder::new(Settings::of(Kind::Index), store.spec.time_index()),
-                    &[owner],
-                );
+                let index = StoreBuilder::new(Settings::of(Kind::Index), store.spec.time_index());
+                self.add_store(index, &[owner]);
             }
         }
     }
@@ -112,7 +108,7 @@ pub(super) struct DeadlineStore<'a> {
 pub(super) fn deadline_stores<'a>(nodes: &[Node], stores: &'a [StoreBuilder]) -> Vec<DeadlineStore<'a>> {
     let timed = || stores.iter().filter(|store| store.has_deadlines());
     let inputs = |n: usize| -> Vec<usize> {
-        let own = timed().filter(|store| nodes[n].stores.contains(&store.spec.name));
+        let own = timed().filter(|store| nodes[n].uses(store));
         own.flat_map(|store| users(nodes, &store.spec.name))
             .chain(nodes[n].parents.clone())
             .collect()
@@ -142,52 +138,41 @@ fn holds_records(node: &Node) -> bool {
 /// Registers the stores of a task before its operators are created.
 pub(super) fn open(data: &TopologyData, members: &[usize], cx: &Rc<TaskContext>) -> DeadlinesGuard {
     let nodes = &data.nodes;
-    for timed_store in deadline_stores(nodes, &data.stores)
-        .iter()
-        .filter(|timed_store| members.contains(&timed_store.owner))
-    {
-        let Some(rows) = cx.state().key_value(&timed_store.store.spec.name) else {
+    for timed_store in deadline_stores(nodes, &data.stores) {
+        let (store, owner) = (timed_store.store, timed_store.owner);
+        if !members.contains(&owner) {
+            continue;
+        }
+        let Some(rows) = cx.state().key_value(&store.spec.name) else {
             continue;
         };
-        let last_holder = timed_store
-            .ancestors
-            .iter()
-            .map(|n| &nodes[*n])
-            .rfind(|node| holds_records(node));
-        let is_delayed = last_holder.is_some();
+        let upstream = timed_store.ancestors.iter().map(|n| &nodes[*n]);
+        let holders: Vec<&Node> = upstream.filter(|node| holds_records(node)).collect();
+        let is_delayed = !holders.is_empty();
         let drivers = if is_delayed {
-            users(nodes, &timed_store.store.spec.name).collect()
+            users(nodes, &store.spec.name).collect()
         } else {
             timed_store.sources.clone()
         };
-        let (ttl, clock) = (timed_store.store.ttl, Rc::<Clock>::default());
-        let follows_clock = data
-            .clocks
-            .get(&timed_store.owner)
-            .is_some_and(|clock| clock.lane.is_some());
+        let (ttl, clock) = (store.ttl, Rc::<Clock>::default());
+        let follows_clock = data.clocks.get(&owner).is_some_and(|clock| clock.lane.is_some());
         let has_gates = !follows_clock || ttl.is_some_and(|ttl| ttl.by_wall_clock);
-        let mut upstream = timed_store
-            .ancestors
-            .iter()
-            .map(|n| &nodes[*n])
-            .filter(|node| holds_records(node));
-        let waits_only_for_calls = has_gates && is_delayed && upstream.all(|node| holding(node).is_some());
+        let waits_only_for_calls = has_gates && is_delayed && holders.iter().all(|node| holding(node).is_some());
+        let released_by = holders.last().filter(|node| has_gates && holding(node).is_some());
         let names =
             |of: &[usize], is_used: bool| of.iter().filter(|_| is_used).map(|n| nodes[*n].name.clone()).collect();
         for by_wall_clock in ttl.map_or(vec![false, true], |ttl| vec![ttl.by_wall_clock]) {
             cx.deadlines.add(Expiry {
                 rows: rows.clone(),
-                node: nodes[timed_store.owner].name.clone(),
-                timer_keys: timed_store.store.timer_keys.clone(),
+                node: nodes[owner].name.clone(),
+                timer_keys: store.timer_keys.clone(),
                 due_after_ms: ttl.map_or(0, |ttl| ttl.ms),
                 by_wall_clock,
                 clock: clock.clone(),
                 clock_drivers: names(&drivers, has_gates),
                 fallback_sources: names(&timed_store.sources, waits_only_for_calls),
                 is_delayed,
-                released_by: last_holder
-                    .filter(|node| has_gates && holding(node).is_some())
-                    .map(|node| node.name.clone()),
+                released_by: released_by.map(|node| node.name.clone()),
                 run: ExpiryState::default(),
             });
         }
@@ -207,11 +192,8 @@ impl DeadlineStore<'_> {
             for expiry in own.iter().filter(|expiry| n > self.owner || !expiry.is_delayed) {
                 expiry.run.holders.borrow_mut().extend(hooks.holder.clone());
             }
-            for cache in hooks
-                .caches
-                .iter()
-                .filter(|cache| cache.feeds_join || self.ancestors.contains(&n))
-            {
+            let is_upstream = self.ancestors.contains(&n);
+            for cache in hooks.caches.iter().filter(|cache| cache.feeds_join || is_upstream) {
                 own.iter()
                     .for_each(|expiry| expiry.run.caches.borrow_mut().push(cache.clone()));
             }

@@ -17,7 +17,7 @@ pub(super) fn describe(nodes: &[Node], groups: &[Vec<usize>]) -> String {
     let mut out = String::from("Topologies:\n ");
     for (id, members) in groups.iter().enumerate() {
         order.link(members);
-        let global = members.iter().filter_map(|i| nodes.get(*i)).any(Node::is_global_source);
+        let global = members.iter().any(|n| nodes[*n].is_global_source());
         let suffix = if global {
             " for global store (will not generate tasks)"
         } else {
@@ -55,39 +55,33 @@ impl JavaNodeOrder<'_> {
     fn link(&mut self, members: &[usize]) {
         let mut order: Vec<usize> = members.to_vec();
         let capacity = java_capacity(order.len());
-        order.sort_by_key(|i| self.nodes.get(*i).map(|n| java_bucket(&n.name, capacity)));
+        let nodes = self.nodes;
+        order.sort_by_key(|n| java_bucket(&nodes[*n].name, capacity));
         for node in order {
-            let parents = self.nodes.get(node).map(|n| n.parents.clone()).unwrap_or_default();
-            for parent in parents {
+            for &parent in &nodes[node].parents {
                 self.insert(node, parent, |links| &mut links.parents);
                 self.insert(parent, node, |links| &mut links.children);
-                self.grow(parent, self.sizes.get(node).copied().unwrap_or_default());
+                self.grow(parent, self.sizes[node]);
             }
         }
     }
+
     fn insert(&mut self, at: usize, new: usize, set: fn(&mut Links) -> &mut JavaTree) {
-        let Some(mut tree) = self.links.get_mut(at).map(|links| std::mem::take(set(links))) else {
-            return;
-        };
+        let mut tree = std::mem::take(set(&mut self.links[at]));
         tree.insert(new, |a, b| self.compare(a, b));
-        if let Some(links) = self.links.get_mut(at) {
-            *set(links) = tree;
-        }
+        *set(&mut self.links[at]) = tree;
     }
+
     fn grow(&mut self, node: usize, by: u64) {
-        if let Some(size) = self.sizes.get_mut(node) {
-            *size = size.saturating_add(by);
-        }
-        for parent in self.links.get(node).map(|l| l.parents.in_order()).unwrap_or_default() {
+        self.sizes[node] = self.sizes[node].saturating_add(by);
+        for parent in self.links[node].parents.in_order() {
             self.grow(parent, by);
         }
     }
+
     fn compare(&self, a: usize, b: usize) -> Ordering {
-        let name = |i: usize| self.nodes.get(i).map(|n| &n.name);
-        self.sizes
-            .get(b)
-            .cmp(&self.sizes.get(a))
-            .then_with(|| name(a).cmp(&name(b)))
+        let larger_first = self.sizes[b].cmp(&self.sizes[a]);
+        larger_first.then_with(|| self.nodes[a].name.cmp(&self.nodes[b].name))
     }
     fn sorted(&self, indices: &[usize]) -> Vec<usize> {
         let mut sorted: Vec<usize> = indices.to_vec();
@@ -98,21 +92,13 @@ impl JavaNodeOrder<'_> {
         if indices.is_empty() {
             return "none".to_owned();
         }
-        let names: Vec<&str> = indices
-            .iter()
-            .filter_map(|i| self.nodes.get(*i))
-            .map(|n| &*n.name)
-            .collect();
+        let names: Vec<&str> = indices.iter().map(|n| &*self.nodes[*n].name).collect();
         names.join(", ")
     }
     fn describe(&self, index: usize, out: &mut String) {
-        let (Some(node), Some(links)) = (self.nodes.get(index), self.links.get(index)) else {
-            return;
-        };
-        let (children, parents) = (
-            self.names(&links.children.in_order()),
-            self.names(&links.parents.in_order()),
-        );
+        let (node, links) = (&self.nodes[index], &self.links[index]);
+        let children = self.names(&links.children.in_order());
+        let parents = self.names(&links.parents.in_order());
         let name = &node.name;
         let _ = match &node.kind {
             NodeKind::Source { topics, .. } => {

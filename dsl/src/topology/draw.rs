@@ -18,14 +18,12 @@ fn parts(data: &TopologyData) -> Vec<(u32, bool, &[usize])> {
 }
 
 fn names(data: &TopologyData, indices: &[usize]) -> Vec<Arc<str>> {
-    let nodes = indices.iter().filter_map(|i| data.nodes.get(*i));
-    nodes.map(|n| n.name.clone()).collect()
+    indices.iter().map(|n| data.nodes[*n].name.clone()).collect()
 }
 
 pub(super) fn json(data: &TopologyData) -> String {
     let parts = parts(data).into_iter().map(|(id, global, nodes)| {
-        let nodes = nodes.iter().filter_map(|i| data.nodes.get(*i));
-        let nodes: Vec<_> = nodes.map(|node| json_node(data, node)).collect();
+        let nodes: Vec<_> = nodes.iter().map(|n| json_node(data, &data.nodes[*n])).collect();
         json!({"id": id, "global": global, "nodes": nodes})
     });
     let definitions = data.subtopologies.iter().flat_map(|s| &s.stores);
@@ -58,10 +56,8 @@ fn json_node(data: &TopologyData, node: &Node) -> Json {
             SinkTarget::Dynamic(text) => ("sink", "topic_chosen_by", json!(&**text)),
         },
     };
-    if let Some(fields) = out.as_object_mut() {
-        fields.insert("type".into(), json!(kind));
-        fields.insert(field.into(), value);
-    }
+    out["type"] = json!(kind);
+    out[field] = value;
     out
 }
 
@@ -70,19 +66,13 @@ fn texts(names: &[Arc<str>]) -> Json {
 }
 
 pub(super) fn mermaid(data: &TopologyData) -> String {
-    let mut drawing = Drawing {
-        out: String::from("flowchart TD\n"),
-        topics: Vec::new(),
-        stores: Vec::new(),
-        edges: String::new(),
-    };
+    let mut drawing = Drawing::default();
+    drawing.out.push_str("flowchart TD\n");
     for (id, global, nodes) in parts(data) {
         let title = if global { " (global)" } else { "" };
         let _ = writeln!(drawing.out, "  subgraph s{id}[\"Sub-topology {id}{title}\"]");
         for index in nodes {
-            if let Some(node) = data.nodes.get(*index) {
-                drawing.node(*index, node);
-            }
+            drawing.node(*index, &data.nodes[*index]);
         }
         drawing.out.push_str("  end\n");
     }
@@ -90,6 +80,7 @@ pub(super) fn mermaid(data: &TopologyData) -> String {
 }
 
 /// A Mermaid flowchart in progress. Topics and stores are drawn once, outside the sub-topologies that share them.
+#[derive(Default)]
 struct Drawing {
     out: String,
     topics: Vec<Arc<str>>,

@@ -38,14 +38,8 @@ pub struct BuildError {
 }
 impl std::fmt::Display for BuildError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the topology cannot be built: ")?;
-        for (index, violation) in self.violations.iter().enumerate() {
-            if index > 0 {
-                f.write_str("; ")?;
-            }
-            write!(f, "{violation}")?;
-        }
-        Ok(())
+        let violations: Vec<String> = self.violations.iter().map(Violation::to_string).collect();
+        write!(f, "the topology cannot be built: {}", violations.join("; "))
     }
 }
 /// Prints one violation per line, because `?` in `main` and `unwrap` show this form.

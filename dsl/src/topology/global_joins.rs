@@ -1,7 +1,7 @@
 //! Records which global table each join reads. The description of Kafka Streams omits this.
 use std::{sync::Arc, time::Duration};
 
-use super::{Topology, node::NodeKind};
+use super::Topology;
 use crate::engine::{AnyPort, NodeFactory, NodeScope, ProcessError};
 
 /// Marks a factory with [`NodeFactory::global_store`].
@@ -31,10 +31,8 @@ impl Topology {
     /// Returns the operator and the store of each join with a global table.
     #[doc(hidden)]
     pub fn global_joins(&self) -> Vec<(&str, &str)> {
-        let joins = self.inner.nodes.iter().filter_map(|node| match &node.kind {
-            NodeKind::Processor { factory } => Some((&*node.name, factory.global_store()?)),
-            _ => None,
-        });
+        let nodes = self.inner.nodes.iter();
+        let joins = nodes.filter_map(|node| Some((&*node.name, node.processor()?.global_store()?)));
         joins.collect()
     }
 }

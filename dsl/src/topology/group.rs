@@ -1,10 +1,10 @@
 //! Sub-topologies: connected components over edges and shared stores, numbered by their first node.
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use super::{
-    StoreDefinition, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
+    StoreBuilder, Subtopology, TopicRef, Topology, TopologyData, TopologyWriter, describe, fingerprint,
     java_hash::java_set_order,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, reachable, users},
     writer::Copartition,
 };
 
@@ -15,11 +15,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     let mut globals = Vec::new();
     for (id, members) in groups.iter().enumerate() {
         let id = u32::try_from(id).unwrap_or(u32::MAX);
-        if members
-            .iter()
-            .filter_map(|i| writer.nodes.get(*i))
-            .any(Node::is_global_source)
-        {
+        if members.iter().any(|n| writer.nodes[*n].is_global_source()) {
             globals.push((id, members.clone()));
         } else {
             subtopologies.push(subtopology(id, members, &writer));
@@ -37,7 +33,7 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
         by_input_key: Vec::new(),
         input_key_holders: Vec::new(),
         inner: Arc::new(TopologyData {
-            global_stores: writer.global_stores.iter().map(super::StoreBuilder::define).collect(),
+            global_stores: writer.global_stores.iter().map(StoreBuilder::define).collect(),
             java_copartitions: java_copartitions(&writer),
             order_plan,
             history: writer.history.clone(),
@@ -61,50 +57,27 @@ pub(super) fn topology(mut writer: TopologyWriter) -> Topology {
     }
 }
 
+/// Returns the connected components in the order of their first nodes. The nodes of each are in ascending order.
 fn components(nodes: &[Node]) -> Vec<Vec<usize>> {
-    let mut union = UnionFind((0..nodes.len()).collect());
-    let mut first_user: HashMap<&Arc<str>, usize> = HashMap::new();
-    for (index, node) in nodes.iter().enumerate() {
-        for parent in &node.parents {
-            union.join(index, *parent);
-        }
-        for store in &node.stores {
-            let first = *first_user.entry(store).or_insert(index);
-            union.join(index, first);
-        }
-    }
+    let neighbours = |n: usize| -> Vec<usize> {
+        let node = &nodes[n];
+        let by_edge = node.parents.iter().chain(&node.children).copied();
+        let by_store = node.stores.iter().flat_map(|store| users(nodes, store));
+        by_edge.chain(by_store).collect()
+    };
     let mut groups: Vec<Vec<usize>> = Vec::new();
-    let mut group_of: HashMap<usize, usize> = HashMap::new();
     for index in 0..nodes.len() {
-        let group = *group_of.entry(union.root(index)).or_insert_with(|| {
-            groups.push(Vec::new());
-            groups.len() - 1
-        });
-        if let Some(group) = groups.get_mut(group) {
-            group.push(index);
+        if !groups.iter().any(|group| group.contains(&index)) {
+            let mut members = reachable(index, neighbours);
+            members.insert(index);
+            groups.push(members.into_iter().collect());
         }
     }
     groups
 }
 
-struct UnionFind(Vec<usize>);
-impl UnionFind {
-    fn root(&self, mut index: usize) -> usize {
-        while let Some(parent) = self.0.get(index).copied().filter(|p| *p != index) {
-            index = parent;
-        }
-        index
-    }
-    fn join(&mut self, a: usize, b: usize) {
-        let (a, b) = (self.root(a), self.root(b));
-        if let Some(slot) = self.0.get_mut(a.max(b)) {
-            *slot = a.min(b);
-        }
-    }
-}
-
 fn subtopology(id: u32, members: &[usize], writer: &TopologyWriter) -> Subtopology {
-    let nodes = || members.iter().filter_map(|i| writer.nodes.get(*i));
+    let nodes = || members.iter().map(|n| &writer.nodes[*n]);
     let mut sources: Vec<_> = nodes()
         .filter_map(|n| match &n.kind {
             NodeKind::Source { topics, reset, .. } => Some(topics.refs().into_iter().map(|t| (t, *reset))),
@@ -115,20 +88,13 @@ fn subtopology(id: u32, members: &[usize], writer: &TopologyWriter) -> Subtopolo
     sources.sort_by(|(a, _), (b, _)| a.name().cmp(b.name()));
     sources.dedup_by(|(a, _), (b, _)| a == b);
     let mut sinks: Vec<TopicRef> = Vec::new();
-    for node in nodes() {
-        if let NodeKind::Sink { target, .. } = &node.kind
-            && let Some(topic) = target.topic()
-            && !sinks.contains(&topic)
-        {
+    for topic in nodes().filter_map(Node::sink_topic) {
+        if !sinks.contains(&topic) {
             sinks.push(topic);
         }
     }
-    let stores: Vec<StoreDefinition> = writer
-        .stores
-        .iter()
-        .filter(|s| nodes().any(|n| n.stores.contains(&s.spec.name)))
-        .map(super::StoreBuilder::define)
-        .collect();
+    let is_used = |store: &&StoreBuilder| nodes().any(|node| node.uses(store));
+    let stores = writer.stores.iter().filter(is_used).map(StoreBuilder::define).collect();
     let copartition_groups = copartition_groups(members, &sources, writer);
     let (sources, resets) = sources.into_iter().unzip();
     Subtopology {
@@ -189,12 +155,8 @@ pub(super) fn java_copartition_groups(rules: &[Vec<TopicRef>], application_id: &
                 all.push(topic.clone());
                 group_of.push(group);
             }
-            if let Some(slot) = group_of.get_mut(index) {
-                *slot = group;
-            }
-            if let Some(members) = groups.get_mut(group) {
-                members.push(index);
-            }
+            group_of[index] = group;
+            groups[group].push(index);
         }
     }
     // Drop the groups that have become empty.

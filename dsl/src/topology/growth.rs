@@ -178,7 +178,7 @@ impl Topology {
         accepts_loss: bool,
     ) -> Result<Option<StoreMove>, Obstacle> {
         let nodes = &self.inner.nodes;
-        let store = self.inner.stores.iter().find(|store| *store.spec.name == *name);
+        let store = self.store_named(name);
         // Tasks rebuild indexes, and a move requires that no record is held.
         let store = store.filter(|store| !matches!(store.settings.kind(), Kind::Index | Kind::HeldRecords));
         let Some((store, owner)) = store.zip(owner(nodes, name)) else {
@@ -233,30 +233,28 @@ impl Topology {
             }
             None => store.settings.kind() == Kind::Processor,
         };
-        Err(
-            if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
-                Obstacle(
-                    "it has no changelog, so its rows would be lost",
-                    "accept the loss with topology_changes(TopologyChanges::Always) for the move",
-                )
-            } else if !growth.rehashes {
-                return Ok(());
-            } else if store.source_changelog.is_some() {
-                Obstacle(
-                    "it is restored from its source topic, whose records stay in the old partitions",
-                    "first run the old application without reuse_table_source_topics, which fills a changelog",
-                )
-            } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
-                Obstacle::CUSTOM_PARTITIONER
-            } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
-                Obstacle(
-                    "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
-                    "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
-                )
-            } else {
-                return Ok(());
-            },
-        )
+        if !spec.logging && store.source_changelog.is_none() && spec.is_on_disk() && !accepts_loss {
+            Err(Obstacle(
+                "it has no changelog, so its rows would be lost",
+                "accept the loss with topology_changes(TopologyChanges::Always) for the move",
+            ))
+        } else if !growth.rehashes {
+            Ok(())
+        } else if store.source_changelog.is_some() {
+            Err(Obstacle(
+                "it is restored from its source topic, whose records stay in the old partitions",
+                "first run the old application without reuse_table_source_topics, which fills a changelog",
+            ))
+        } else if spec.logging && upstream.any(|n| nodes[n].role == Role::CustomPartitioner) {
+            Err(Obstacle::CUSTOM_PARTITIONER)
+        } else if spec.logging && growth.old == 1 && may_hash_other_bytes && !accepts_loss {
+            Err(Obstacle(
+                "a single partition cannot show whether its keys have the same bytes as the keys of its input records",
+                "if they do, confirm that with topology_changes(TopologyChanges::Always) for the move",
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the topics whose records reach an operator with a store in a sub-topology.
@@ -274,7 +272,7 @@ impl Topology {
     pub fn coupled_clocks(&self, part: &Subtopology) -> Vec<CoupledClock> {
         let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
         let (deadline_stores, mut clocks) = (deadline_stores(nodes, stores), Vec::new());
-        let stores_of = |n: usize| stores.iter().filter(move |s| nodes[n].stores.contains(&s.spec.name));
+        let stores_of = |n: usize| stores.iter().filter(move |store| nodes[n].uses(store));
         let history_ms = |store: &StoreBuilder| match store.spec.kind {
             StoreKind::Versioned {
                 history_retention_ms, ..

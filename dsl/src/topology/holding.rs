@@ -3,23 +3,17 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     TopicRef, Topology, TopologyWriter,
-    node::{Node, NodeKind, descendants, internal_sink, owner, reachable, users},
+    node::{Node, descendants, internal_sink, owner, reachable, users},
     time_flow::timing,
 };
 use crate::engine::{Holding, TaskContext, deadlines::Gate, factory::Hooks, poll::AsyncOperatorNode, time::TimedNode};
 
 pub(super) fn holding(node: &Node) -> Option<Holding> {
-    match &node.kind {
-        NodeKind::Processor { factory } => factory.holding(),
-        _ => None,
-    }
+    node.processor()?.holding()
 }
 
 fn holders(nodes: &[Node]) -> impl Iterator<Item = (usize, Holding)> {
-    nodes
-        .iter()
-        .enumerate()
-        .filter_map(|(index, node)| Some((index, holding(node)?)))
+    (0..nodes.len()).filter_map(move |n| Some((n, holding(&nodes[n])?)))
 }
 
 /// Returns the nodes downstream, also through repartition topics.

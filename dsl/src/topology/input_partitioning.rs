@@ -29,12 +29,9 @@ impl Topology {
         let TopicRef::Internal(topic) = topic else {
             return None;
         };
-        let mut sinks = self
-            .inner
-            .key_preserving_sinks
-            .iter()
-            .filter(|(_, name)| *name == topic.name);
-        sinks.find_map(|(sink, _)| self.inner.nodes.iter().position(|node| node.name == *sink))
+        let data = &*self.inner;
+        let mut sinks = data.key_preserving_sinks.iter().filter(|(_, name)| *name == topic.name);
+        sinks.find_map(|(sink, _)| data.nodes.iter().position(|node| node.name == *sink))
     }
 
     /// Returns whether each record of a sink is written while the source record with its key is being processed.

@@ -44,16 +44,9 @@ pub(super) fn assemble_task(
 
 pub(super) fn build_all(topology: &Topology, environment: TaskEnvironment) -> Result<TaskGraph, Box<ProcessError>> {
     let data = &topology.inner;
-    let mut sources: Vec<TopicRef> = data
-        .subtopologies
-        .iter()
-        .flat_map(|s| s.sources.iter().cloned())
-        .collect();
-    let sinks = data
-        .subtopologies
-        .iter()
-        .flat_map(|s| s.sinks.iter().cloned())
-        .collect();
+    let parts = topology.subtopologies();
+    let mut sources: Vec<TopicRef> = parts.iter().flat_map(|part| part.sources.clone()).collect();
+    let sinks = parts.iter().flat_map(|part| part.sinks.clone()).collect();
     sources.extend(global_sources(data));
     let all: Vec<usize> = (0..data.nodes.len()).collect();
     assemble(topology, &all, sources, sinks, environment, false).and_then(initialize)
@@ -68,10 +61,6 @@ pub(super) fn build_global(topology: &Topology, environment: TaskEnvironment) ->
 fn global_sources(data: &TopologyData) -> Vec<TopicRef> {
     let nodes = data.globals.iter().flat_map(|(_, nodes)| nodes);
     nodes.flat_map(|index| data.nodes[*index].source_topics()).collect()
-}
-
-fn has_one_node(data: &TopologyData, store: &Arc<str>) -> bool {
-    users(&data.nodes, store).count() == 1
 }
 
 pub(super) fn initialize(mut graph: TaskGraph) -> Result<TaskGraph, Box<ProcessError>> {
@@ -94,25 +83,22 @@ pub(super) fn assemble(
     let mut ports: Vec<Option<AnyPort>> = data.nodes.iter().map(|_| None).collect();
     let mut entries: Vec<(TopicRef, Rc<dyn SourcePort>, bool)> = Vec::new();
     for index in members.iter().rev().copied() {
-        let (Some(node), Some(node_hooks)) = (data.nodes.get(index), hooks.get_mut(index)) else {
-            continue;
-        };
-        let children = node
-            .children
-            .iter()
-            .filter_map(|c| Some((data.nodes.get(*c)?.name.clone(), ports.get(*c)?.as_ref()?)))
-            .collect();
+        let node = &data.nodes[index];
+        let children = node.children.iter().copied();
+        let children = children.filter_map(|n| Some((data.nodes[n].name.clone(), ports[n].as_ref()?)));
+        let topic = node.sink_topic();
+        let sink = sink_topics.iter().position(|known| Some(known) == topic.as_ref());
         let mut scope = NodeScope {
             name: &node.name,
             context: &context,
-            children,
+            children: children.collect(),
             stores: &node.stores,
-            owns_stores: node.stores.iter().all(|store| has_one_node(data, store)),
+            owns_stores: node.stores.iter().all(|store| users(&data.nodes, store).count() == 1),
             is_backfilling,
-            sink: sink_index(&node.kind, &sink_topics),
-            sink_topic: sink_topic(&node.kind, &application_id),
+            sink: sink.and_then(|n| u32::try_from(n).ok()).map(SinkIndex),
+            sink_topic: topic.map(|topic| topic.full_name(&application_id).into()),
             by_input_key: &topology.by_input_key,
-            hooks: node_hooks,
+            hooks: &mut hooks[index],
             reachable: &reachable_stores(data, &node.stores),
         };
         match &node.kind {
@@ -127,9 +113,7 @@ pub(super) fn assemble(
             }
             NodeKind::Processor { factory } | NodeKind::Sink { factory, .. } => {
                 let port = operator(data, node, &**factory, &mut scope)?;
-                if let Some(slot) = ports.get_mut(index) {
-                    *slot = Some(port);
-                }
+                ports[index] = Some(port);
             }
         }
     }
@@ -166,8 +150,8 @@ fn operator(
     let (context, feeds_join) = (scope.context, scope.feeds_join());
     let mut port = factory.instantiate(scope)?;
     port.feeds_join |= feeds_join;
-    port.only_writes |= matches!(node.kind, NodeKind::Sink { .. });
-    let wrapper = data.wrapper.as_ref().filter(|_| node.is_processor());
+    port.only_writes |= node.is_sink();
+    let wrapper = data.wrapper.as_ref().filter(|_| node.processor().is_some());
     if let Some(around) = wrapper.and_then(|w| w.wrap(&node.name, context.task_id())) {
         context.wrap(&node.name, around.clone());
         port = port.wrapped(&node.name, around);
@@ -189,22 +173,13 @@ fn new_context(topology: &Topology, members: &[usize], environment: TaskEnvironm
     let source_errors = super::source_errors::by_topic(&data.nodes, members, &environment.application_id);
     let mut context = TaskContext::new(environment, source_errors);
     context.keeps_input_keys = members.first().is_some_and(|node| topology.keeps_input_keys(*node));
-    let context = Rc::new(context);
-    context
-        .time
-        .has_event_time_settings
-        .set(data.event_time != super::EventTime::default());
-    context
-        .time
-        .emits_promptly
-        .set(context.time.has_event_time_settings.get());
+    let has_event_time_settings = data.event_time != super::EventTime::default();
+    context.time.has_event_time_settings.set(has_event_time_settings);
+    context.time.emits_promptly.set(has_event_time_settings);
     let depends_on_time = data.nodes.iter().any(|node| data.depends_on_time(node));
     context.warnings.reports_jumps.set(depends_on_time);
-    context
-        .poll
-        .delayed_nodes
-        .get_or_init(|| super::holding::delayed_nodes(&data.nodes));
-    context
+    context.poll.delayed_nodes = super::holding::delayed_nodes(&data.nodes);
+    Rc::new(context)
 }
 
 fn entry(
@@ -243,20 +218,4 @@ fn reachable_stores<'a>(data: &'a TopologyData, stores: &[Arc<str>]) -> Vec<Reac
         serdes: store.serdes.as_ref(),
     })
     .collect()
-}
-
-fn sink_topic(kind: &NodeKind, application_id: &str) -> Option<Arc<str>> {
-    let NodeKind::Sink { target, .. } = kind else {
-        return None;
-    };
-    Some(target.topic()?.full_name(application_id).into())
-}
-
-fn sink_index(kind: &NodeKind, sink_topics: &[TopicRef]) -> Option<SinkIndex> {
-    let NodeKind::Sink { target, .. } = kind else {
-        return None;
-    };
-    let topic = target.topic()?;
-    let position = sink_topics.iter().position(|t| *t == topic)?;
-    u32::try_from(position).ok().map(SinkIndex)
 }

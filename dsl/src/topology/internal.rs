@@ -99,18 +99,10 @@ impl Builder {
         let id = GraphId(self.nodes.len());
         node.priority = id.0;
         node.site = CallSite::caller();
+        self.nodes.push(node);
         // A stream merged with itself is one edge, as in Kafka Streams.
         for parent in parents {
-            if !node.parents.contains(parent) {
-                node.parents.push(*parent);
-            }
-        }
-        let parents = node.parents.clone();
-        self.nodes.push(node);
-        for parent in &parents {
-            if let Some(parent) = self.nodes.get_mut(parent.0) {
-                parent.children.push(id);
-            }
+            self.link(*parent, id);
         }
         id
     }

@@ -14,8 +14,8 @@ pub(super) struct JavaTree {
 #[derive(Clone, Copy)]
 struct TreeNode {
     item: usize,
-    left: Option<usize>,
-    right: Option<usize>,
+    /// The left and the right child.
+    children: [Option<usize>; 2],
     parent: Option<usize>,
     red: bool,
 }
@@ -36,8 +36,7 @@ impl JavaTree {
         let new = Some(self.nodes.len());
         self.nodes.push(TreeNode {
             item,
-            left: None,
-            right: None,
+            children: [None; 2],
             parent,
             red: true,
         });
@@ -74,7 +73,7 @@ impl JavaTree {
     }
 
     fn child(&self, at: Option<usize>, right: bool) -> Option<usize> {
-        self.node(at).and_then(|n| if right { n.right } else { n.left })
+        self.node(at)?.children[usize::from(right)]
     }
 
     fn red(&self, at: Option<usize>) -> bool {
@@ -88,10 +87,8 @@ impl JavaTree {
     }
 
     fn set_child(&mut self, at: Option<usize>, right: bool, child: Option<usize>) {
-        match self.node_mut(at) {
-            Some(node) if right => node.right = child,
-            Some(node) => node.left = child,
-            None => {}
+        if let Some(node) = self.node_mut(at) {
+            node.children[usize::from(right)] = child;
         }
     }
 

@@ -1,7 +1,6 @@
 //! The key format of each store, for the migration of keys that were stored in another encoding.
 use std::{
     any::{Any, type_name},
-    collections::BTreeSet,
     sync::Arc,
 };
 
@@ -9,7 +8,7 @@ use millstream_state::StoreSpec;
 
 use super::{
     StoreBuilder, Topology,
-    node::{Node, users},
+    node::{Node, depth_first_upstream, users},
     routes::{KeyRoute, Route},
 };
 use crate::serde::{SerdeError, SharedSerde, write, write_key};
@@ -200,8 +199,7 @@ impl Topology {
     }
 
     pub(super) fn key_format(&self, store: &str) -> Option<&KeyFormat> {
-        let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
-        stores.find(|known| *known.spec.name == *store)?.keys.as_ref()
+        self.any_store_named(store)?.keys.as_ref()
     }
 
     /// Returns the first node that uses a store, which in the DSL is the one that writes it, and all its ancestors.
@@ -213,13 +211,6 @@ impl Topology {
 
     /// Returns a node and all its ancestors in its task, depth first. The order determines which route a key uses.
     pub(super) fn with_ancestors(&self, node: usize) -> Vec<usize> {
-        let (mut pending, mut seen, mut found) = (vec![node], BTreeSet::new(), Vec::new());
-        while let Some(index) = pending.pop() {
-            if let Some(node) = self.inner.nodes.get(index).filter(|_| seen.insert(index)) {
-                pending.extend(&node.parents);
-                found.push(index);
-            }
-        }
-        found
+        depth_first_upstream(&self.inner.nodes, vec![node])
     }
 }

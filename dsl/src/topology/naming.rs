@@ -31,14 +31,10 @@ impl Builder {
     /// Returns the given name or generates one, consuming an index either way.
     #[track_caller]
     pub(crate) fn name_consuming_index(&mut self, given: Option<&Arc<str>>, prefix: &str) -> Arc<str> {
-        let generated = self.new_processor_name(prefix);
-        match given {
-            Some(name) => {
-                self.check_name(name);
-                name.clone()
-            }
-            None => generated,
+        if given.is_some() {
+            self.next_index();
         }
+        self.name_or(given, prefix)
     }
     /// Returns the given name with a suffix or generates one, consuming an index either way.
     #[track_caller]

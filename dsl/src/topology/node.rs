@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::engine::{NodeFactory, SourceFactory};
 
-use super::{InternalTopic, OffsetReset, TopicRef};
+use super::{InternalTopic, OffsetReset, StoreBuilder, TopicRef};
 
 /// The input of a source node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,11 +110,20 @@ pub(super) fn reachable(from: usize, next: impl Fn(usize) -> Vec<usize>) -> BTre
     found
 }
 
-pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
-    match &node.kind {
-        NodeKind::Sink { target, .. } => target.topic().filter(is_internal),
-        _ => None,
+/// Returns the nodes in `pending` and all their ancestors in the task, depth first from the last one.
+pub(super) fn depth_first_upstream(nodes: &[Node], mut pending: Vec<usize>) -> Vec<usize> {
+    let (mut seen, mut found) = (BTreeSet::new(), Vec::new());
+    while let Some(index) = pending.pop() {
+        if seen.insert(index) {
+            pending.extend(&nodes[index].parents);
+            found.push(index);
+        }
     }
+    found
+}
+
+pub(super) fn internal_sink(node: &Node) -> Option<TopicRef> {
+    node.sink_topic().filter(is_internal)
 }
 
 pub(super) fn is_internal(topic: &TopicRef) -> bool {
@@ -139,17 +148,32 @@ impl Node {
             _ => Vec::new(),
         }
     }
-    pub(crate) fn is_dynamic_sink(&self) -> bool {
-        matches!(
-            &self.kind,
-            NodeKind::Sink {
-                target: SinkTarget::Dynamic(_),
-                ..
-            }
-        )
+    /// Returns the topic that the node writes. Only a sink with a fixed topic has one.
+    pub(super) fn sink_topic(&self) -> Option<TopicRef> {
+        match &self.kind {
+            NodeKind::Sink { target, .. } => target.topic(),
+            _ => None,
+        }
     }
-    pub(crate) fn is_processor(&self) -> bool {
-        matches!(&self.kind, NodeKind::Processor { .. })
+
+    /// Returns the node's factory, unless the node is a source or a sink.
+    pub(super) fn processor(&self) -> Option<&Arc<dyn NodeFactory>> {
+        match &self.kind {
+            NodeKind::Processor { factory } => Some(factory),
+            _ => None,
+        }
+    }
+
+    pub(super) fn uses(&self, store: &StoreBuilder) -> bool {
+        self.stores.contains(&store.spec.name)
+    }
+
+    pub(super) fn is_sink(&self) -> bool {
+        matches!(self.kind, NodeKind::Sink { .. })
+    }
+
+    pub(crate) fn is_dynamic_sink(&self) -> bool {
+        self.is_sink() && self.sink_topic().is_none()
     }
     pub(crate) fn is_global_source(&self) -> bool {
         matches!(&self.kind, NodeKind::Source { global: true, .. })

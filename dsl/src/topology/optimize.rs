@@ -3,7 +3,7 @@
 //! Names, node order and what is merged follow Kafka Streams, because internal topics and `describe()` depend on them.
 use std::collections::BTreeSet;
 
-use super::{Builder, GraphId, TopologyWriter, graph_node::Role};
+use super::{Builder, GraphId, TopologyWriter, graph_node::Role, node::reachable};
 
 pub(super) fn optimize(builder: &mut Builder, writer: &mut TopologyWriter) {
     let wanted = builder.config.optimizations;
@@ -42,9 +42,8 @@ fn merge_repartition_topics(builder: &mut Builder, writer: &mut TopologyWriter) 
         builder.nodes.push(merged);
         for old in group.repartitions {
             replace(builder, group.key_changer, old, id);
-            if let Some(old) = builder.nodes.get(old.0) {
-                writer.replaced_sources.insert(old.name.clone(), name.clone());
-            }
+            let old_name = builder.nodes[old.0].name.clone();
+            writer.replaced_sources.insert(old_name, name.clone());
         }
         builder.link(group.key_changer, id);
     }
@@ -59,7 +58,7 @@ fn replace(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: Graph
         builder.unlink(key_changer, child);
     }
     let old_parents = parents(builder, old).to_vec();
-    let old_children = builder.nodes.get(old.0).map(|n| n.children.clone()).unwrap_or_default();
+    let old_children = builder.nodes[old.0].children.clone();
     for child in &old_children {
         for parent in &old_parents {
             builder.link(*parent, *child);
@@ -71,9 +70,7 @@ fn replace(builder: &mut Builder, key_changer: GraphId, old: GraphId, new: Graph
     for child in old_children {
         builder.unlink(old, child);
     }
-    if let Some(node) = builder.nodes.get_mut(old.0) {
-        node.removed = true;
-    }
+    builder.nodes[old.0].removed = true;
 }
 
 /// Groups the repartition nodes that can share one topic, by their upstream key-changing or merge node.
@@ -108,9 +105,7 @@ fn repartition_groups(builder: &Builder) -> Vec<RepartitionGroup> {
                 .all(|id| find(builder, *id, &|n| parents(builder, n).contains(&merge)).is_some());
             let is_upstream = find(builder, merge, &|n| parents(builder, n).contains(&group.key_changer)).is_some();
             if all_downstream && is_upstream {
-                let new = group.repartitions.iter().filter(|id| !repartitions.contains(id));
-                let new: Vec<_> = new.copied().collect();
-                repartitions.extend(new);
+                repartitions.extend(&group.repartitions);
                 taken.insert(group.key_changer);
             }
         }
@@ -152,11 +147,8 @@ fn find(builder: &Builder, start: GraphId, wanted: &dyn Fn(GraphId) -> bool) -> 
 }
 
 fn parents(builder: &Builder, id: GraphId) -> &[GraphId] {
-    builder
-        .nodes
-        .get(id.0)
-        .map(|n| n.parents.as_slice())
-        .unwrap_or_default()
+    let node = builder.nodes.get(id.0);
+    node.map(|n| n.parents.as_slice()).unwrap_or_default()
 }
 
 /// Finds joins of a stream with itself, which need only one store.
@@ -177,22 +169,12 @@ fn find_self_joins(builder: &mut Builder, writer: &mut TopologyWriter) {
 
 /// Finds the repartition topics that must keep null keys for a downstream left or outer join.
 fn find_kept_null_keys(builder: &Builder, writer: &mut TopologyWriter) {
-    let mut open: Vec<GraphId> = (0..builder.nodes.len())
-        .map(GraphId)
-        .filter(|id| builder.nodes.get(id.0).is_some_and(|n| n.joins_null_keys))
-        .collect();
-    let mut upstream = BTreeSet::new();
-    while let Some(id) = open.pop() {
-        for parent in parents(builder, id) {
-            if upstream.insert(*parent) {
-                open.push(*parent);
-            }
+    let parents_of = |n: usize| -> Vec<usize> { parents(builder, GraphId(n)).iter().map(|id| id.0).collect() };
+    let joins = (0..builder.nodes.len()).filter(|n| builder.nodes[*n].joins_null_keys);
+    let upstream = joins.flat_map(|join| reachable(join, parents_of));
+    for node in upstream.filter_map(|n| builder.nodes.get(n)) {
+        if matches!(node.role, Role::Repartition(_)) {
+            writer.kept_null_keys.insert(node.name.clone());
         }
     }
-    let names = upstream.iter().filter_map(|id| builder.nodes.get(id.0));
-    writer.kept_null_keys.extend(
-        names
-            .filter(|n| matches!(n.role, Role::Repartition(_)))
-            .map(|n| n.name.clone()),
-    );
 }

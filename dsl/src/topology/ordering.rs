@@ -126,10 +126,7 @@ fn disable_caches(writer: &mut TopologyWriter) {
             node.stores.is_empty() && internal_sink(node).is_none() && !history.skipping.contains(&node.name)
         });
         let emits_updates = store.forwards_expiry && timing(&nodes[owner]).is_none_or(|timing| !timing.holds);
-        let only_writes = |node: &Node| match &node.kind {
-            NodeKind::Sink { .. } => !node.is_dynamic_sink(),
-            _ => node.role == Role::ToStream,
-        };
+        let only_writes = |node: &Node| node.sink_topic().is_some() || node.role == Role::ToStream;
         let observer = below.iter().map(|n| &nodes[*n]).find(|node| !only_writes(node));
         let Some(observer) = observer.filter(|_| store.spec.caching && emits_updates) else {
             continue;
@@ -230,7 +227,7 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
     let acts_on_time = |n: &usize| {
         let mut timed = writer.stores.iter().filter(|store| store.has_deadlines());
         due.contains(n)
-            || timed.any(|store| nodes[*n].stores.contains(&store.spec.name))
+            || timed.any(|store| nodes[*n].uses(store))
             || holding(&nodes[*n]).is_some()
             || matches!(nodes[*n].role, Role::Processor(_) | Role::Requests)
     };

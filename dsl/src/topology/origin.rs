@@ -1,7 +1,10 @@
 //! Traces a store to its input topics, which determine the task and instance that own a key.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use super::{TopicRef, Topology, TopologyData, node::users};
+use super::{
+    TopicRef, Topology,
+    node::{depth_first_upstream, users},
+};
 use crate::serde::RowText;
 
 /// The owner of a store's rows.
@@ -44,30 +47,15 @@ impl Topology {
         let has_it = |stores: &[super::StoreDefinition]| stores.iter().any(|known| *known.spec.name == *store);
         let subtopology = data.subtopologies.iter().find(|s| has_it(&s.stores))?;
         let users = users(&data.nodes, store).filter(|node| subtopology.nodes.contains(node));
+        let upstream = depth_first_upstream(&data.nodes, users.collect());
         Some(StoreOrigin::Tasks {
             subtopology: subtopology.id,
-            topics: inputs(data, users.collect()),
+            topics: upstream.iter().flat_map(|n| data.nodes[*n].source_topics()).collect(),
         })
     }
 
     /// Returns a text converter for a store's rows, or `None` if the store or its types are unknown.
     pub fn row_text(&self, store: &str) -> Option<Arc<dyn RowText>> {
-        let data = &*self.inner;
-        let all = data.stores.iter().chain(&data.global_stores_built);
-        all.filter(|known| *known.spec.name == *store)
-            .find_map(|known| known.text.clone())
+        self.any_store_named(store)?.text.clone()
     }
-}
-
-/// Returns the topics upstream of these nodes.
-fn inputs(data: &TopologyData, mut waiting: Vec<usize>) -> Vec<TopicRef> {
-    let (mut seen, mut topics) = (BTreeSet::new(), Vec::new());
-    while let Some(index) = waiting.pop() {
-        let Some(node) = data.nodes.get(index).filter(|_| seen.insert(index)) else {
-            continue;
-        };
-        topics.extend(node.source_topics());
-        waiting.extend(&node.parents);
-    }
-    topics
 }

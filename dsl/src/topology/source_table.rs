@@ -13,8 +13,7 @@ pub(crate) struct StoreSource {
 
 impl Topology {
     fn table_source(&self, store: &str) -> Option<&StoreSource> {
-        let found = self.inner.stores.iter().find(|known| *known.spec.name == *store)?;
-        found.table_source.as_ref()
+        self.store_named(store)?.table_source.as_ref()
     }
 
     /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.

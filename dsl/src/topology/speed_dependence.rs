@@ -5,7 +5,7 @@ use millstream_state::StoreKind;
 
 use super::{
     TopicRef, TopologyWriter,
-    node::{Node, NodeKind, ancestors, internal_sink, is_internal, owner, reachable},
+    node::{Node, ancestors, internal_sink, is_internal, owner, reachable},
     time_flow::timing,
 };
 
@@ -80,17 +80,10 @@ impl TopologyWriter {
         let nodes = &self.nodes;
         let affected = reachable(source, |from| {
             let topic = internal_sink(&nodes[from]);
-            let reads = |n: &usize| {
-                (topic.is_some() && internal_source(&nodes[*n]) == topic)
-                    || nodes[*n]
-                        .stores
-                        .iter()
-                        .any(|store| owner(nodes, store) == Some(from) && *n != from)
-            };
-            (0..nodes.len())
-                .filter(reads)
-                .chain(nodes[from].children.clone())
-                .collect()
+            let reads_topic = |n: usize| topic.is_some() && internal_source(&nodes[n]) == topic;
+            let reads_store = |n: usize| n != from && nodes[n].stores.iter().any(|s| owner(nodes, s) == Some(from));
+            let readers = (0..nodes.len()).filter(|n| reads_topic(*n) || reads_store(*n));
+            readers.chain(nodes[from].children.clone()).collect()
         });
         // The sides of a join or cogroup share their clock, and count as one operator.
         let clock = |n: usize| timing(&nodes[n]).map(|timing| &timing.store);
@@ -108,13 +101,10 @@ impl TopologyWriter {
 
     fn is_sensitive(&self, index: usize) -> bool {
         let node = &self.nodes[index];
-        let observes_order = matches!(&node.kind, NodeKind::Processor { factory } if factory.observes_order());
+        let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
         // Unlimited windows never close.
         let has_clock = timing(node).is_some_and(|timing| !timing.is_window || timing.span_ms != Some(0));
-        let mut stores = self
-            .stores
-            .iter()
-            .filter(|store| node.stores.contains(&store.spec.name));
+        let mut stores = self.stores.iter().filter(|store| node.uses(store));
         stores.any(|store| match store.spec.kind {
             // A suppression buffer only delays the updates of a table.
             StoreKind::Suppress => false,
@@ -125,10 +115,7 @@ impl TopologyWriter {
     }
 
     fn list(&self, operators: &BTreeSet<usize>) -> String {
-        operators
-            .iter()
-            .map(|n| self.name_with_location(*n))
-            .collect::<Vec<_>>()
-            .join(", ")
+        let names: Vec<String> = operators.iter().map(|n| self.name_with_location(*n)).collect();
+        names.join(", ")
     }
 }

@@ -1,12 +1,10 @@
 //! Stores of a topology and the configs of their changelogs.
-use std::{any::Any, sync::Arc};
+use std::{any::Any, collections::BTreeMap, sync::Arc};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
-use super::{InternalTopic, StoreSource, manifest::Settings};
-use crate::serde::RowText;
-
-const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+use super::{InternalTopic, StoreSource, Topology, manifest::Settings};
+use crate::{serde::RowText, window::DAY_MS};
 
 /// A task's store and its changelog topic.
 #[derive(Clone, Debug)]
@@ -127,49 +125,47 @@ impl StoreBuilder {
         }
     }
     fn changelog_config(&self) -> Vec<(String, String)> {
-        let mut config = vec![("message.timestamp.type".to_owned(), "CreateTime".to_owned())];
-        let mut set = |key: &str, value: String| match config.iter_mut().find(|(k, _)| k == key) {
-            Some(entry) => entry.1 = value,
-            None => config.push((key.to_owned(), value)),
-        };
-        match &self.spec.kind {
-            // As in Kafka Streams, which checks only its plain store, the timestamped variants are still compacted.
+        let (policy, duration) = match self.spec.kind {
+            // Keys carry a sequence number, so there is nothing to compact. As in Kafka Streams, which checks only its
+            // plain store, the timestamped variants are still compacted.
             StoreKind::Window {
                 retention_ms,
                 retain_duplicates: true,
                 timestamped: false,
                 ..
-            } => {
-                // Keys carry a sequence number: there is nothing to compact.
-                set("cleanup.policy", "delete".to_owned());
-                set("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
-            }
+            } => ("delete", Some(("retention.ms", retention_ms))),
             StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } => {
-                set("cleanup.policy", "compact,delete".to_owned());
-                set("retention.ms", retention_ms.saturating_add(DAY_MS).to_string());
+                ("compact,delete", Some(("retention.ms", retention_ms)))
             }
             StoreKind::Versioned {
                 history_retention_ms, ..
-            } => {
-                set("cleanup.policy", "compact".to_owned());
-                set(
-                    "min.compaction.lag.ms",
-                    history_retention_ms.saturating_add(DAY_MS).to_string(),
-                );
-            }
+            } => ("compact", Some(("min.compaction.lag.ms", history_retention_ms))),
             StoreKind::KeyValue { .. }
             | StoreKind::Lru { .. }
             | StoreKind::Raw
             | StoreKind::Suppress
-            | StoreKind::RecordBuffer => {
-                set("cleanup.policy", "compact".to_owned());
-            }
-        }
-        for (key, value) in &self.topic_config {
-            set(key, value.clone());
-        }
-        config.sort();
-        config
+            | StoreKind::RecordBuffer => ("compact", None),
+        };
+        let mut config = BTreeMap::from([
+            ("cleanup.policy".to_owned(), policy.to_owned()),
+            ("message.timestamp.type".to_owned(), "CreateTime".to_owned()),
+        ]);
+        config.extend(duration.map(|(key, ms)| (key.to_owned(), ms.saturating_add(DAY_MS).to_string())));
+        config.extend(self.topic_config.iter().cloned());
+        config.into_iter().collect()
+    }
+}
+
+impl Topology {
+    /// Returns the store of this name, unless it is a global store.
+    pub(crate) fn store_named(&self, name: &str) -> Option<&StoreBuilder> {
+        self.inner.stores.iter().find(|store| *store.spec.name == *name)
+    }
+
+    /// Returns the store of this name, which may be a global store.
+    pub(crate) fn any_store_named(&self, name: &str) -> Option<&StoreBuilder> {
+        let mut stores = self.inner.stores.iter().chain(&self.inner.global_stores_built);
+        stores.find(|store| *store.spec.name == *name)
     }
 }
 

@@ -43,10 +43,7 @@ impl TopologyData {
         if timing(node).is_some() {
             return true;
         }
-        let mut stores = self
-            .stores
-            .iter()
-            .filter(|store| node.stores.contains(&store.spec.name));
+        let mut stores = self.stores.iter().filter(|store| node.uses(store));
         stores.any(|store| {
             store.has_deadlines()
                 || !matches!(
@@ -57,7 +54,7 @@ impl TopologyData {
     }
 
     pub(super) fn depends_on_time(&self, node: &Node) -> bool {
-        let observes_order = matches!(&node.kind, NodeKind::Processor { factory } if factory.observes_order());
+        let observes_order = node.processor().is_some_and(|factory| factory.observes_order());
         !node.stores.is_empty() && node.role != Role::Requests && (observes_order || self.expires(node))
     }
 
@@ -79,9 +76,7 @@ impl<'a> Reachability<'a> {
     fn new(data: &'a TopologyData) -> Self {
         let mut edges: Vec<Vec<usize>> = data.nodes.iter().map(|node| node.children.clone()).collect();
         for (index, node) in data.nodes.iter().enumerate() {
-            if let NodeKind::Sink { target, .. } = &node.kind {
-                edges[index].extend(target.topic().and_then(|topic| data.reader(&topic)));
-            }
+            edges[index].extend(node.sink_topic().and_then(|topic| data.reader(&topic)));
             for writer in node.stores.iter().filter_map(|store| owner(&data.nodes, store)) {
                 edges[writer].push(index);
             }
@@ -106,7 +101,7 @@ impl<'a> Reachability<'a> {
     }
 
     fn is_sink_before(&self, node: usize, test: fn(&TopologyData, &Node) -> bool) -> bool {
-        matches!(self.data.nodes[node].kind, NodeKind::Sink { .. }) && self.affects_any(node, test)
+        self.data.nodes[node].is_sink() && self.affects_any(node, test)
     }
 
     fn plan(&self, part: &Subtopology, is_ordered: bool) -> Option<InterleavingPlan> {

@@ -33,10 +33,7 @@ pub(super) struct Flows<'a> {
 }
 
 pub(super) fn timing(node: &Node) -> Option<&Timing> {
-    match &node.kind {
-        NodeKind::Processor { factory } => factory.timing(),
-        _ => None,
-    }
+    node.processor()?.timing()
 }
 
 /// Returns the nodes that share a clock with this one, including itself: the sides of a join or the parts of a cogroup.
@@ -64,10 +61,6 @@ fn topics(node: &Node) -> Vec<TopicRef> {
     }
 }
 
-fn is_sink(node: &Node) -> bool {
-    matches!(node.kind, NodeKind::Sink { .. })
-}
-
 impl<'a> Flows<'a> {
     pub(super) fn of(nodes: &'a [Node]) -> Vec<Flow> {
         let mut flows = Self {
@@ -91,8 +84,8 @@ impl<'a> Flows<'a> {
                 self_written_sources: [index].into(),
                 ..Flow::default()
             });
-            let read = topics(node);
-            let writes = |n: &usize| is_sink(&nodes[*n]) && topics(&nodes[*n]).iter().any(|t| read.contains(t));
+            let read = node.source_topics();
+            let writes = |n: &usize| nodes[*n].sink_topic().is_some_and(|topic| read.contains(&topic));
             (0..nodes.len()).filter(writes).collect()
         } else if let Some(own) = timing(node) {
             let parts = nodes.iter().filter(|n| timing(n).is_some_and(|t| t.store == own.store));
@@ -168,7 +161,7 @@ pub(super) fn timed_nodes(
             .iter()
             .filter_map(timing)
             .filter(|t| t.store == own.store);
-        let mut fed = (0..nodes.len()).filter(|n| is_sink(&nodes[*n]) && flows[*n].holders.contains(&index));
+        let mut fed = (0..nodes.len()).filter(|n| nodes[*n].is_sink() && flows[*n].holders.contains(&index));
         operator
             .clock()
             .feeds_timed_operator
@@ -189,7 +182,7 @@ pub(super) fn timed_nodes(
         })
     };
     let with_deadlines = |timed_store: &DeadlineStore<'_>| {
-        let by_event_time = timed_store.store.ttl.is_none_or(|ttl| !ttl.by_wall_clock);
+        let by_event_time = timed_store.store.has_event_time_deadlines();
         let part = usize::from(timed_store.store.ttl.is_some());
         Some(TimedNode {
             operator: timed_store.connect(cx, hooks)?,
@@ -207,12 +200,8 @@ pub(super) fn timed_nodes(
     };
     let mut all = Vec::new();
     for (index, flow) in flows.iter().enumerate() {
-        all.extend(
-            deadline_stores
-                .iter()
-                .filter(|timed_store| timed_store.owner == index)
-                .filter_map(with_deadlines),
-        );
+        let own = deadline_stores.iter().filter(|timed_store| timed_store.owner == index);
+        all.extend(own.filter_map(with_deadlines));
         all.extend(timed((index, flow)));
     }
     all.iter_mut().for_each(|node| apply_clock_plan(data, node));
@@ -293,13 +282,9 @@ impl Topology {
     /// Whether a sub-topology has windows, stream joins or other operators with a clock.
     #[doc(hidden)]
     pub fn has_clocks(&self, subtopology: &Subtopology) -> bool {
-        subtopology
-            .nodes
-            .iter()
-            .filter_map(|n| self.inner.nodes.get(*n))
-            .any(|node| timing(node).is_some())
-            || deadline_stores(&self.inner.nodes, &self.inner.stores)
-                .iter()
-                .any(|timed_store| subtopology.nodes.contains(&timed_store.owner))
+        let (nodes, stores) = (&self.inner.nodes, &self.inner.stores);
+        let is_own = |timed_store: &DeadlineStore<'_>| subtopology.nodes.contains(&timed_store.owner);
+        subtopology.nodes.iter().any(|n| timing(&nodes[*n]).is_some())
+            || deadline_stores(nodes, stores).iter().any(is_own)
     }
 }

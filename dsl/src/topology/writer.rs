@@ -9,10 +9,10 @@ use millstream_state::{LoggedHeaders, StoreBackend, StoreKind};
 use crate::engine::{NodeFactory, OffsetReset, ProcessorWrapper, SourceFactory};
 
 use super::{
-    BuildError, CallSite, InternalTopic, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, Topology,
+    BuildError, CallSite, SinkTarget, SourceTopics, StoreBuilder, StoreFormat, StoreSource, TopicRef, Topology,
     TopologyConfig, Violation, ViolationKind, group,
     naming::name_problem,
-    node::{Node, NodeKind},
+    node::{Node, NodeKind, is_internal},
 };
 
 /// The sources (by node name) that must be co-partitioned, and those for which Kafka Streams requires it.
@@ -82,17 +82,19 @@ impl TopologyWriter {
     fn record_site(&mut self, name: &Arc<str>) {
         self.sites.insert(name.clone(), CallSite::caller().or(self.site));
     }
+    /// Returns the stores of tasks, then the global stores.
+    pub(super) fn all_stores(&self) -> impl Iterator<Item = &StoreBuilder> {
+        self.stores.iter().chain(&self.global_stores)
+    }
+
     /// Returns the name by which the user knows a node, with its source line if that is known.
     pub(super) fn name_with_location(&self, index: usize) -> String {
         let node = &self.nodes[index];
         let is_own = |store: &&Arc<str>| !self.nodes[..index].iter().any(|other| other.stores.contains(store));
         let mut names = [&node.name].into_iter().chain(node.stores.iter().filter(is_own));
         let name = names.find(|name| !has_index(name)).unwrap_or(&node.name);
-        self.sites
-            .get(&node.name)
-            .copied()
-            .unwrap_or_default()
-            .locate(name.to_string())
+        let site = self.sites.get(&node.name).copied().unwrap_or_default();
+        site.locate(name.to_string())
     }
     /// Adds a source node.
     #[track_caller]
@@ -107,16 +109,13 @@ impl TopologyWriter {
             self.check_not_yet_read(name, topic.name());
             self.record_site(topic.name());
         }
-        self.add_node(
-            name,
-            NodeKind::Source {
-                topics,
-                reset,
-                factory,
-                global: false,
-            },
-            &[],
-        );
+        let kind = NodeKind::Source {
+            topics,
+            reset,
+            factory,
+            global: false,
+        };
+        self.add_node(name, kind, &[]);
     }
     #[track_caller]
     fn check_not_yet_read(&mut self, name: &Arc<str>, topic: &Arc<str>) {
@@ -159,9 +158,7 @@ impl TopologyWriter {
                 Some(p) if parent_indices.contains(&p) => {}
                 Some(p) => {
                     parent_indices.push(p);
-                    if let Some(node) = self.nodes.get_mut(p) {
-                        node.children.push(index);
-                    }
+                    self.nodes[p].children.push(index);
                 }
                 None => self.violation(name, format!("there is no operator {parent} to take records from")),
             }
@@ -193,12 +190,8 @@ impl TopologyWriter {
             store.spec.logged_headers = LoggedHeaders::Never;
         }
         let name = store.spec.name.clone();
-        match self
-            .stores
-            .iter()
-            .chain(&self.global_stores)
-            .find(|s| s.spec.name == name)
-        {
+        let known = self.all_stores().find(|s| s.spec.name == name);
+        match known {
             Some(known) if !known.is(&store) => {
                 self.violation(&name, "there is already another store of this name");
             }
@@ -252,12 +245,7 @@ impl TopologyWriter {
         self.apply_default_backend(&mut store);
         let store_name = store.spec.name.clone();
         self.check_not_yet_read(source.0, topic);
-        if self
-            .stores
-            .iter()
-            .chain(&self.global_stores)
-            .any(|s| s.spec.name == store_name)
-        {
+        if self.all_stores().any(|s| s.spec.name == store_name) {
             self.violation(&store_name, "there is already a store of this name");
         }
         let kind = NodeKind::Source {
@@ -267,11 +255,7 @@ impl TopologyWriter {
             global: true,
         };
         self.add_node(source.0, kind, &[]);
-        self.add_node(
-            processor.0,
-            NodeKind::Processor { factory: processor.1 },
-            std::slice::from_ref(source.0),
-        );
+        self.add_processor(processor.0, std::slice::from_ref(source.0), processor.1);
         if let Some(node) = self.by_name.get(processor.0).and_then(|i| self.nodes.get_mut(*i)) {
             node.stores.push(store_name);
         }
@@ -314,27 +298,16 @@ impl TopologyWriter {
     /// Checks that the enforced partition counts of co-partitioned topics agree.
     fn check_copartitions(&mut self) {
         for Copartition { sources: group, .. } in self.copartitioned.clone() {
-            let mut known: Vec<(Arc<str>, Option<i32>)> = Vec::new();
-            for source in &group {
-                let Some(NodeKind::Source { topics, .. }) = self
-                    .by_name
-                    .get(source)
-                    .and_then(|i| self.nodes.get(*i))
-                    .map(|n| &n.kind)
-                else {
-                    continue;
-                };
-                match topics {
-                    SourceTopics::Internal(InternalTopic { name, partitions, .. }) => {
-                        known.push((name.clone(), *partitions));
-                    }
-                    SourceTopics::Names(names) => known.extend(names.iter().map(|n| (n.clone(), None))),
-                    SourceTopics::Pattern(_) => {}
-                }
-            }
-            let counts: Vec<_> = known.iter().filter_map(|(n, c)| c.map(|c| (n.clone(), c))).collect();
-            if let Some((first, count)) = counts.first()
-                && counts.len() == known.len()
+            let sources = group.iter().filter_map(|source| self.by_name.get(source));
+            let topics = sources.flat_map(|n| self.nodes[*n].source_topics());
+            let enforced = |topic: TopicRef| match topic {
+                TopicRef::Internal(topic) => Some((topic.name, topic.partitions?)),
+                _ => None,
+            };
+            // `None` unless all topics have an enforced count. The topics of a pattern are not known yet.
+            let counts: Option<Vec<_>> = topics.filter(|topic| !topic.is_pattern()).map(enforced).collect();
+            if let Some(counts) = counts
+                && let Some((first, count)) = counts.first()
                 && let Some((other, different)) = counts.iter().find(|(_, c)| c != count)
             {
                 let message = format!("has {count} partitions and {other} has {different}, but they are joined");
@@ -349,13 +322,8 @@ impl TopologyWriter {
             store.spec.logging || matches!(store.spec.kind, StoreKind::Window { .. } | StoreKind::Raw)
         };
         let stores = self.stores.iter().filter(logged_or_joined);
-        let topics = self.nodes.iter().filter_map(|n| match &n.kind {
-            NodeKind::Source {
-                topics: SourceTopics::Internal(topic),
-                ..
-            } => Some(topic.name.clone()),
-            _ => None,
-        });
+        let topics = self.nodes.iter().flat_map(Node::source_topics);
+        let topics = topics.filter(is_internal).map(|topic| topic.name().clone());
         let made = stores.map(|s| s.spec.name.clone()).chain(topics);
         // Kafka Streams exempts foreign-key joins: it requires a name for the store, but not for the join.
         let made = made.filter(|name| has_index(name) && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));

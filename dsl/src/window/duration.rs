@@ -1,6 +1,8 @@
 //! Shorthand constructors for durations.
 use std::time::Duration;
 
+pub(crate) const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+
 /// Creates a duration of `n` milliseconds.
 ///
 /// ```

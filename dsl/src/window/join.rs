@@ -1,9 +1,7 @@
 //! The windows of stream-stream joins.
 use std::time::Duration;
 
-use super::whole_millis;
-
-const DAY_MS: i64 = 24 * 60 * 60 * 1000;
+use super::{DAY_MS, whole_millis};
 
 /// The window of a stream-stream join. A record matches records of the other stream with timestamps in
 /// `[time - before, time + after]`. No grace period by default. Kafka Streams: `JoinWindows.ofTimeDifferenceAndGrace`.

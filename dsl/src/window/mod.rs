@@ -21,7 +21,7 @@ pub use time::TimeWindows;
 pub use unlimited::UnlimitedWindows;
 pub use windowed::{Window, Windowed};
 
-pub(crate) use duration::whole_millis;
+pub(crate) use duration::{DAY_MS, whole_millis};
 pub(crate) use emit::Emission;
 pub(crate) use shared::{Alignment, SharedWindows};
 

@@ -46,7 +46,7 @@ pub struct Manifest {
     pub description: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
     /// The operator's settings, or `None` for a store that only the group's topology lists.
     settings: Option<Settings>,
@@ -82,10 +82,11 @@ pub struct Changelog {
 }
 
 /// What assigns the input of a store to partitions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Partitioner {
     /// The producers of a source topic.
+    #[default]
     Producers,
     Default,
     Custom,
@@ -154,21 +155,13 @@ impl Manifest {
     pub fn include(&mut self, name: &str, changelog: Changelog, is_repartitioned: bool) {
         let known = self.retired.remove(name).map(|retired| retired.store);
         let unknown = || Store {
-            settings: None,
             changelog: Some(changelog),
             on_disk: true,
-            inputs: BTreeSet::new(),
             partitioner: match is_repartitioned {
                 true => Partitioner::Default,
                 false => Partitioner::Producers,
             },
-            task_inputs: BTreeSet::new(),
-            sources: BTreeSet::new(),
-            tables: BTreeSet::new(),
-            converted_inputs: BTreeSet::new(),
-            hold_ms: None,
-            delays_other_tasks: false,
-            delays_own_task: false,
+            ..Store::default()
         };
         let entry = self.stores.entry(name.to_owned());
         entry.or_insert_with(|| known.unwrap_or_else(unknown));
