@@ -8,7 +8,7 @@ use super::{
     core::{Core, Settings},
     error::Result,
 };
-use crate::{engine::Handlers, topology::Topology};
+use crate::{engine::Handlers, topology::Topology, window::whole_millis};
 
 /// Builds a [`TopologyTestDriver`]; every setting has a default.
 ///
@@ -136,7 +136,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     #[doc(alias = "max.task.idle.ms")]
     pub fn max_task_idle(mut self, idle: Duration) -> Self {
-        self.settings.max_task_idle_ms = i64::try_from(idle.as_millis()).unwrap_or(i64::MAX);
+        self.settings.max_task_idle_ms = whole_millis(idle);
         self
     }
 
@@ -167,7 +167,7 @@ impl<'t> DriverBuilder<'t> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn emit_interval(mut self, interval: Duration) -> Self {
-        self.settings.emit_interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        self.settings.emit_interval_ms = whole_millis(interval);
         self
     }
 

@@ -104,56 +104,57 @@ impl Capture {
         topics.feeds = feeds;
     }
 
-    fn record(&self, topic: usize, record: &OutgoingRecord<'_>, timestamp: Option<i64>, headers: Option<&Headers>) {
-        let call = {
-            let mut topics = self.topics.borrow_mut();
-            let slot = &mut topics.all[topic];
-            if let Some(feed) = &slot.feeds {
-                let mut looped = self.spare.take().unwrap_or_default();
-                let none;
-                let headers = match headers {
-                    Some(headers) => headers,
-                    None => {
-                        none = Headers::new();
-                        &none
-                    }
-                };
-                looped.set(&PipedRecord {
-                    topic: feed.topic.as_ref(),
-                    key: record.key,
-                    value: record.value,
-                    timestamp: record.timestamp,
-                    headers,
-                });
-                looped.stamp = self.stamp.get().0;
-                self.looped.borrow_mut().push_back((feed.source, looped));
-                // Remove the internal header, so that captured records match those of Kafka Streams.
-                if !headers.is_empty() {
-                    headers.remove(crate::operators::FOREIGN_KEY_HEADER);
-                }
+    /// Queues a copy of an output record as input, if the topology also reads its topic.
+    fn loop_back(&self, topic: usize, record: &OutgoingRecord<'_>) {
+        let topics = self.topics.borrow();
+        let Some(feed) = &topics.all[topic].feeds else { return };
+        let mut looped = self.spare.take().unwrap_or_default();
+        looped.set(&PipedRecord {
+            topic: feed.topic.as_ref(),
+            key: record.key,
+            value: record.value,
+            timestamp: record.timestamp,
+            headers: record.headers,
+        });
+        looped.stamp = self.stamp.get().0;
+        self.looped.borrow_mut().push_back((feed.source, looped));
+        // Remove the internal header, so that captured records match those of Kafka Streams.
+        if !record.headers.is_empty() {
+            record.headers.remove(crate::operators::FOREIGN_KEY_HEADER);
+        }
+    }
+
+    /// Retains a record, discards it or passes it to a callback, as set for its topic.
+    fn handle(
+        &self,
+        topic: usize,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        timestamp: Option<i64>,
+        headers: Option<&Headers>,
+    ) {
+        let mut topics = self.topics.borrow_mut();
+        let slot = &mut topics.all[topic];
+        match slot.handling.clone() {
+            OutputHandling::All => {
+                let at = self.log.borrow_mut().push(topic, key, value, timestamp, headers);
+                slot.unread.push_back(at);
             }
-            match &slot.handling {
-                OutputHandling::All => {
-                    let at = self
-                        .log
-                        .borrow_mut()
-                        .push(topic, record.key, record.value, timestamp, headers);
-                    slot.unread.push_back(at);
-                    return;
-                }
-                OutputHandling::Nothing => return,
+            OutputHandling::Nothing => {}
+            OutputHandling::Call(callback) => {
+                let name = slot.name.clone();
                 // The callback may access the driver, so nothing stays borrowed while it runs.
-                OutputHandling::Call(callback) => (callback.clone(), slot.name.clone()),
+                drop(topics);
+                if let Ok(mut callback) = callback.try_borrow_mut() {
+                    callback(ProducedRef {
+                        topic: &name,
+                        key,
+                        value,
+                        timestamp,
+                        headers,
+                    });
+                }
             }
-        };
-        if let Ok(mut callback) = call.0.try_borrow_mut() {
-            callback(ProducedRef {
-                topic: &call.1,
-                key: record.key,
-                value: record.value,
-                timestamp,
-                headers,
-            });
         }
     }
 
@@ -252,17 +253,15 @@ impl Capture {
 impl Collector for Capture {
     fn send(&self, record: OutgoingRecord<'_>) -> Result<(), CollectorError> {
         let topic = match record.topic {
-            SinkTopic::Static(index) => match self.sinks.get(index.0 as usize) {
-                Some(topic) => *topic,
-                None => {
-                    return Err(CollectorError(
-                        format!("sink {} does not belong to this topology", index.0).into(),
-                    ));
-                }
-            },
+            SinkTopic::Static(index) => {
+                let unknown = || CollectorError(format!("sink {} does not belong to this topology", index.0).into());
+                *self.sinks.get(index.0 as usize).ok_or_else(unknown)?
+            }
             SinkTopic::Dynamic(name) => self.topics.borrow_mut().index(name),
         };
-        self.record(topic, &record, Some(record.timestamp), Some(record.headers));
+        self.loop_back(topic, &record);
+        let (timestamp, headers) = (Some(record.timestamp), Some(record.headers));
+        self.handle(topic, record.key, record.value, timestamp, headers);
         Ok(())
     }
 
@@ -288,30 +287,8 @@ impl ChangeLogger for Capture {
         timestamp: Option<i64>,
         headers: Option<&Headers>,
     ) -> millstream_state::Result<()> {
-        let Some(Some(topic)) = self.changelogs.get(store.0 as usize).copied() else {
-            return Ok(());
-        };
-        let mut topics = self.topics.borrow_mut();
-        let slot = &mut topics.all[topic];
-        match slot.handling.clone() {
-            OutputHandling::All => {
-                let at = self.log.borrow_mut().push(topic, Some(key), value, timestamp, headers);
-                slot.unread.push_back(at);
-            }
-            OutputHandling::Nothing => {}
-            OutputHandling::Call(callback) => {
-                let name = slot.name.clone();
-                drop(topics);
-                if let Ok(mut callback) = callback.try_borrow_mut() {
-                    callback(ProducedRef {
-                        topic: &name,
-                        key: Some(key),
-                        value,
-                        timestamp,
-                        headers,
-                    });
-                }
-            }
+        if let Some(Some(topic)) = self.changelogs.get(store.0 as usize) {
+            self.handle(*topic, Some(key), value, timestamp, headers);
         }
         Ok(())
     }

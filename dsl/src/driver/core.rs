@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use millstream_state::{Headers, STATE_MEMORY_BYTES, StateEngine, StoreSpec, TaskOptions, TaskState, row_cache_bytes};
+use millstream_state::{STATE_MEMORY_BYTES, StateEngine, StoreSpec, TaskOptions, TaskState, row_cache_bytes};
 
 use super::{
     calls::Calls,
@@ -18,11 +18,9 @@ use super::{
     queues::{PipedRecord, QueuedRecord, SourceQueue, wait_order_of},
 };
 use crate::{
-    engine::{
-        Collector, Handlers, HeaderSource, RawHeaders, RawRecord, SourceIndex, TaskEnvironment, TaskGraph,
-        heap::TimeHeap,
-    },
-    topology::{StoreDefinition, Topology},
+    engine::{Collector, Handlers, RawRecord, SourceIndex, TaskEnvironment, TaskGraph, heap::TimeHeap},
+    topology::Topology,
+    window::whole_millis,
 };
 
 /// The number of records between commits of the overlay to the underlying stores. Reads see the overlay, so committing
@@ -76,18 +74,6 @@ pub(super) struct Core {
     is_draining: Cell<bool>,
 }
 
-struct BorrowedHeaders<'a>(&'a Headers);
-
-impl HeaderSource for BorrowedHeaders<'_> {
-    fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    fn read_into(&self, headers: &Headers) {
-        self.0.for_each(|name, value| headers.add(name, value));
-    }
-}
-
 /// Marks the driver as busy until dropped, so that a failed step also clears the flag.
 struct Busy<'a>(&'a Cell<bool>);
 
@@ -110,18 +96,11 @@ impl Drop for Busy<'_> {
 impl Core {
     pub(super) fn start(topology: &Topology, settings: Settings) -> Result<Self> {
         let id = settings.application_id.as_str();
-        let parts = topology.subtopologies();
-        let stores: Vec<&StoreDefinition> = topology.all_stores().collect();
-        let specs: Vec<StoreSpec> = stores.iter().map(|s| s.spec.clone()).collect();
-        let changelogs: Vec<Option<String>> = stores
-            .iter()
-            .map(|s| s.changelog.as_ref().map(|topic| topic.full_name(id)))
-            .collect();
-        let sinks: Vec<String> = parts
-            .iter()
-            .flat_map(|s| &s.sinks)
-            .map(|topic| topic.full_name(id))
-            .collect();
+        let specs: Vec<StoreSpec> = topology.all_stores().map(|store| store.spec.clone()).collect();
+        let changelogs = topology.all_stores().map(|store| store.changelog.as_ref());
+        let changelogs: Vec<Option<String>> = changelogs.map(|topic| Some(topic?.full_name(id))).collect();
+        let sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
+        let sinks: Vec<String> = sinks.map(|topic| topic.full_name(id)).collect();
 
         let dead_letters = settings.handlers.dead_letter_topic.is_some() || !topology.dead_letter_topics().is_empty();
         let capture = Rc::new(Capture::new(&sinks, &changelogs));
@@ -154,36 +133,27 @@ impl Core {
             calls: Calls::of(&graph, settings.manual_calls),
             capture,
             inputs: RefCell::new(Inputs {
-                sources: std::iter::repeat_with(SourceQueue::default)
-                    .take(graph.sources().len())
-                    .collect(),
+                sources: graph.sources().iter().map(|_| SourceQueue::default()).collect(),
                 wait_order: wait_order_of(&graph, id),
                 heap: TimeHeap::default(),
             }),
             graph,
             allows_any_output: topology.has_dynamic_sinks() || dead_letters,
-            stores: stores.into_iter().map(|s| s.spec.clone()).collect(),
+            stores: specs,
             feeds,
             wall_clock_ms: Cell::new(settings.wall_clock_ms),
             records_since_commit: Cell::new(0),
             topology: topology.clone(),
             busy: Cell::new(false),
-            idle_delay_ms: topology
-                .event_time()
-                .idle_delay()
-                .map(|d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX)),
+            idle_delay_ms: topology.event_time().idle_delay().map(whole_millis),
             is_draining: Cell::new(false),
         })
     }
 
     pub(super) fn feed(&self, topic: &str) -> Result<TopicSource> {
-        self.feeds.of(topic).ok_or_else(|| {
-            let mut known = self.feeds.names();
-            known.sort_unstable();
-            DriverError::UnknownInputTopic {
-                topic: topic.to_owned(),
-                known: known.join(", "),
-            }
+        self.feeds.of(topic).ok_or_else(|| DriverError::UnknownInputTopic {
+            topic: topic.to_owned(),
+            known: sorted_list(self.feeds.names()),
         })
     }
 
@@ -192,23 +162,18 @@ impl Core {
         if self.allows_any_output || self.capture.has_topic(topic) {
             return Ok(self.capture.topic_index(topic));
         }
-        let mut known = self.capture.topic_names();
-        known.sort_unstable();
         Err(DriverError::UnknownOutputTopic {
             topic: topic.to_owned(),
-            known: known.join(", "),
+            known: sorted_list(self.capture.topic_names().iter().map(|name| &**name).collect()),
         })
     }
 
     /// Returns the specification of a store.
     pub(super) fn store(&self, name: &str) -> Result<&StoreSpec> {
-        self.stores.iter().find(|s| &*s.name == name).ok_or_else(|| {
-            let mut known: Vec<&str> = self.stores.iter().map(|s| &*s.name).collect();
-            known.sort_unstable();
-            DriverError::UnknownStore {
-                store: name.to_owned(),
-                known: known.join(", "),
-            }
+        let found = self.stores.iter().find(|s| &*s.name == name);
+        found.ok_or_else(|| DriverError::UnknownStore {
+            store: name.to_owned(),
+            known: sorted_list(self.stores.iter().map(|s| &*s.name).collect()),
         })
     }
 
@@ -227,11 +192,7 @@ impl Core {
     /// Processes an input record and all records that result from it.
     pub(super) fn pipe(&self, source: SourceIndex, record: PipedRecord<'_>) -> Result<()> {
         let _busy = Busy::enter(&self.busy)?;
-        let result = self.pipe_inner(source, record);
-        if result.is_err() {
-            self.capture.abandon();
-        }
-        result
+        self.pipe_inner(source, record).inspect_err(|_| self.capture.abandon())
     }
 
     /// Returns whether a record can bypass the queues, because all are empty and none is awaited.
@@ -281,30 +242,18 @@ impl Core {
     }
 
     fn process_unqueued(&self, source: SourceIndex, record: PipedRecord<'_>, stamp: Option<u128>) -> Result<()> {
-        let lent = BorrowedHeaders(record.headers);
-        let mut raw = RawRecord {
-            topic: record.topic.map(AsRef::as_ref),
-            key: record.key,
-            value: record.value,
-            timestamp: record.timestamp,
-            offset: 0,
-            headers: if record.headers.is_empty() {
-                RawHeaders::None
-            } else {
-                RawHeaders::Lazy(&lent)
-            },
-        };
-        let partition_time = {
+        let (offset, partition_time) = {
             let mut inputs = self.inputs.borrow_mut();
             let queue = &mut inputs.sources[source.0 as usize];
-            raw.offset = queue.take_offset();
-            queue.partition_time
+            (queue.take_offset(), queue.partition_time)
         };
-        let timestamp = self.graph.extract_timestamp(source, &raw, partition_time)?;
-        if timestamp > partition_time {
-            self.inputs.borrow_mut().sources[source.0 as usize].partition_time = timestamp;
-        }
-        self.process(source, raw, timestamp, stamp)?;
+        record.with_raw(offset, |raw| {
+            let timestamp = self.graph.extract_timestamp(source, &raw, partition_time)?;
+            if timestamp > partition_time {
+                self.inputs.borrow_mut().sources[source.0 as usize].partition_time = timestamp;
+            }
+            self.process(source, raw, timestamp, stamp)
+        })?;
         self.after_step()
     }
 
@@ -318,10 +267,7 @@ impl Core {
         }
         let result = self.graph.advance_wall_clock(now).map_err(DriverError::from);
         let result = result.and_then(|_| self.commit()).and_then(|()| self.follow_clock());
-        if result.is_err() {
-            self.capture.abandon();
-        }
-        result
+        result.inspect_err(|_| self.capture.abandon())
     }
 
     /// Returns the stream time that `close_when_idle` gives at the current wall-clock time.
@@ -505,17 +451,10 @@ impl Core {
 }
 
 fn with_raw<T>(record: &QueuedRecord, f: impl FnOnce(RawRecord<'_>) -> T) -> T {
-    let lent = BorrowedHeaders(&record.headers);
-    f(RawRecord {
-        topic: record.topic.as_deref(),
-        key: record.key.as_deref(),
-        value: record.value.as_deref(),
-        timestamp: record.timestamp,
-        offset: record.offset,
-        headers: if record.headers.is_empty() {
-            RawHeaders::None
-        } else {
-            RawHeaders::Lazy(&lent)
-        },
-    })
+    PipedRecord::of(record).with_raw(record.offset, f)
+}
+
+fn sorted_list(mut names: Vec<&str>) -> String {
+    names.sort_unstable();
+    names.join(", ")
 }

@@ -1,7 +1,7 @@
 //! Errors of the test driver.
 use millstream_state::StateError;
 
-use crate::engine::ProcessError;
+use crate::{engine::ProcessError, serde::SerdeError};
 
 /// An error of [`TopologyTestDriver`](super::TopologyTestDriver).
 #[derive(Debug, thiserror::Error)]
@@ -93,6 +93,18 @@ pub enum DriverError {
     /// A request got no reply, so its caller would time out.
     #[error("the request has no reply: the topology has dropped it, or still waits for a call")]
     NoReply,
+}
+
+impl DriverError {
+    pub(super) fn serialize(name: &str, part: &'static str, error: SerdeError) -> Self {
+        let (name, source) = (name.to_owned(), error.into());
+        Self::Serialize { name, part, source }
+    }
+
+    pub(super) fn deserialize(name: &str, part: &'static str, error: SerdeError) -> Self {
+        let (name, source) = (name.to_owned(), error.into());
+        Self::Deserialize { name, part, source }
+    }
 }
 
 /// Result of the driver's methods.

@@ -1,10 +1,8 @@
 //! Maps topics to the sources that read them, by name or by pattern.
-use std::collections::HashMap;
-use std::hash::BuildHasherDefault;
 use std::rc::Rc;
 
 use regex_lite::Regex;
-use rustc_hash::FxHasher;
+use rustc_hash::FxHashMap;
 
 use super::error::{DriverError, Result};
 use crate::engine::{SourceIndex, TopicRef};
@@ -20,7 +18,7 @@ pub(super) struct TopicSource {
 /// The sources of a topology.
 #[derive(Default)]
 pub(super) struct TopicSources {
-    by_name: HashMap<String, SourceIndex, BuildHasherDefault<FxHasher>>,
+    by_name: FxHashMap<String, SourceIndex>,
     patterns: Vec<(Regex, SourceIndex)>,
 }
 

@@ -14,6 +14,7 @@ use super::{
     queues::PipedRecord,
 };
 use crate::serde::{self, SerdeContext, SharedSerde};
+use crate::window::whole_millis;
 
 /// A typed handle for piping records into a source topic. Cheap to create and independent of other handles.
 ///
@@ -83,7 +84,7 @@ impl<K, V> TestInput<K, V> {
     #[must_use]
     pub fn auto_advance(mut self, start_ms: i64, advance: Duration) -> Self {
         self.clock_ms = Cell::new(Some(start_ms));
-        self.advance_ms = i64::try_from(advance.as_millis()).unwrap_or(i64::MAX);
+        self.advance_ms = whole_millis(advance);
         self
     }
 
@@ -193,17 +194,11 @@ impl<K, V> TestInput<K, V> {
     fn send(&self, key: &K, value: &V, timestamp: i64, headers: &Headers) -> Result<()> {
         // Take the buffers, because a callback may pipe into this handle. That call then fails as busy.
         let (mut key_bytes, mut value_bytes) = self.buffers.take();
-        let write_part = |part, ok: std::result::Result<bool, serde::SerdeError>| {
-            ok.map_err(|e| DriverError::Serialize {
-                name: self.topic.to_string(),
-                part,
-                source: e.into(),
-            })
-        };
+        let failed = |part, error| DriverError::serialize(&self.topic, part, error);
         let at = SerdeContext::key(&self.topic, headers);
-        let has_key = write_part("key", serde::write_at(&*self.key, key, &at, &mut key_bytes))?;
+        let has_key = serde::write_at(&*self.key, key, &at, &mut key_bytes).map_err(|e| failed("key", e))?;
         let at = SerdeContext::value(&self.topic, headers);
-        let has_value = write_part("value", serde::write_at(&*self.value, value, &at, &mut value_bytes))?;
+        let has_value = serde::write_at(&*self.value, value, &at, &mut value_bytes).map_err(|e| failed("value", e))?;
         let record = PipedRecord {
             topic: self.feed.topic.as_ref(),
             key: has_key.then_some(key_bytes.as_slice()),

@@ -1,4 +1,6 @@
 //! Stores produced records in one growing buffer, to avoid an allocation per record.
+use std::ops::Range;
+
 use millstream_state::Headers;
 
 /// A borrowed output record, as passed to [`TopologyTestDriver::on_output`](super::TopologyTestDriver::on_output).
@@ -16,16 +18,10 @@ pub struct ProducedRef<'a> {
     pub headers: Option<&'a Headers>,
 }
 
-#[derive(Clone, Copy)]
-struct Span {
-    start: usize,
-    end: usize,
-}
-
 struct Entry {
     topic: usize,
-    key: Option<Span>,
-    value: Option<Span>,
+    key: Option<Range<usize>>,
+    value: Option<Range<usize>>,
     timestamp: Option<i64>,
     headers: Option<Box<Headers>>,
 }
@@ -42,14 +38,10 @@ impl RecordLog {
         self.entries.len()
     }
 
-    fn append(&mut self, part: Option<&[u8]>) -> Option<Span> {
-        let part = part?;
+    fn append(&mut self, part: Option<&[u8]>) -> Option<Range<usize>> {
         let start = self.bytes.len();
-        self.bytes.extend_from_slice(part);
-        Some(Span {
-            start,
-            end: self.bytes.len(),
-        })
+        self.bytes.extend_from_slice(part?);
+        Some(start..self.bytes.len())
     }
 
     /// Appends a record and returns its position.
@@ -80,11 +72,11 @@ impl RecordLog {
 
     pub(super) fn read<T>(&self, at: usize, topic: &str, f: impl FnOnce(ProducedRef<'_>) -> T) -> T {
         let entry = &self.entries[at];
-        let part = |span: Option<Span>| span.map(|s| &self.bytes[s.start..s.end]);
+        let part = |span: Option<Range<usize>>| span.map(|span| &self.bytes[span]);
         f(ProducedRef {
             topic,
-            key: part(entry.key),
-            value: part(entry.value),
+            key: part(entry.key.clone()),
+            value: part(entry.value.clone()),
             timestamp: entry.timestamp,
             headers: entry.headers.as_deref(),
         })
@@ -93,12 +85,9 @@ impl RecordLog {
     /// Keeps the first `len` records.
     pub(super) fn truncate(&mut self, len: usize) {
         if len < self.entries.len() {
-            let end = self.entries[..len]
-                .iter()
-                .rev()
-                .find_map(|e| e.value.or(e.key))
-                .map_or(0, |span| span.end);
-            self.bytes.truncate(end);
+            let mut kept = self.entries[..len].iter().rev();
+            let last = kept.find_map(|entry| entry.value.as_ref().or(entry.key.as_ref()));
+            self.bytes.truncate(last.map_or(0, |span| span.end));
             self.entries.truncate(len);
         }
     }

@@ -33,6 +33,7 @@ use self::{capture::OutputHandling, core::Core, queues::PipedRecord};
 use crate::{
     serde::{DefaultSerde, IntoSerde},
     topology::Topology,
+    window::whole_millis,
 };
 
 /// A record the topology produced, as bytes.
@@ -496,8 +497,7 @@ impl TopologyTestDriver {
     /// Fails if a punctuation or a record fails.
     #[doc(alias = "advanceWallClockTime")]
     pub fn advance_wall_clock(&self, by: Duration) -> Result<()> {
-        self.core
-            .advance_wall_clock(i64::try_from(by.as_millis()).unwrap_or(i64::MAX))?;
+        self.core.advance_wall_clock(whole_millis(by))?;
         self.core
             .idle_time()
             .map_or(Ok(()), |time| self.advance_stream_time(time))

@@ -10,14 +10,12 @@ use super::{
 };
 use crate::serde::{self, Serde, SerdeContext, SerdeError, SharedSerde};
 
-pub(super) fn read_part<T>(
-    serde: &dyn Serde<T>,
-    bytes: Option<&[u8]>,
-    at: &SerdeContext<'_>,
-) -> std::result::Result<T, SerdeError> {
+/// Deserializes the key or the value of an output record.
+pub(super) fn read_part<T>(serde: &dyn Serde<T>, bytes: Option<&[u8]>, at: &SerdeContext<'_>) -> Result<T> {
+    let failed = |error| DriverError::deserialize(at.topic, if at.is_key { "key" } else { "value" }, error);
     let mut read = None;
-    serde::read_at(serde, bytes, at, &mut read)?;
-    read.ok_or_else(|| SerdeError::new("the serde returned no value"))
+    serde::read_at(serde, bytes, at, &mut read).map_err(failed)?;
+    read.ok_or_else(|| failed(SerdeError::new("the serde returned no value")))
 }
 
 /// A record the topology wrote to a topic.
@@ -144,20 +142,11 @@ impl<K, V> TestOutput<K, V> {
     }
 
     fn decode(&self, record: ProducedRef<'_>) -> Result<OutputRecord<K, V>> {
-        let wrong = |part, e: serde::SerdeError| DriverError::Deserialize {
-            name: record.topic.to_owned(),
-            part,
-            source: e.into(),
-        };
         let none = Headers::new();
         let headers = record.headers.unwrap_or(&none);
-        let at = SerdeContext::key(record.topic, headers);
-        let key = read_part(&*self.key, record.key, &at).map_err(|e| wrong("key", e))?;
-        let at = SerdeContext::value(record.topic, headers);
-        let value = read_part(&*self.value, record.value, &at).map_err(|e| wrong("value", e))?;
         Ok(OutputRecord {
-            key,
-            value,
+            key: read_part(&*self.key, record.key, &SerdeContext::key(record.topic, headers))?,
+            value: read_part(&*self.value, record.value, &SerdeContext::value(record.topic, headers))?,
             timestamp_ms: record.timestamp.unwrap_or(-1),
             headers: headers.to_vec(),
         })

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millstream_state::Headers;
 
-use crate::engine::{SourceIndex, TaskGraph};
+use crate::engine::{HeaderSource, RawHeaders, RawRecord, SourceIndex, TaskGraph, copy_into};
 use crate::topology::java_hash::java_partition_order;
 
 /// A record as it is piped, borrowed from the caller.
@@ -28,6 +28,31 @@ impl<'a> PipedRecord<'a> {
             headers: &record.headers,
         }
     }
+
+    /// Passes the record to `f` as the consumer would deliver it at this offset.
+    pub(super) fn with_raw<T>(&self, offset: i64, f: impl FnOnce(RawRecord<'_>) -> T) -> T {
+        f(RawRecord {
+            topic: self.topic.map(|topic| &**topic),
+            key: self.key,
+            value: self.value,
+            timestamp: self.timestamp,
+            offset,
+            headers: if self.headers.is_empty() {
+                RawHeaders::None
+            } else {
+                RawHeaders::Lazy(self)
+            },
+        })
+    }
+}
+
+impl HeaderSource for PipedRecord<'_> {
+    fn len(&self) -> usize {
+        self.headers.len()
+    }
+    fn read_into(&self, headers: &Headers) {
+        self.headers.for_each(|name, value| headers.add(name, value));
+    }
 }
 
 /// A record that waits in a queue, with its bytes.
@@ -49,19 +74,9 @@ impl QueuedRecord {
     /// Copies `record` into this one, reusing its allocations.
     pub(super) fn set(&mut self, record: &PipedRecord<'_>) {
         self.topic = record.topic.cloned();
-        copy(record.key, &mut self.key);
-        copy(record.value, &mut self.value);
+        copy_into(&mut self.key, record.key);
+        copy_into(&mut self.value, record.value);
         (self.timestamp, self.offset, self.headers) = (record.timestamp, 0, record.headers.clone());
-    }
-}
-
-fn copy(from: Option<&[u8]>, to: &mut Option<Vec<u8>>) {
-    match (from, to) {
-        (Some(from), Some(to)) => {
-            to.clear();
-            to.extend_from_slice(from);
-        }
-        (from, to) => *to = from.map(Into::into),
     }
 }
 

@@ -36,19 +36,12 @@ impl TopologyTestDriver {
                 return;
             }
             let at = SerdeContext::value(record.topic, headers);
-            reply = Some(
-                match header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned()) {
-                    Some(why) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(why)),
-                    Some(why) => Err(DriverError::Rejected(why)),
-                    None => {
-                        read_part(&*R::default_serde(), record.value, &at).map_err(|error| DriverError::Deserialize {
-                            name: record.topic.to_owned(),
-                            part: "value",
-                            source: error.into(),
-                        })
-                    }
-                },
-            );
+            let error = header(ERROR).map(|why| String::from_utf8_lossy(&why).into_owned());
+            reply = Some(match error {
+                Some(why) if headers.last(NO_RESULT).is_some() => Err(DriverError::NoResult(why)),
+                Some(why) => Err(DriverError::Rejected(why)),
+                None => read_part(&*R::default_serde(), record.value, &at),
+            });
         });
         reply.unwrap_or(Err(DriverError::NoReply))
     }

@@ -7,7 +7,8 @@ use millstream_state::{
 
 use super::error::{DriverError, Result};
 use crate::{
-    serde::{self, SerdeError, SharedSerde},
+    serde::{self, SharedSerde},
+    store::session_of,
     window::{Window, Windowed},
 };
 
@@ -21,42 +22,25 @@ pub(super) struct Codec<K, V> {
 impl<K, V> Codec<K, V> {
     fn key_bytes(&self, key: &K) -> Result<Vec<u8>> {
         let mut out = Vec::new();
-        serde::write_key(&*self.key, key, &mut out).map_err(|e| self.serialize_error("key", e))?;
+        serde::write_key(&*self.key, key, &mut out).map_err(|e| DriverError::serialize(&self.store, "key", e))?;
         Ok(out)
     }
 
     fn value_bytes(&self, value: &V) -> Result<Option<Vec<u8>>> {
         let mut out = Vec::new();
-        let some = serde::write(&*self.value, value, &mut out).map_err(|e| self.serialize_error("value", e))?;
-        Ok(some.then_some(out))
+        let written = serde::write(&*self.value, value, &mut out);
+        let is_present = written.map_err(|e| DriverError::serialize(&self.store, "value", e))?;
+        Ok(is_present.then_some(out))
     }
 
     fn key(&self, bytes: &[u8]) -> Result<K> {
-        self.key
-            .deserialize(bytes)
-            .map_err(|e| self.deserialize_error("key", e))
+        let key = self.key.deserialize(bytes);
+        key.map_err(|e| DriverError::deserialize(&self.store, "key", e))
     }
 
     fn value(&self, bytes: &[u8]) -> Result<V> {
-        self.value
-            .deserialize(bytes)
-            .map_err(|e| self.deserialize_error("value", e))
-    }
-
-    fn serialize_error(&self, part: &'static str, e: SerdeError) -> DriverError {
-        DriverError::Serialize {
-            name: self.store.clone(),
-            part,
-            source: e.into(),
-        }
-    }
-
-    fn deserialize_error(&self, part: &'static str, e: SerdeError) -> DriverError {
-        DriverError::Deserialize {
-            name: self.store.clone(),
-            part,
-            source: e.into(),
-        }
+        let value = self.value.deserialize(bytes);
+        value.map_err(|e| DriverError::deserialize(&self.store, "value", e))
     }
 }
 
@@ -427,13 +411,7 @@ impl<K, V> SessionView<K, V> {
         let rows = self.store.find(Some(&key), Some(&key), 0, i64::MAX, false);
         rows.map(|row| {
             let row = row?;
-            Ok((
-                Window {
-                    start: row.start,
-                    end: row.end,
-                },
-                self.codec.value(&row.value)?,
-            ))
+            Ok((session_of(&row), self.codec.value(&row.value)?))
         })
         .collect()
     }
@@ -462,17 +440,11 @@ impl<K, V> SessionView<K, V> {
         let rows = self.store.find(None, None, 0, i64::MAX, false);
         rows.map(|row| {
             let row = row?;
-            let window = Window {
-                start: row.start,
-                end: row.end,
+            let key = Windowed {
+                key: self.codec.key(&row.key)?,
+                window: session_of(&row),
             };
-            Ok((
-                Windowed {
-                    key: self.codec.key(&row.key)?,
-                    window,
-                },
-                self.codec.value(&row.value)?,
-            ))
+            Ok((key, self.codec.value(&row.value)?))
         })
         .collect()
     }

@@ -161,7 +161,7 @@ impl<K, V> Sessions<K, V> {
     }
 }
 
-fn session_of(row: &millstream_state::SessionRow) -> Window {
+pub(crate) fn session_of(row: &millstream_state::SessionRow) -> Window {
     Window {
         start: row.start,
         end: row.end,
