@@ -7,6 +7,7 @@ use crate::{
         receiver::{deliver, forward_to_all},
     },
     store::Handle,
+    window::whole_millis,
 };
 
 use super::node::ProcessorConnections;
@@ -349,7 +350,7 @@ impl<K: 'static, V: 'static> ProcessorContext<'_, K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn schedule(&self, interval: Duration, kind: PunctuationType) -> Result<Schedule, ForwardError> {
-        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        let interval_ms = whole_millis(interval);
         if interval_ms < 1 {
             let what = "the punctuation interval must be at least a millisecond";
             return Err(self.node.error(ProcessErrorKind::InvalidArgument, what));

@@ -205,9 +205,13 @@ impl Punctuate for NoPunctuator {
     }
 }
 
-impl<K: 'static, V: 'static> ProcessorConnections<K, V> {
+impl<K, V> ProcessorConnections<K, V> {
     /// Collects the connections from the node's scope.
-    pub(crate) fn new(scope: &mut NodeScope<'_>) -> Result<Self, Box<ProcessError>> {
+    pub(crate) fn new(scope: &mut NodeScope<'_>) -> Result<Self, Box<ProcessError>>
+    where
+        K: 'static,
+        V: 'static,
+    {
         Ok(Self {
             children: scope.named_children()?,
             ..Self::without_children(scope)
@@ -265,43 +269,7 @@ struct RunningProcessor<K, V, K2, V2, P> {
 }
 
 /// The operator that runs a custom processor.
-pub(crate) struct ProcessorNode<K, V, K2, V2, P>(Rc<RunningProcessor<K, V, K2, V2, P>>);
-
-impl<K, V, K2, V2, P> ProcessorNode<K, V, K2, V2, P>
-where
-    K: 'static,
-    V: 'static,
-    K2: 'static,
-    V2: 'static,
-    P: Processor<K, V, K2, V2> + 'static,
-{
-    /// Hooks the processor into its task.
-    pub(crate) fn start(processor: P, connected: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Self {
-        scope.context().set_headers_may_change();
-        let keeps_headers = connected.keeps_headers();
-        let inner = Rc::new(RunningProcessor {
-            processor: RefCell::new(processor),
-            connected,
-            keeps_headers,
-            types: PhantomData::<fn(K, V)>,
-        });
-        let weak: Weak<RunningProcessor<K, V, K2, V2, P>> = Rc::downgrade(&inner);
-        *inner.connected.this.borrow_mut() = weak;
-        let node = inner.clone();
-        scope.on_init(move |cx| {
-            let ctx = ProcessorContext {
-                cx,
-                node: &node.connected,
-            };
-            node.run(cx, |p| p.init(&ctx)).map_err(|e| e.error)
-        });
-        let node = inner.clone();
-        scope.on_close(move |cx| node.run(cx, Processor::close).map_err(|e| e.error));
-        let node = inner.clone();
-        scope.on_flush(move |cx| node.connected.flush(cx));
-        Self(inner)
-    }
-}
+struct ProcessorNode<K, V, K2, V2, P>(Rc<RunningProcessor<K, V, K2, V2, P>>);
 
 /// Returns the factory of a node that runs a processor created by `supplier`.
 pub(crate) fn process_node<K, V, K2, V2, P>(supplier: impl Fn() -> P + Send + Sync + 'static) -> Arc<dyn NodeFactory>
@@ -316,16 +284,16 @@ where
         let mut connected = ProcessorConnections::<K2, V2>::new(scope)?;
         let timers = Timers::<K>::open(scope)?;
         connected.timers = timers.clone().map(|timers| -> Rc<dyn Any> { timers });
-        let node = ProcessorNode::<K, V, K2, V2, P>::start(supplier(), connected, scope);
+        let node = RunningProcessor::<K, V, K2, V2, P>::start(supplier(), connected, scope);
         for (timeline, timers) in timelines(scope).iter().zip(timers.into_iter().cycle()) {
-            let node = node.0.clone();
+            let node = node.clone();
             timeline.on_due(move |cx, key, time| {
                 timers.fire(cx, key, time, |timer| {
                     node.without_record(cx, time, |p, ctx| p.on_timer(ctx, timer))
                 })
             });
         }
-        Ok(port(node))
+        Ok(port::<K, V>(ProcessorNode(node)))
     });
     Arc::new(crate::engine::factory::ObservesOrder(make))
 }
@@ -336,8 +304,39 @@ where
     V2: 'static,
     P: Processor<K, V, K2, V2>,
 {
-    fn run(&self, cx: &TaskContext, f: impl FnOnce(&mut P) -> Result<(), BoxError>) -> Result<(), ForwardError> {
-        self.connected.run(&self.processor, cx, f)
+    /// Hooks the processor into its task.
+    fn start(processor: P, connected: ProcessorConnections<K2, V2>, scope: &mut NodeScope<'_>) -> Rc<Self>
+    where
+        K: 'static,
+        V: 'static,
+        P: 'static,
+    {
+        scope.context().set_headers_may_change();
+        let this = Rc::new(Self {
+            processor: RefCell::new(processor),
+            keeps_headers: connected.keeps_headers(),
+            connected,
+            types: PhantomData,
+        });
+        let weak: Weak<Self> = Rc::downgrade(&this);
+        *this.connected.this.borrow_mut() = weak;
+        let node = this.clone();
+        scope.on_init(move |cx| node.run(cx, |p, ctx| p.init(ctx)).map_err(|e| e.error));
+        let node = this.clone();
+        scope.on_close(move |cx| node.run(cx, |p, _| p.close()).map_err(|e| e.error));
+        let node = this.clone();
+        scope.on_flush(move |cx| node.connected.flush(cx));
+        this
+    }
+
+    fn run(
+        &self,
+        cx: &TaskContext,
+        f: impl FnOnce(&mut P, &ProcessorContext<'_, K2, V2>) -> Result<(), BoxError>,
+    ) -> Result<(), ForwardError> {
+        let node = &self.connected;
+        let ctx = ProcessorContext { cx, node };
+        node.run(&self.processor, cx, |p| f(p, &ctx))
     }
 
     /// Runs a punctuation or a timer.
@@ -347,14 +346,8 @@ where
         timestamp: i64,
         f: impl FnOnce(&mut P, &ProcessorContext<'_, K2, V2>) -> Result<(), BoxError>,
     ) -> ProcessResult {
-        let ctx = ProcessorContext {
-            cx,
-            node: &self.connected,
-        };
         let headers = cx.no_headers();
-        let result = cx.with_record_time(timestamp, self.keeps_headers.then_some(headers), || {
-            self.run(cx, |p| f(p, &ctx))
-        });
+        let result = cx.with_record_time(timestamp, self.keeps_headers.then_some(headers), || self.run(cx, f));
         let result = result.or_else(|e| cx.operator_failed(e.error, timestamp, headers));
         result.or_else(|e| receiver::handle_downstream_error(cx, e, timestamp, headers))
     }
@@ -398,17 +391,14 @@ where
 {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let node = &*self.0;
-        let ctx = ProcessorContext {
-            cx,
-            node: &node.connected,
-        };
         let copied = record.is_copy.then(|| record.headers.clone());
         let record = match &copied {
             Some(headers) => record.with_own_headers(headers),
             None => record,
         };
         let headers = node.keeps_headers.then_some(record.headers);
-        let result = cx.with_record_time(record.timestamp, headers, || node.run(cx, |p| p.process(&ctx, record)));
+        let process = || node.run(cx, |p, ctx| p.process(ctx, record));
+        let result = cx.with_record_time(record.timestamp, headers, process);
         result.or_else(|e| cx.operator_failed(e.error, record.timestamp, record.headers))
     }
 }

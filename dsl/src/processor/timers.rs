@@ -57,7 +57,6 @@ impl<'a, K> Timer<'a, K> {
 /// The timer store of one processor.
 pub(crate) struct Timers<K> {
     node: Arc<str>,
-    store: Arc<str>,
     rows: Rc<KeyValueStore>,
     key: SharedSerde<K>,
     row_key: RefCell<Vec<u8>>,
@@ -94,7 +93,6 @@ impl<K: 'static> Timers<K> {
                 .ok_or_else(|| invalid(node, "its timers must have the key type of its input"))?
                 .clone(),
             node: node.clone(),
-            store: expiry.rows.name().into(),
             rows: expiry.rows.clone(),
             row_key: RefCell::default(),
             firing: Cell::new(None),
@@ -102,7 +100,7 @@ impl<K: 'static> Timers<K> {
     }
 
     fn failed(&self, failure: impl FnOnce(Arc<str>) -> StoreFailure) -> Box<ProcessError> {
-        let failure = failure(self.store.clone());
+        let failure = failure(self.rows.name().into());
         ProcessError::caused(failure.kind(), &self.node, failure)
     }
 
@@ -189,22 +187,16 @@ impl<K: 'static> Timers<K> {
 
 impl<KOut, VOut> ProcessorContext<'_, KOut, VOut> {
     pub(crate) fn timers<K: 'static>(&self) -> Result<&Timers<K>, ForwardError> {
-        let failed = |message: String| {
-            ForwardError::new(ProcessError::new(
-                ProcessErrorKind::StoreNotConnected,
-                &self.node.name,
-                message,
-            ))
-        };
+        let failed = |message: &str| self.node.error(ProcessErrorKind::StoreNotConnected, message);
         let Some(timers) = self.node.timers.as_deref() else {
             return Err(failed(
-                "the processor has no timers: add them with Processing::with_timers".to_owned(),
+                "the processor has no timers: add them with Processing::with_timers",
             ));
         };
         timers.downcast_ref().ok_or_else(|| {
-            failed(format!(
-                "timers have the key type of the processor's input, not {}",
-                std::any::type_name::<K>()
+            let key_type = std::any::type_name::<K>();
+            failed(&format!(
+                "timers have the key type of the processor's input, not {key_type}"
             ))
         })
     }

@@ -2,7 +2,11 @@
 //!
 //! The flag is the last byte: `old ++ 0`, `new ++ 1`, `varint(len of new) ++ new ++ old ++ 2`. Readers also take the
 //! forms with an `is_latest` byte before the flag: 3, 4 and 5. `varint` is Kafka's signed one (zig-zag).
-use super::{Serde, SerdeError, SharedSerde, read_into};
+use super::{
+    Serde, SerdeError, SharedSerde,
+    framing::{Reader, put_varint},
+    read_into,
+};
 
 /// A value subtracted from a group, a value added to it, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,12 +44,13 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
                 let start = out.len();
                 self.0.serialize(new, out)?;
                 let length = out.len() - start;
-                // Inserts the length before the bytes just written, which avoids a second buffer.
-                out.extend(varint(length)?);
-                let written = out.len() - start;
-                if let Some(change) = out.get_mut(start..) {
-                    change.rotate_right(written - length);
+                if i32::try_from(length).is_err() {
+                    return Err(SerdeError::new("a value is longer than 2 GiB"));
                 }
+                // Appends the length and rotates it in front of the bytes just written, which avoids a second buffer.
+                put_varint((length as u64) << 1, out);
+                let length_bytes = out.len() - start - length;
+                out[start..].rotate_right(length_bytes);
                 self.0.serialize(old, out)?;
                 out.push(2);
             }
@@ -62,15 +67,12 @@ impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
     fn deserialize_into(&self, bytes: &[u8], into: &mut GroupedChange<V>) -> Result<(), SerdeError> {
         let short = || SerdeError::new("too short for an update of a grouped table");
         let (flag, rest) = bytes.split_last().ok_or_else(short)?;
-        let without_latest = |rest: &[u8]| -> Result<usize, SerdeError> { rest.len().checked_sub(1).ok_or_else(short) };
-        let cut = |rest, flag| {
-            if flag >= 3 {
-                without_latest(rest)
-            } else {
-                Ok(rest.len())
-            }
+        // Skips the `is_latest` byte.
+        let body = if *flag >= 3 {
+            rest.split_last().ok_or_else(short)?.1
+        } else {
+            rest
         };
-        let body = rest.get(..cut(rest, *flag)?).ok_or_else(short)?;
         let (new, old) = match flag {
             0 | 3 => (None, Some(body)),
             1 | 4 => (Some(body), None),
@@ -101,31 +103,15 @@ impl<V> GroupedChangeSerde<V> {
     }
 }
 
-fn varint(length: usize) -> Result<impl Iterator<Item = u8>, SerdeError> {
-    let length = i32::try_from(length).map_err(|_| SerdeError::new("a value is longer than 2 GiB"))?;
-    let mut rest = Some((length as u32) << 1);
-    Ok(std::iter::from_fn(move || {
-        let left = rest?;
-        let more = left >> 7;
-        rest = (more > 0).then_some(more);
-        let seven = (left & 0x7f) as u8;
-        Some(if more > 0 { seven | 0x80 } else { seven })
-    }))
-}
-
+/// Splits a length, which is a zig-zag varint of at most five bytes, from the bytes that follow it.
 fn read_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let mut value = 0u64;
-    for (index, byte) in bytes.iter().enumerate().take(5) {
-        value |= u64::from(byte & 0x7f) << (7 * index);
-        if byte & 0x80 == 0 {
-            // An odd value is a negative number.
-            if value & 1 == 1 {
-                return None;
-            }
-            return Some((usize::try_from(value >> 1).ok()?, bytes.get(index + 1..)?));
-        }
+    let mut reader = Reader(bytes);
+    let value = reader.varint().ok()?;
+    // An odd value is a negative number.
+    if value & 1 == 1 || bytes.len() - reader.0.len() > 5 {
+        return None;
     }
-    None
+    Some((usize::try_from(value >> 1).ok()?, reader.0))
 }
 
 #[cfg(test)]

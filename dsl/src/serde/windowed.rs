@@ -59,20 +59,14 @@ impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
         at: &SerdeContext<'_>,
         value: &mut Option<Windowed<K>>,
     ) -> Result<(), SerdeError> {
-        let (key, start) = split_time(bytes)?;
-        let end = start.checked_add(self.size_ms).unwrap_or(i64::MAX);
-        read_windowed(&self.inner, (key, Window { start, end }), at, value)
+        read_windowed(&self.inner, split_window(bytes, self.size_ms)?, at, value)
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         Some(split_time(bytes).ok()?.0)
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<Windowed<K>, SerdeError> {
-        let (key, start) = split_time(bytes)?;
-        let end = start.checked_add(self.size_ms).unwrap_or(i64::MAX);
-        Ok(Windowed {
-            key: self.inner.deserialize(key)?,
-            window: Window { start, end },
-        })
+        let (key, window) = split_window(bytes, self.size_ms)?;
+        self.inner.deserialize(key).map(|key| Windowed { key, window })
     }
 }
 
@@ -133,20 +127,14 @@ impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
         at: &SerdeContext<'_>,
         value: &mut Option<Windowed<K>>,
     ) -> Result<(), SerdeError> {
-        let (rest, start) = split_time(bytes)?;
-        let (key, end) = split_time(rest)?;
-        read_windowed(&self.inner, (key, Window { start, end }), at, value)
+        read_windowed(&self.inner, split_session(bytes)?, at, value)
     }
     fn partition_bytes<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        Some(split_time(split_time(bytes).ok()?.0).ok()?.0)
+        Some(split_session(bytes).ok()?.0)
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<Windowed<K>, SerdeError> {
-        let (rest, start) = split_time(bytes)?;
-        let (key, end) = split_time(rest)?;
-        Ok(Windowed {
-            key: self.inner.deserialize(key)?,
-            window: Window { start, end },
-        })
+        let (key, window) = split_session(bytes)?;
+        self.inner.deserialize(key).map(|key| Windowed { key, window })
     }
 }
 
@@ -160,6 +148,18 @@ fn read_windowed<K>(
     serde.deserialize_at(bytes, at, &mut key)?;
     *value = key.map(|key| Windowed { key, window });
     Ok(())
+}
+
+fn split_window(bytes: &[u8], size_ms: i64) -> Result<(&[u8], Window), SerdeError> {
+    let (key, start) = split_time(bytes)?;
+    let end = start.checked_add(size_ms).unwrap_or(i64::MAX);
+    Ok((key, Window { start, end }))
+}
+
+fn split_session(bytes: &[u8]) -> Result<(&[u8], Window), SerdeError> {
+    let (rest, start) = split_time(bytes)?;
+    let (key, end) = split_time(rest)?;
+    Ok((key, Window { start, end }))
 }
 
 fn split_time(bytes: &[u8]) -> Result<(&[u8], i64), SerdeError> {

@@ -268,7 +268,7 @@ pub(crate) struct TypedStore<K, V, S> {
     pub(crate) name: Arc<str>,
     pub(crate) raw: Rc<S>,
     pub(super) serdes: StoreSerdes<K, V>,
-    context: Rc<TaskContext>,
+    pub(super) context: Rc<TaskContext>,
     key_buffer: RefCell<Vec<u8>>,
     value_buffer: RefCell<Vec<u8>>,
 }
@@ -300,30 +300,30 @@ impl<K, V, S> TypedStore<K, V, S> {
             error,
         }
     }
+    pub(super) fn serialization_failed(&self, error: SerdeError) -> StoreFailure {
+        let store = self.name.clone();
+        StoreFailure::Serialize { store, error }
+    }
+
+    /// Returns the failure for stored bytes that cannot be deserialized as `T`.
+    pub(super) fn deserialization_failed<T>(&self, error: SerdeError) -> StoreFailure {
+        let (store, error) = (self.name.clone(), error.of_stored::<T>());
+        StoreFailure::Deserialize { store, error }
+    }
+
     pub(crate) fn with_key<T>(
         &self,
         key: &K,
         f: impl FnOnce(&[u8]) -> millstream_state::Result<T>,
     ) -> Result<T, StoreFailure> {
         let mut buffer = self.key_buffer.borrow_mut();
-        let written = write_key(&*self.serdes.key, key, &mut buffer).map_err(|error| StoreFailure::Serialize {
-            store: self.name.clone(),
-            error,
-        })?;
+        let written = write_key(&*self.serdes.key, key, &mut buffer).map_err(|e| self.serialization_failed(e))?;
         if !written {
             return Err(StoreFailure::NullKey {
                 store: self.name.clone(),
             });
         }
         f(&buffer).map_err(|e| self.failed(e))
-    }
-    pub(crate) fn with_key_and_value<T>(
-        &self,
-        key: &K,
-        value: Option<&V>,
-        f: impl FnOnce(&[u8], Option<&[u8]>) -> millstream_state::Result<T>,
-    ) -> Result<T, StoreFailure> {
-        self.with_row(key, value, None, f)
     }
     /// Serializes a key and value for the callback. In stores that keep headers, they precede the value.
     pub(crate) fn with_row<T>(
@@ -336,10 +336,7 @@ impl<K, V, S> TypedStore<K, V, S> {
         let mut buffer = self.value_buffer.borrow_mut();
         let present = match value {
             None => false,
-            Some(value) => write(&*self.serdes.value, value, &mut buffer).map_err(|error| StoreFailure::Serialize {
-                store: self.name.clone(),
-                error,
-            })?,
+            Some(value) => write(&*self.serdes.value, value, &mut buffer).map_err(|e| self.serialization_failed(e))?,
         };
         if let Some(headers) = headers.filter(|_| present) {
             keep_headers(headers, &mut buffer);
@@ -347,16 +344,10 @@ impl<K, V, S> TypedStore<K, V, S> {
         self.with_key(key, |key| f(key, present.then_some(buffer.as_slice())))
     }
     pub(crate) fn key(&self, bytes: &[u8]) -> Result<K, StoreFailure> {
-        read(&*self.serdes.key, Some(bytes)).map_err(|error| StoreFailure::Deserialize {
-            store: self.name.clone(),
-            error: error.of_stored::<K>(),
-        })
+        read(&*self.serdes.key, Some(bytes)).map_err(|e| self.deserialization_failed::<K>(e))
     }
     pub(crate) fn value(&self, bytes: &[u8]) -> Result<V, StoreFailure> {
-        read(&*self.serdes.value, Some(bytes)).map_err(|error| StoreFailure::Deserialize {
-            store: self.name.clone(),
-            error: error.of_stored::<V>(),
-        })
+        read(&*self.serdes.value, Some(bytes)).map_err(|e| self.deserialization_failed::<V>(e))
     }
     pub(crate) fn bytes(&self, key: Option<&K>) -> Result<Option<Vec<u8>>, StoreFailure> {
         key.map(|key| self.with_key(key, |bytes| Ok(bytes.to_vec())))

@@ -1,5 +1,5 @@
 //! Store definitions: kind, name, types and options.
-use std::{marker::PhantomData, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use millstream_state::{LoggedHeaders, StoreBackend, StoreKind, StoreSpec};
 
@@ -64,7 +64,6 @@ pub struct Store<K, V> {
     key: Option<SharedSerde<K>>,
     value: Option<SharedSerde<V>>,
     pub(super) collection: Option<super::collection::Resolve>,
-    types: PhantomData<fn(K, V)>,
 }
 
 /// Returns the segment interval of a versioned store, as Kafka Streams chooses it.
@@ -105,7 +104,6 @@ impl<K: 'static, V: 'static> Store<K, V> {
             value: None,
             content: Content::Custom,
             collection: None,
-            types: PhantomData,
         }
     }
     /// Defines a key-value store. Its handle is [`KeyValueStore`](super::KeyValueStore).

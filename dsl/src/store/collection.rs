@@ -10,7 +10,7 @@ use super::{
     composite::{key_of, prefix_of},
 };
 use crate::{
-    engine::{TaskContext, deadlines::Expiry},
+    engine::deadlines::Expiry,
     serde::{
         SerdeError, SharedSerde,
         framing::{Reader, put_field, put_value},
@@ -97,7 +97,7 @@ impl Assemble for Collection {
 /// The rows of a collection store in a task. A row's value is a length-prefixed field, so that an element can be null.
 pub(super) struct Elements<K, V> {
     pub(super) rows: TypedStore<K, V, KeyValueStore>,
-    ttl: Option<(Rc<Expiry>, Rc<TaskContext>)>,
+    ttl: Option<Rc<Expiry>>,
 }
 
 impl<K: 'static, V: 'static> Elements<K, V> {
@@ -112,10 +112,7 @@ impl<K: 'static, V: 'static> Elements<K, V> {
         let mut elements = access.clone();
         elements.serdes = Some(collection.element.clone());
         let rows = elements.typed(access.context.state().key_value(&access.name), kind)?;
-        let ttl = access
-            .context
-            .expiry(&access.name)
-            .map(|ttl| (ttl, access.context.clone()));
+        let ttl = access.context.expiry(&access.name);
         Ok((Self { rows, ttl }, collection))
     }
 }
@@ -132,10 +129,7 @@ impl<K, V> Elements<K, V> {
     pub(super) fn decode(&self, row: &[u8]) -> Result<V, StoreFailure> {
         let field = Reader(row).field().map_err(SerdeError::from);
         let value = field.and_then(|field| read(&*self.rows.serdes.value, field));
-        value.map_err(|error| StoreFailure::Deserialize {
-            store: self.rows.name.clone(),
-            error: error.of_stored::<V>(),
-        })
+        value.map_err(|e| self.rows.deserialization_failed::<V>(e))
     }
 
     pub(super) fn timestamp(&self, row: &[u8]) -> Result<Option<i64>, StoreFailure> {
@@ -151,13 +145,11 @@ impl<K, V> Elements<K, V> {
     /// Writes an element with a timestamp of at least `not_before`. An expired one is dropped and counted as late.
     pub(super) fn put(&self, row: &[u8], value: &V, not_before: Option<i64>) -> Result<(), StoreFailure> {
         let mut field = Vec::new();
-        put_value(&*self.rows.serdes.value, value, &mut field).map_err(|error| StoreFailure::Serialize {
-            store: self.rows.name.clone(),
-            error,
-        })?;
-        let now = self.ttl.as_ref().map_or(self.rows.time(), |(ttl, cx)| ttl.row_time(cx));
+        put_value(&*self.rows.serdes.value, value, &mut field).map_err(|e| self.rows.serialization_failed(e))?;
+        let cx = &self.rows.context;
+        let now = self.ttl.as_ref().map_or(cx.current_time(), |ttl| ttl.row_time(cx));
         let time = now.max(not_before.unwrap_or(0));
-        if let Some((ttl, _)) = &self.ttl
+        if let Some(ttl) = &self.ttl
             && self.checked(ttl.rejects(row, time))?
         {
             self.rows.count_late(false);

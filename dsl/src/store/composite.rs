@@ -96,7 +96,6 @@ impl dyn Assemble {
         let Some(row) = store.range(Some(&lo), Some(&hi), reverse).next().transpose()? else {
             return Ok(None);
         };
-        let (key, _) = row.key.get(1..).and_then(unescape).ok_or_else(|| malformed(store))?;
-        Ok(Some(key))
+        key_of(&row.key).map(Some).ok_or_else(|| malformed(store))
     }
 }

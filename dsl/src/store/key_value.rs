@@ -7,7 +7,7 @@ use super::{
     Handle, StoreAccess, StoreFailure, TimedRow, ValueAndTimestamp, ValueTimestampHeaders,
     access::{RowContents, TypedStore},
 };
-use crate::engine::{TaskContext, deadlines::Expiry};
+use crate::engine::deadlines::Expiry;
 
 type Raw = millstream_state::KeyValueStore;
 
@@ -115,18 +115,13 @@ pub struct TimestampedKeyValueStore<K, V, R = ValueAndTimestamp<V>>(Rows<K, V>, 
 pub type TimestampedKeyValueStoreWithHeaders<K, V> = TimestampedKeyValueStore<K, V, ValueTimestampHeaders<V>>;
 
 /// The reads and writes that all key-value handles share. `shape` converts a row to the handle's result type.
-struct Rows<K, V>(TypedStore<K, V, Raw>, Option<(Rc<Expiry>, Rc<TaskContext>)>);
+struct Rows<K, V>(TypedStore<K, V, Raw>, Option<Rc<Expiry>>);
 
 impl<K: 'static, V: 'static> Rows<K, V> {
     fn open(access: &StoreAccess, contents: RowContents) -> Result<Self, String> {
         access.check(contents)?;
-        let ttl = access
-            .context
-            .expiry(&access.name)
-            .map(|ttl| (ttl, access.context.clone()));
-        access
-            .typed(access.context.state().key_value(&access.name), "key-value")
-            .map(|rows| Self(rows, ttl))
+        let rows = access.typed(access.context.state().key_value(&access.name), "key-value")?;
+        Ok(Self(rows, access.context.expiry(&access.name)))
     }
 }
 
@@ -149,7 +144,7 @@ impl<K, V> Rows<K, V> {
     fn put(&self, key: &K, value: &V, timestamp: i64, headers: Option<&Headers>) -> Result<(), StoreFailure> {
         let context = self.0.context();
         self.0.with_row(key, Some(value), headers, |key, value| {
-            if let Some((ttl, _)) = &self.1
+            if let Some(ttl) = &self.1
                 && value.is_some()
                 && ttl.rejects(key, timestamp)?
             {
@@ -161,11 +156,11 @@ impl<K, V> Rows<K, V> {
     }
     /// Returns the timestamp for a write that specifies none. An out-of-order record does not shorten the TTL of a row.
     fn default_timestamp(&self, key: &K) -> Result<i64, StoreFailure> {
-        let Some((ttl, cx)) = &self.1 else {
+        let Some(ttl) = &self.1 else {
             return Ok(self.0.time());
         };
         let stored = self.0.with_key(key, |key| self.0.raw.time_of(key))?;
-        let time = ttl.row_time(cx).max(stored.unwrap_or(-1));
+        let time = ttl.row_time(&self.0.context).max(stored.unwrap_or(-1));
         self.0.check_time(time).map(|()| time)
     }
     fn put_timed(&self, key: &K, value: &V, timestamp: i64, headers: Option<&Headers>) -> Result<(), StoreFailure> {
@@ -198,8 +193,7 @@ impl<K, V> Rows<K, V> {
         shape: fn(V, i64, Headers) -> T,
     ) -> Result<impl Iterator<Item = Result<(K, T), StoreFailure>> + use<'_, K, V, T>, StoreFailure> {
         let (lo, hi) = (self.0.bytes(lo)?, self.0.bytes(hi)?);
-        let raw: &Rc<Raw> = &self.0.raw;
-        Ok(self.typed(raw.range(lo.as_deref(), hi.as_deref(), reverse), shape))
+        Ok(self.typed(self.0.raw.range(lo.as_deref(), hi.as_deref(), reverse), shape))
     }
     fn approximate_count(&self) -> Result<u64, StoreFailure> {
         self.0.raw.approximate_count().map_err(|e| self.0.failed(e))

@@ -101,10 +101,7 @@ impl<K, F, V> MapStore<K, F, V> {
         Ok(rows.map(move |row| {
             let row = row?;
             let field = self.field.deserialize(row.key.get(prefix.len()..).unwrap_or_default());
-            let field = field.map_err(|error| StoreFailure::Deserialize {
-                store: self.elements.rows.name.clone(),
-                error: error.of_stored::<F>(),
-            })?;
+            let field = field.map_err(|e| self.elements.rows.deserialization_failed::<F>(e))?;
             Ok((field, self.elements.decode(&row.value)?))
         }))
     }

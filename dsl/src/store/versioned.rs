@@ -66,9 +66,9 @@ impl<K, V> VersionedKeyValueStore<K, V> {
     /// ```
     pub fn put(&self, key: &K, value: Option<&V>, timestamp: i64) -> Result<i64, StoreFailure> {
         let context = self.0.context();
-        let end = self
-            .0
-            .with_key_and_value(key, value, |key, value| self.0.raw.put(key, value, timestamp, &context))?;
+        let end = self.0.with_row(key, value, None, |key, value| {
+            self.0.raw.put(key, value, timestamp, &context)
+        })?;
         self.0.count_late(end != i64::MIN);
         Ok(end)
     }

@@ -171,9 +171,6 @@ impl<K, V> Windows<K, V> {
         })?;
         Ok(self.0.count_late(accepted))
     }
-    fn delete(&self, key: &K, start: i64) -> Result<bool, StoreFailure> {
-        self.put(key, None, start, self.0.time(), None)
-    }
     fn get<T>(&self, key: &K, start: i64, shape: fn(V, i64, Headers) -> T) -> Result<Option<T>, StoreFailure> {
         let found = self
             .0
@@ -421,7 +418,7 @@ impl<K, V, R: TimedRow<V>> TimestampedWindowStore<K, V, R> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn delete(&self, key: &K, start: i64) -> Result<bool, StoreFailure> {
-        self.0.delete(key, start)
+        self.0.put(key, None, start, self.0.0.time(), None)
     }
     /// Returns the row of a key in the window that begins at `start`: value and timestamp, and headers where the store
     /// keeps them.

@@ -2,11 +2,11 @@
 use std::sync::Arc;
 
 use crate::{
-    engine::{ProcessorWrapper, SourceFactory},
+    engine::ProcessorWrapper,
     processor::{Processor, process_node},
     serde::Serde,
     store::Store,
-    topology::{BuildError, Builder, SinkTarget, StoreBuilder, Topology, TopologyWriter},
+    topology::{BuildError, Builder, SinkTarget, Topology, TopologyWriter},
 };
 
 use super::{Consumed, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pair};
@@ -41,13 +41,6 @@ use super::{Consumed, Produced, SinkOptions, TopicFn, sink_factory, topic_of_pai
 pub struct TopologyBuilder {
     writer: TopologyWriter,
     serdes: Builder,
-}
-
-struct FilledStore {
-    store: StoreBuilder,
-    source: Arc<str>,
-    topic: Arc<str>,
-    factory: Arc<dyn SourceFactory>,
 }
 
 fn shared(names: &[&str]) -> Vec<Arc<str>> {
@@ -201,11 +194,8 @@ impl TopologyBuilder {
         V2: 'static,
         P: Processor<K, V, K2, V2> + 'static,
     {
-        self.writer.add_processor(
-            &name.into(),
-            &shared(parents),
-            process_node::<K, V, K2, V2, P>(supplier),
-        );
+        let node = process_node::<K, V, K2, V2, P>(supplier);
+        self.writer.add_processor(&name.into(), &shared(parents), node);
     }
     /// Adds a sink downstream of `parents`.
     ///
@@ -265,13 +255,8 @@ impl TopologyBuilder {
         } else {
             produced.topic.clone()
         };
-        self.sink(
-            name,
-            produced,
-            Some(topic_of_pair(topic)),
-            SinkTarget::Dynamic(shown),
-            parents,
-        );
+        let target = SinkTarget::Dynamic(shown);
+        self.sink(name, produced, Some(topic_of_pair(topic)), target, parents);
     }
     #[track_caller]
     fn sink<K: 'static, V: 'static>(
@@ -419,10 +404,10 @@ impl TopologyBuilder {
     {
         let node = process_node::<K, V, (), (), P>(supplier);
         let consumed = consumed.into().into_global_source();
-        if let Some(filled) = self.filled_store(store, source, &consumed) {
-            let source = (&filled.source, filled.factory);
+        let (source, store) = (Arc::<str>::from(source), store.resolve(&mut self.serdes));
+        if let Some((topic, factory)) = consumed.single(&source, &mut self.serdes) {
             self.writer
-                .add_global(filled.store, &filled.topic, source, (&processor.into(), node));
+                .add_global(store, &topic, (&source, factory), (&processor.into(), node));
         }
     }
     /// Adds a store filled from a topic that also serves as its changelog. Only `processor` may write it.
@@ -469,29 +454,12 @@ impl TopologyBuilder {
         P: Processor<K, V, (), ()> + 'static,
     {
         let node = process_node::<K, V, (), (), P>(supplier);
-        if let Some(filled) = self.filled_store(store, source, &consumed.into()) {
-            let source = (&filled.source, filled.factory);
+        let consumed: Consumed<K, V> = consumed.into();
+        let (source, store) = (Arc::<str>::from(source), store.resolve(&mut self.serdes));
+        if let Some((topic, factory)) = consumed.single(&source, &mut self.serdes) {
             self.writer
-                .add_read_only(filled.store, &filled.topic, source, (&processor.into(), node));
+                .add_read_only(store, &topic, (&source, factory), (&processor.into(), node));
         }
-    }
-    /// Resolves a store and the source of the single topic that fills it.
-    #[track_caller]
-    fn filled_store<K: 'static, V: 'static, SK: 'static, SV: 'static>(
-        &mut self,
-        store: Store<SK, SV>,
-        source: &str,
-        consumed: &Consumed<K, V>,
-    ) -> Option<FilledStore> {
-        let source: Arc<str> = source.into();
-        let store = store.resolve(&mut self.serdes);
-        let (topic, factory) = consumed.single(&source, &mut self.serdes)?;
-        Some(FilledStore {
-            store,
-            source,
-            topic,
-            factory,
-        })
     }
     /// Validates and returns the immutable topology.
     ///

@@ -111,19 +111,6 @@ pub(crate) struct SinkOptions<K, V> {
     /// Chooses partitions.
     pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
 }
-impl<K, V> Clone for SinkOptions<K, V> {
-    fn clone(&self) -> Self {
-        Self {
-            key: self.key.clone(),
-            value: self.value.clone(),
-            reuse_key_bytes: self.reuse_key_bytes,
-            topic: self.topic.clone(),
-            topic_fn: self.topic_fn.clone(),
-            partitioner: self.partitioner.clone(),
-        }
-    }
-}
-
 struct Sink<K, V> {
     name: Arc<str>,
     index: Option<SinkIndex>,
@@ -143,18 +130,20 @@ pub(crate) fn sink_factory<K: 'static, V: 'static>(options: SinkOptions<K, V>) -
 
 impl<K: 'static, V: 'static> NodeFactory for SinkOptions<K, V> {
     fn instantiate(&self, scope: &mut NodeScope<'_>) -> Result<AnyPort, Box<ProcessError>> {
-        let (by_input_key, has_input_keys) = (
-            scope.by_input_key.contains(&self.topic),
-            scope.context().keeps_input_keys,
-        );
+        let by_input_key = scope.by_input_key.contains(&self.topic);
+        let has_input_keys = scope.context().keeps_input_keys;
         Ok(port(Sink {
             name: scope.name().clone(),
             index: scope.sink(),
             topic: scope.sink_topic.clone().unwrap_or_else(|| self.topic.clone()),
             options: SinkOptions {
+                key: self.key.clone(),
+                value: self.value.clone(),
                 reuse_key_bytes: self.reuse_key_bytes
                     && (self.key.has_unique_encoding() || (by_input_key && has_input_keys)),
-                ..self.clone()
+                topic: self.topic.clone(),
+                topic_fn: self.topic_fn.clone(),
+                partitioner: self.partitioner.clone(),
             },
             by_input_key: by_input_key && !has_input_keys,
             key_buffer: RefCell::default(),
@@ -238,13 +227,8 @@ impl<K, V> Sink<K, V> {
         let (bytes, topic, serde) = (cx.source_key()?, cx.topic()?, &*self.options.key);
         let is_unchanged = || {
             let (mut input, mut before, mut now) = (None, Vec::new(), Vec::new());
-            read_at(
-                serde,
-                Some(&bytes),
-                &SerdeContext::key(&topic, record.headers),
-                &mut input,
-            )
-            .ok()?;
+            let at = SerdeContext::key(&topic, record.headers);
+            read_at(serde, Some(&bytes), &at, &mut input).ok()?;
             write_key(serde, input.as_ref()?, &mut before).ok()?;
             write_key(serde, record.key, &mut now).ok()?;
             Some(before == now)
@@ -297,12 +281,8 @@ impl<K, V> Sink<K, V> {
                     Ok(count) => count,
                     Err(error) => return self.handle_produce_error(cx, name, error, record),
                 };
-                match cx.call(&self.name, || {
-                    partitioner.partitions(name, record.key, record.value, count)
-                }) {
-                    Ok(chosen) => chosen,
-                    Err(error) => return Err(error.in_sink()),
-                }
+                let choose = || partitioner.partitions(name, record.key, record.value, count);
+                cx.call(&self.name, choose).map_err(ProcessError::in_sink)?
             }
         };
         let one = |partition: Option<i32>| {

@@ -145,6 +145,7 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
         raw: &RawRecord<'_>,
         partition_time: i64,
     ) -> Result<i64, Box<ProcessError>> {
+        let invalid = |message: String| ProcessError::new(ProcessErrorKind::InvalidTimestamp, &self.name, message);
         match &self.extractor {
             TimestampExtractor::Record if raw.timestamp < 0 => {
                 // As in Kafka Streams, a deserialization error takes precedence. `process` passes it to the handler.
@@ -152,25 +153,16 @@ impl<K: 'static, V: 'static> SourcePort for Source<K, V> {
                     return Ok(-1);
                 }
                 let message = format!("offset {} has the timestamp {}", raw.offset, raw.timestamp);
-                Err(ProcessError::new(
-                    ProcessErrorKind::InvalidTimestamp,
-                    &self.name,
-                    message,
-                ))
+                Err(invalid(message))
             }
             TimestampExtractor::PartitionTime if raw.timestamp < 0 => {
                 if partition_time >= 0 {
                     return Ok(partition_time);
                 }
-                let message = format!(
+                Err(invalid(format!(
                     "offset {} has the timestamp {}, and there is no earlier valid timestamp",
                     raw.offset, raw.timestamp
-                );
-                Err(ProcessError::new(
-                    ProcessErrorKind::InvalidTimestamp,
-                    &self.name,
-                    message,
-                ))
+                )))
             }
             TimestampExtractor::Record | TimestampExtractor::LogAndSkip | TimestampExtractor::PartitionTime => {
                 Ok(raw.timestamp)
