@@ -1,4 +1,7 @@
 //! The clock of an ordered topology in the driver, which stamps input records in the order in which they are piped.
+//!
+//! A *stamp* is a position in the time order: a time, and a *place* that breaks ties. `engine/schedule.rs` has its
+//! layout, and explains lanes and due work.
 use std::cell::Cell;
 
 use crate::{

@@ -1,6 +1,7 @@
 //! The driver's processing loop, which runs all sub-topologies in one task.
 //!
-//! Each step selects a queued record, processes it, punctuates, commits and loops output back.
+//! Each step selects a queued record, processes it, punctuates and commits. Output to a topic that the topology also
+//! reads is then *looped back*: it is queued as input.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -23,8 +24,8 @@ use crate::{
     window::whole_millis,
 };
 
-/// The number of records between commits of the overlay to the underlying stores. Reads see the overlay, so committing
-/// after each record would only cost time.
+/// The number of records after which the pending writes of the stores are applied to the database. Reads see pending
+/// writes, so applying them after each record would only cost time.
 const RECORDS_PER_STATE_COMMIT: u32 = 1 << 16;
 
 /// The timestamp of a head record that has been skipped and is only a placeholder.
@@ -222,7 +223,8 @@ impl Core {
         Ok(())
     }
 
-    /// Processes one record. A looped-back record has a `stamp`; a piped one advances the clock instead.
+    /// Processes one record. In an ordered topology, a looped-back record has a `stamp`, the position in the time order
+    /// of the event that caused it. A piped record has none, and advances the clock instead.
     fn process(&self, source: SourceIndex, raw: RawRecord<'_>, timestamp: i64, stamp: Option<u128>) -> Result<()> {
         if let Some(clock) = &self.clock
             && let Some(lane) = clock.lane(source)
@@ -287,7 +289,8 @@ impl Core {
             clock.advance(time);
         }
         let result = self.follow_clock().and_then(|()| {
-            // One extra pass per async operator: time passes it only after the results that became due upstream.
+            // Each async operator needs one extra pass. Time gets past it only after it has forwarded the results that
+            // the previous pass made due upstream.
             let passes = |stages| std::iter::repeat_n(stages, self.graph.holders.len() + 1);
             (1..=self.graph.stages()).flat_map(passes).try_for_each(|stages| {
                 self.graph.advance_stages(stages, &times, finished, &mut || true)?;

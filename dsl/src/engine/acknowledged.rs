@@ -1,7 +1,8 @@
 //! Lets an operator delete a row only after the output that replaces it has been acknowledged.
 //!
-//! Under at-least-once, a tombstone can reach the changelog while the output is lost. If the input offset was committed
-//! earlier, no replay would produce that output again.
+//! Under at-least-once, the tombstone of the row could otherwise reach the changelog while the output is lost in a
+//! crash. If the offset of the row's input record was committed earlier, the record is not processed again, so nothing
+//! would ever produce that output.
 use super::{NodeScope, ProcessError, TaskContext, TaskGraph};
 
 pub(crate) type AcknowledgedHook = Box<dyn Fn(&TaskContext) -> Result<bool, Box<ProcessError>>>;

@@ -1,4 +1,5 @@
-//! Sends the rows of existing tables to the operators that a deployment has added. `topology/backfill.rs` plans it.
+//! Runs a back-fill, which sends the rows of existing tables to the operators that a deployment has added.
+//! `topology/backfill.rs` plans it. Its progress is a mark: a named number that the task commits with its offsets.
 //!
 //! The task takes no input during a back-fill, so its tables do not change and the number of rows sent is enough to
 //! resume. The task is built with a [`BackfillSwitch`] before each operator, which directs the rows to one new operator
@@ -12,10 +13,11 @@ use std::{
 
 use super::{Around, NodeScope, ProcessError, ProcessResult, TaskContext, TaskGraph, WrappedRecord, marks::Mark};
 
-/// The progress mark of an operator that needs no further back-fill.
+/// The progress of an operator that needs no further back-fill.
 pub(crate) const DONE: i64 = i64::MAX;
 
-/// Moves to the next row of a table, and forwards it as an insertion if the flag is set. Returns false at the end.
+/// Moves to the next row of a table. If its second argument is true, it also forwards the row as an insertion. Returns
+/// false after the last row.
 pub(crate) type Cursor = Box<dyn FnMut(&TaskContext, bool) -> Result<bool, Box<ProcessError>>>;
 
 pub(crate) struct StoredRows {
@@ -133,7 +135,8 @@ impl BackfillJob {
                     return Ok(false);
                 }
             }
-            // Cached results must not take the route of the next operator.
+            // Flush while the switches are still set for this route. Otherwise cached results would follow the next
+            // one.
             graph.flush_caches()?;
             for (switch, _) in &route.switches {
                 switch.0.set(SwitchPosition::Open);

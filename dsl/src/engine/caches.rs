@@ -80,9 +80,9 @@ impl NodeScope<'_> {
 impl TaskGraph {
     /// Flushes the caches upstream of table joins if the previous record came from a different source.
     ///
-    /// A join reads the other table through its cache. If both sides held updates, each would see a row that the join
-    /// has not received: two deletions would hide each other, and a row that never leaves the cache would keep its
-    /// result.
+    /// A join reads the other table through that table's cache. If both caches held updates, each side would see a row
+    /// that the join has not received yet. Two deletions would then hide each other, and a row that is deleted before
+    /// it leaves the cache would keep its join result.
     #[inline]
     pub(super) fn flush_on_source_change(&self, source: SourceIndex) -> ProcessResult {
         if self.last_source.replace(Some(source)) == Some(source) {

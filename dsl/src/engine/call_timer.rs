@@ -29,8 +29,8 @@ impl CallTimer {
     #[cold]
     pub(super) fn record_call(&self, cx: &TaskContext, node: &str, start_ms: u64) {
         let took_ms = self.now_ms().saturating_sub(start_ms);
-        // A processor's call includes the calls downstream. To report the innermost slow call, a call replaces the
-        // recorded one only if it took more than twice as long.
+        // The duration of a processor's call includes the calls downstream, which end first. To report the innermost
+        // slow call, a later call replaces the recorded one only if it took more than twice as long.
         if took_ms / 2 <= self.longest_ms.get() {
             return;
         }

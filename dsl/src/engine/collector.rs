@@ -1,4 +1,7 @@
 //! The destination of a task's output.
+//!
+//! In an ordered topology, output carries a *stamp*, its position in the time order, and belongs to a *lane*, the group
+//! of inputs that caused it. A task *promises* its readers to send no stamp below a given one.
 use millstream_state::Headers;
 
 use super::BoxError;

@@ -27,17 +27,18 @@ pub struct TaskContext {
     pub(crate) versions: super::versions::Versions,
     stream_time: Cell<i64>,
     pub(super) wall_clock_ms: Cell<i64>,
-    /// The real time at the start of a replay, in which the wall clock follows the input.
+    /// Set only in a replay: the real time at its start. In a replay, `wall_clock_ms` follows the input instead.
     pub(super) replay_start_ms: Cell<Option<i64>>,
     dropped: DropCounters,
     pub(crate) deadlines: super::deadlines::Deadlines,
     pub(crate) warnings: super::warnings::Warnings,
     /// Set while a table is restored from its source topic: the latest timestamp that processing accepted.
     pub(crate) restores_until: Cell<Option<i64>>,
-    /// The cut-over time of a warm start, until the task has passed it.
+    /// In a warm start, the time before which output is skipped, until the task has passed it. See `history.rs`.
     pub(super) output_from: Cell<Option<i64>>,
     pub(crate) effects: Effects,
-    /// Whether the current request has been replied to, or has reached a node downstream of which it still may be.
+    /// Whether the current request has got its reply, or has reached a node after which it can still get one. See
+    /// `topology/requests.rs`.
     pub(crate) request_continues: Cell<bool>,
     pub(crate) poll: super::poll::PollState,
     pub(super) defers_deletions: Cell<bool>,

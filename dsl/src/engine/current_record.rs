@@ -1,4 +1,6 @@
 //! The record that a task is processing: its position, its time and its source bytes.
+//!
+//! The source bytes are the serialized key and value of the input record, kept for error handlers and dead letters.
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,

@@ -112,7 +112,7 @@ impl Effects {
             self.held.borrow_mut().push(letter);
             Ok(())
         } else if letter.is_source_record {
-            // The record comes from a cache or a buffer, so it has already been written to a store.
+            // The record comes from a cache or a buffer, so it has already had an effect: it was written to a store.
             letter.send_as("had-effects", collector)
         } else {
             letter.send_as("no-source-record", collector)

@@ -19,7 +19,8 @@ pub(crate) struct EncodedJson {
     bytes: RefCell<Vec<u8>>,
 }
 
-/// Discards the remembered JSON when dropped. That of an enclosing call was overwritten and is not restored.
+/// Discards the remembered JSON when dropped. If calls of `remember` are nested, the inner call overwrites the JSON of
+/// the outer one, and its guard does not restore that.
 pub(crate) struct EncodedJsonGuard<'a>(&'a EncodedJson);
 
 impl Drop for EncodedJsonGuard<'_> {

@@ -1,7 +1,7 @@
 //! Keeps results final when a deployment changes the grace period.
 //!
-//! A longer grace period must not reopen closed windows. A shorter one also shortens the retention, which then hides
-//! closed windows that have not been emitted.
+//! A longer grace period must not reopen closed windows. A shorter one also shortens the retention of the store, which
+//! then hides closed windows that have not been emitted yet.
 use std::{cell::Cell, sync::Arc};
 
 use super::{TaskGraph, time::TimedNode};
@@ -78,7 +78,8 @@ impl TaskGraph {
                     .as_ref()
                     .map(|store| (store.kept_from(time), store.kept_from(time))),
             };
-            // Under at-least-once the store can be ahead of the commit. Rows that expired since were emitted.
+            // Under at-least-once, the store can have seen later timestamps than the committed clock. The rows that
+            // those timestamps expired had been emitted first, so only the committed time counts here.
             let (committed, _) = kept_from(observed.min(node.operator.clock().newest()))?;
             let (until, kept) = kept_from(observed)?;
             (next < committed).then(|| ExpiredResults {

@@ -1,6 +1,8 @@
 //! The two filters of a warm start: one drops output caused by history, the other input that history covers.
 //!
-//! Only the runtime enables them, so any other user of a graph ignores `history_before`.
+//! In a warm start, a source first processes its *history*, the records from before the *cut-over* time, from separate
+//! input. It then continues with its topic. Only the runtime enables the filters, so any other user of a graph ignores
+//! `history_before`.
 use std::{cell::RefCell, rc::Rc};
 
 use millstream_state::Headers;
@@ -12,8 +14,8 @@ use super::{
 
 /// Wraps an operator that skips history.
 ///
-/// It compares the stamp, not the timestamp: a window that closes after the cut-over is live output, however old its
-/// records are.
+/// It compares the cut-over with the time of the stamp (the position in the time order of the input), not with the
+/// record's timestamp. A window that closes after the cut-over is live output, however old its records are.
 pub(crate) struct SkipHistory;
 
 impl Around for SkipHistory {

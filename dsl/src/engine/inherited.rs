@@ -1,7 +1,8 @@
 //! The emit positions of the tasks from which a task has inherited windows, after a move to more partitions.
 //!
-//! The task continues from the lowest position. Until it has passed the highest, it skips the rows that an old task has
-//! already emitted.
+//! An emit position is the time up to which an operator has emitted its closed windows. The old tasks can have
+//! different positions, so the new task continues from the lowest. Until it has passed the highest, it skips the rows
+//! that an old task has already emitted. The positions are committed as marks; see `marks.rs`.
 use super::{
     TaskGraph,
     marks::{Mark, Marks},

@@ -6,7 +6,8 @@ use crate::serde::SharedSerde;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyReuse {
     Never,
-    /// Only in a task that keeps the key encoding of its input, because equal keys can have several encodings.
+    /// Equal keys can have several encodings, so the bytes are reused only in a task whose stores keep the key encoding
+    /// of its input.
     WithInputKeys,
     Always,
 }

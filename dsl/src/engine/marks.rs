@@ -1,6 +1,7 @@
 //! Marks: named numbers that a task commits with its clocks, to detect topology changes and resume their migrations.
 //!
-//! If the offset metadata of a task's inputs disagree, the highest value wins.
+//! They are stored in the metadata of the committed offsets. If the inputs of a task have different values for a mark,
+//! the highest wins.
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,8 @@ pub(crate) enum Mark {
     AddedAt,
     /// Per clock: the time up to which its operator has [closed](super::grace) windows.
     ClosedUntil,
-    /// Per source topic: `restarts(32) identity(32)`, once its log has restarted and repeats earlier offsets.
+    /// Per source topic whose log has restarted and so repeats earlier offsets. The upper 32 bits count the restarts,
+    /// and the lower 32 bits identify the current log.
     Log,
     /// Per operator that consumes or stores a table: the progress of its [back-fill](super::backfill).
     BackfillProgress,
@@ -133,7 +135,8 @@ impl TaskGraph {
         }
         for node in &self.timed {
             let now = node.operator.clock().now();
-            // An emit position that has caught up implies the mark, and the metadata has no room for both.
+            // If the operator has emitted all closed windows, its saved emit position already says up to when windows
+            // have closed. The mark is then omitted, because the offset metadata has no room for both.
             let is_implied = node.operator.emitted().is_some_and(|emitted| emitted.next.get() > 0) && !node.is_due();
             let grace = node.operator.grace().filter(|_| now >= 0 && !is_implied);
             saved.extend(grace.map(|grace| (Mark::ClosedUntil.name(&node.id), grace.closed(now))));

@@ -1,6 +1,8 @@
-//! The poll hook: forwards the results of async operators between records, and keeps time behind the records they hold.
+//! Forwards the results of async operators between input records, and keeps time behind the records that they hold.
 //!
-//! An operator waits only for operators that come later in topology order, so the last one always makes progress.
+//! An async operator (a *holder*) holds each record until its call has completed. A *timed* operator is one with a
+//! clock, such as a window; see `time.rs`. An operator waits only for operators that come later in topology order, so
+//! the last one always makes progress.
 use std::{cell::Cell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 use super::{
@@ -11,7 +13,8 @@ use super::{
     schedule::InputOrigin,
 };
 
-/// The stamp (position in time order) and the lane of a record; see `docs/ordered-repartition.md`.
+/// The stamp of a record, which is its position in the time order of an ordered topology, and its lane, which is the
+/// group of inputs that it came from. See `docs/ordered-repartition.md`.
 pub(crate) type Stamp = (u128, usize);
 
 /// An async operator, which holds records until work outside the task is complete.
@@ -111,7 +114,8 @@ impl TaskGraph {
         self.holders().map(|holder| holder.held()).sum()
     }
 
-    /// Returns the lowest stamp of a held record. The task must not promise a higher one to downstream tasks.
+    /// Returns the lowest stamp of a held record. Its result will carry that stamp, so the task must not tell
+    /// downstream tasks that only higher stamps will follow.
     pub fn held_stamp(&self) -> Option<(u128, usize)> {
         self.holders().filter_map(|holder| holder.oldest_stamp()).min()
     }
@@ -155,8 +159,9 @@ impl TaskGraph {
         cx.poll.is_polling.set(true);
         let worked = self.release_results(has_time);
         cx.poll.is_polling.set(false);
-        // An interrupted emission resumes with its stamp. Other output without an input record must not overtake the
-        // held records.
+        // Forwarding the results has changed the collector's stamp. If an emission was interrupted, restore the stamp
+        // that it resumes with. Otherwise set that of the oldest held record, so that output without an input record
+        // does not overtake the held records.
         if let Some(stamp) = interrupted.or_else(|| self.held_stamp().filter(|_| !self.is_emitting())) {
             cx.collector().set_stamp(stamp);
         }

@@ -35,6 +35,7 @@ pub type Punctuator = Rc<dyn Fn(&TaskContext, i64) -> ProcessResult>;
 pub(super) struct Punctuations {
     stream_time: PunctuationQueue,
     wall_clock: PunctuationQueue,
+    /// The callbacks of `schedule_steps`.
     steps: PunctuationQueue,
     /// The clock of `steps`: the number of changes of the wall clock, and the wall-clock time of the last change.
     ticks: Cell<(i64, i64)>,

@@ -25,7 +25,7 @@ impl TaskGraph {
     /// Makes the wall clock follow the stamps. `now_ms` is the real time.
     pub fn start_replay(&self, now_ms: i64) {
         self.context.replay_start_ms.set(Some(now_ms));
-        // The emit interval would make results depend on where a round ends.
+        // A replay processes its input in batches. With an emit interval, results would depend on where a batch ends.
         self.context.time.emits_promptly.set(true);
     }
 

@@ -1,4 +1,6 @@
 //! Exports and restores a task's clocks, so that closed windows stay closed, and rewinds them.
+//!
+//! Each timed operator has a clock; `time.rs` explains it and its stages. `schedule.rs` explains stamps and due work.
 use super::{ProcessError, ProcessResult, TaskGraph, mutants::is_injected, time::TimedNode};
 
 /// The state that an operator with a clock needs after a restart.
@@ -77,8 +79,8 @@ impl TaskGraph {
                 .filter_map(|n| source_times.get(*n))
                 .fold(-1, |a, b| a.max(*b));
             node.operator.resume(source_time);
-            // A new operator has no saved clock, nor has one migrated from Kafka Streams. Its sources may be far ahead
-            // of its stores.
+            // A new operator has no saved clock, nor has one that was migrated from Kafka Streams, so estimate it.
+            // Prefer the time in the operator's stores, because its sources may be far ahead of them.
             let newest = match node.operator.stored_time() {
                 (..0, _) => -1,
                 (_, i64::MAX) => source_time,
@@ -98,7 +100,8 @@ impl TaskGraph {
                 self.context.marks.known_clocks.borrow_mut().insert(node.node);
             }
         }
-        // The previous owner may have been interrupted, and the next record could expire its unemitted results.
+        // The previous owner of the task may have been interrupted while it emitted results. They must be emitted
+        // before the next record, which could expire them.
         self.context
             .time
             .interrupted

@@ -1,8 +1,9 @@
-//! Schedules due work (time-triggered results) in an ordered topology, as one more input that is merged by stamp.
+//! Schedules *due work* in an ordered topology. Due work is what time triggers, such as a timer or the final result of
+//! a window. It is treated as one more input of a *lane*, a group of inputs that are merged by *stamp*.
 //!
-//! A stamp is `time(64) place(64)`, where the place breaks ties. Due work has a lower place than any source record, so
-//! it precedes the records of the same time. Its stamp depends only on the operator and its rows, so it survives a
-//! restart.
+//! A stamp is a position in the time order. Its upper 64 bits are a time, and its lower 64 bits are a *place* that
+//! breaks ties. Due work has a lower place than any source record, so it precedes the records of the same time. The
+//! stamp of due work depends only on the operator and its rows, so it is the same after a restart.
 use std::cell::Cell;
 
 use super::{
@@ -11,7 +12,7 @@ use super::{
     time::{HasTime, TimedNode},
 };
 
-/// The place of due work is `0(10) operator(16) partition(38)`.
+/// From the top, the place of due work has 10 zero bits, 16 bits for the operator and 38 bits for the partition.
 const PARTITION_BITS: u32 = 38;
 
 fn time_of(stamp: u128) -> i64 {
@@ -27,7 +28,8 @@ pub(crate) struct Scheduled {
     calls: Vec<usize>,
     /// The async operator that feeds this operator, unless a repartition topic separates them.
     released_by: Option<usize>,
-    /// The stamp of the operator's last input. Work that this input made due in the past gets the same stamp.
+    /// The stamp of the operator's last input. If that input created work whose due time has already passed, the work
+    /// gets this stamp.
     pub(super) current: Cell<u128>,
 }
 

@@ -1,4 +1,8 @@
 //! The time hook: advances the clocks of a task's operators without a record, and emits what is due in interruptible steps.
+//!
+//! A *timed* operator, such as a window or `suppress`, has its own clock. It *holds* results if it emits them later
+//! with their old timestamps. Its *stage* is the number of topics between it and the application's input. In an ordered
+//! topology, an operator can be *scheduled*: `schedule.rs` then advances its clock and emits its results instead.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
 use super::{
@@ -17,7 +21,7 @@ pub(crate) struct Clock {
     pub(super) now: Cell<i64>,
     /// The highest timestamp of a record.
     pub(super) newest: Cell<i64>,
-    /// The time of the current stamp, if the [schedule](super::schedule) advances it.
+    /// The time that the operator's input has reached in an ordered topology. Only the schedule sets it.
     pub(super) shared: Cell<i64>,
     /// How far `now` stays behind the operator's records in an ordered topology.
     lag_ms: Cell<i64>,
@@ -65,8 +69,8 @@ impl Clock {
         self.now.set(self.now().max(time));
     }
 
-    /// Applies a record's timestamp. A timestamp ahead of the record's stamp advances even a scheduled clock, because
-    /// it expires rows of the operator's stores.
+    /// Advances the clock with a record's timestamp. A scheduled clock normally follows only the schedule. It still
+    /// follows a timestamp that is ahead of the schedule, because that timestamp expires rows of the operator's stores.
     #[inline]
     pub(crate) fn observe(&self, timestamp: i64) {
         if timestamp > self.newest.get() {
@@ -204,8 +208,8 @@ pub(crate) struct TimedNode {
     pub(crate) operator: Rc<dyn TimedOperator>,
     /// The scheduling state, if the operator follows the clock of an ordered topology.
     pub(crate) scheduled: Option<Scheduled>,
-    /// Whether idle input advances the clock. It is false for an operator without due work in an ordered topology,
-    /// where idle time could overtake the due work upstream.
+    /// Whether the clock advances while the input is idle. It does not for an operator of an ordered topology that has
+    /// no time-triggered results, because its clock could overtake such results of the operators upstream.
     pub(crate) follows_idle_time: bool,
     /// The operator's index among the nodes of the topology.
     pub(crate) node: usize,
@@ -312,7 +316,8 @@ impl TaskGraph {
         }
         let mut worked = self.advance_deadlines(stages, times, has_time)?;
         let mut is_blocked = self.is_emitting();
-        // A full async operator may be waiting for the operators after it.
+        // The deadlines were interrupted. Continue only if an async operator is full, because it may be waiting for the
+        // operators after it to emit their results.
         if is_blocked && !self.is_full() {
             return Ok(worked);
         }
@@ -358,7 +363,8 @@ impl TaskGraph {
         Ok(worked)
     }
 
-    /// Ignores the emit interval if held results go to a repartition topic or another clock, where they would be overtaken.
+    /// Disables the emit interval if held results go to a repartition topic or to another timed operator. While they
+    /// waited for the interval, later records would overtake them.
     #[doc(hidden)]
     pub fn emit_promptly_before_clocks(&self) {
         let mut clocks = self.timed.iter().map(|node| node.operator.clock());

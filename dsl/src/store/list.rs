@@ -1,7 +1,8 @@
 //! List stores: a list for each key, with one row and one changelog record per element.
 //!
-//! Elements have consecutive numbers. They are added at the back and deleted at the front, also by a TTL, because their
-//! timestamps never decrease. Every prefix of the changelog therefore gives lists without holes.
+//! Elements have consecutive numbers. They are added at the back and deleted at the front. A TTL also deletes from the
+//! front, because the timestamps of a list never decrease. Restoring any prefix of the changelog therefore gives lists
+//! without holes.
 use std::{cell::RefCell, ops::Range, rc::Rc, sync::Arc};
 
 use rustc_hash::FxHashMap;

@@ -19,7 +19,8 @@ impl Topology {
             StoreKind::KeyValue { .. } | StoreKind::Lru { .. } | StoreKind::Versioned { .. } => 0,
             StoreKind::Window { .. } => 12,
             StoreKind::Session { .. } => 16,
-            // The operators of these stores are always adjacent to another store that has the keys.
+            // These stores need no check of their own: their operators are always next to another store that has the
+            // keys.
             StoreKind::Raw | StoreKind::Suppress | StoreKind::RecordBuffer => return None,
         };
         Some(logged.get(..logged.len().checked_sub(suffix_bytes)?)?.to_vec())

@@ -1,4 +1,7 @@
 //! The options of a warm start: the cut-over of a source, and the sinks that receive history.
+//!
+//! In a warm start, a source first processes its *history*, the records from before the *cut-over* time, from separate
+//! input. It then continues with its topic.
 use std::sync::Arc;
 
 use super::{Consumed, Produced, TimestampExtractor};

@@ -80,7 +80,8 @@ impl SourceWrapper for MaxAheadSource {
         &*self.inner
     }
 
-    /// Returns the bitwise complement of a rejected timestamp. Callers pass negative times only to `process`.
+    /// Returns a rejected timestamp as its bitwise complement, which is below -1. A negative timestamp advances no
+    /// time, and the caller passes it on to `intercept`, which recovers the original value for the error.
     fn timestamp(&self, cx: &TaskContext, raw: &RawRecord<'_>, partition_time: i64) -> Result<i64, Box<ProcessError>> {
         let timestamp = self.inner.extract_timestamp(cx, raw, partition_time)?.max(-1);
         let wall_clock_limit = cx.real_time_ms().max(0).saturating_add(self.limit_ms);

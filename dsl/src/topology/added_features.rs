@@ -1,6 +1,8 @@
 //! Finds the time up to which an application had processed input before a `rolling` operator was added.
 //!
-//! Downstream of a new repartition topic, the operator's task is new too, so each upstream task also commits that time.
+//! The time is committed as a mark, a named number in the offset metadata. If the operator is downstream of a new
+//! repartition topic, its task is new too and has processed nothing. Each upstream task therefore commits the time as
+//! well.
 use std::collections::BTreeSet;
 
 use super::{Subtopology, TopicRef, Topology, TopologyData, holding::reachable_from, node::Role};

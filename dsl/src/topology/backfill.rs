@@ -1,8 +1,9 @@
 //! Decides which operators of a task have been added to its tables, and by which routes they get the existing rows.
 //!
-//! A task commits a mark for each operator that consumes or stores a table, so an operator without a mark is new.
-//! Offsets without any mark come from an earlier version, Kafka Streams or a tool. Their operators count as filled,
-//! because adding a row twice is worse than missing it.
+//! Sending those rows is a *back-fill*. A task commits a *mark*, a named number in its offset metadata, for each
+//! operator that consumes or stores a table, so an operator without a mark is new. Offsets without any mark come from
+//! an earlier version, Kafka Streams or a tool. All operators then count as filled, because adding a row twice is worse
+//! than missing it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -272,7 +273,9 @@ impl Topology {
             ids.iter().for_each(|id| marks.set(Mark::BackfillProgress, id, mark));
             graph.backfill.jobs.borrow_mut().extend(job);
         }
-        // Final results are never back-filled, and their emit position leaves no room for a mark.
+        // A task with tables needs at least one mark, or an operator that is added later would count as filled. Final
+        // results do not count as a table: they are never back-filled, and their saved emit position leaves no room for
+        // a mark in the offset metadata.
         let is_table = |part: &TablePart| match part.role {
             TableRole::Source => true,
             TableRole::Final => false,

@@ -1,9 +1,9 @@
 //! The order in which changelogs are written without transactions.
 //!
-//! After a crash, a task restores whatever reached its changelogs and repeats the input since the last commit. A store that
-//! is ahead of that input can suppress any output: an ID is already known, a count is past its threshold, a window has
-//! expired. A store's changes are therefore logged only after everything they caused is acknowledged: first the output, then
-//! the changes of downstream stores.
+//! After a crash, a task restores whatever reached its changelogs, and then repeats the input since the last commit. If
+//! a store already contains the changes of that input, the repeated records may produce no output: an ID is already
+//! known, a count is past its threshold, or a window has expired. A store's changes are therefore logged only after
+//! everything they caused is acknowledged: first the output, then the changes of downstream stores.
 use std::sync::Arc;
 
 use millstream_state::StoreKind;
@@ -30,7 +30,8 @@ impl Topology {
     }
 
     /// Returns the rank of newly set timers, or `None` if the store has no timers. They are logged before their
-    /// operator's state, which could otherwise keep a reprocessed record from setting them again.
+    /// operator's state. Otherwise a crash could keep the state and lose the timers, and the reprocessed record might
+    /// find in that state a reason not to set them again.
     #[doc(hidden)]
     pub fn new_timers_rank(&self, store: &Arc<str>) -> Option<usize> {
         self.store_named(store)?.timer_keys.as_ref()?;

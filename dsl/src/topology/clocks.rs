@@ -1,4 +1,7 @@
 //! Decides which operators of an ordered topology follow the clock of their lane, and how far behind it they stay.
+//!
+//! A *lane* is a group of inputs that are merged in time order; see `ordering.rs`. Its clock is the time that the merge
+//! has reached. *Due work* is what time triggers, such as a timer or the final result of a window.
 use std::collections::{BTreeMap, BTreeSet};
 
 use millstream_state::StoreKind;
@@ -117,8 +120,9 @@ pub(super) fn plan(writer: &mut TopologyWriter, subtopologies: &[Subtopology], o
 
 /// Extends retention to cover the rows that an operator can still need.
 ///
-/// A store expires rows by its newest timestamp, which is ahead of a lagging operator. As in Kafka Streams, it also
-/// hides a session, a join candidate or an ID a millisecond early.
+/// A store expires rows by its newest timestamp, which is ahead of the clock of an operator that lags. As in Kafka
+/// Streams, a store also hides a session, a join candidate or an ID one millisecond before its operator is done with
+/// it.
 ///
 /// Fingerprints and changelog settings keep the declared retention, so that instances of earlier versions stay compatible.
 pub(super) fn extend_retention(nodes: &[Node], clocks: &ClockPlan, subtopologies: &mut [Subtopology]) {

@@ -1,4 +1,6 @@
 //! Stores with timers or a TTL: their rules, their indexes, and which records advance their clocks.
+//!
+//! A *deadline* is a timer or the expiry of a row. `engine/deadlines/` handles them at run time.
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
 
 use millstream_state::StoreKind;

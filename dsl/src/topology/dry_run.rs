@@ -1,4 +1,6 @@
 //! Plans the back-fills of a deployment without the tasks' state, so that start-up can reject it before any task has run.
+//!
+//! A back-fill sends the existing rows of a table to an operator that was added to it; see `backfill.rs`.
 use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 
 use millstream_state::{NoChangelog, StateEngine, TaskState};

@@ -156,11 +156,13 @@ pub struct StoreMove {
     pub rows: Box<dyn RowMover>,
     /// Whether its rows lack the record key, and so cannot show how the input is partitioned.
     pub is_shared: bool,
-    /// Whether its operator emits final results and keeps their rows.
+    /// Whether its operator emits final results and keeps their rows, so that only a committed position says which rows
+    /// have been emitted.
     pub has_emit_position: bool,
 }
 
-/// The clock of an operator whose held results are lost if other clocks of its task jump by more than `tolerance_ms`.
+/// The clock of an operator that holds results back. They are lost if a move advances the other clocks of its task by
+/// more than `tolerance_ms`.
 pub struct CoupledClock {
     pub store: Arc<str>,
     pub id: String,

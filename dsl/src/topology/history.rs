@@ -1,6 +1,8 @@
 //! Plans a warm start: which sources have history, and which operators skip it.
 //!
-//! It adds no node, store or topic to the topology, so names and fingerprints are the same with and without it.
+//! In a warm start, a source first processes its *history*, the records from before the *cut-over* time, from separate
+//! input. The plan adds no node, store or topic to the topology, so names and fingerprints are the same with and
+//! without it.
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{

@@ -1,9 +1,11 @@
 //! Repartition topics that are partitioned by the key bytes of the input records, as earlier releases did.
 //!
-//! The runtime selects this for an upgraded application whose rows cannot move, because they are joined with a topic that
-//! another producer partitions by the same bytes. If there is a store or another repartition topic between the source
-//! and such a topic, the source record is gone when the key is written. The sub-topologies upstream then keep the input
-//! bytes in their stores and topics, also as earlier releases did, and their keys are not migrated.
+//! The runtime selects this for an upgraded application whose rows cannot move to other partitions, because they are
+//! joined with a topic that another producer partitions by the same bytes.
+//!
+//! A sink normally takes these bytes from the current source record. If there is a store or another repartition topic
+//! between the source and the sink, that record is gone when the key is written. The sub-topologies upstream then keep
+//! the input bytes in their stores and topics, also as earlier releases did, and their keys are not migrated.
 use std::sync::Arc;
 
 use super::{Subtopology, TopicRef, Topology, TopologyWriter, node};

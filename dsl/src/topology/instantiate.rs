@@ -195,7 +195,7 @@ fn entry(
     })
 }
 
-/// Returns the hooks in topology order, which is the reverse of the order of creation.
+/// Combines the hooks of all nodes in topology order. The operators were created in the reverse order.
 fn in_order(per_node: Vec<Hooks>) -> Hooks {
     let mut all = Hooks::default();
     for hooks in per_node {

@@ -1,7 +1,7 @@
 //! Finds the operators that keep state by key and read several topics, which must therefore be co-partitioned.
 //!
-//! Joins declare their topics to the group. These requirements are checked at start-up instead, because a group rejects a
-//! member that declares more than the group was created with.
+//! Joins declare their co-partitioned topics to the streams group. The requirements of other operators are checked at
+//! start-up instead, because a group rejects a member that declares more than the group was created with.
 use std::collections::BTreeSet;
 
 use super::{

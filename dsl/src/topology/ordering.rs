@@ -1,8 +1,9 @@
 //! Plans ordered repartition: the inputs that a task processes in step, and the writers of each repartition topic.
 //!
-//! The inputs of a *lane* wait for each other. A sub-topology has one lane unless it is part of a cycle: an input that waited
-//! for a topic that it feeds would need one round trip through Kafka per record. The lanes therefore form an acyclic graph,
-//! which also rules out deadlock.
+//! A *lane* is a group of inputs that a task merges by event time, so they wait for each other. A sub-topology has one
+//! lane unless it is part of a cycle. If an input waited for a topic that it feeds itself, each record would need a
+//! round trip through Kafka, so such inputs get separate lanes. The lanes therefore form an acyclic graph, which also
+//! rules out deadlock.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -257,7 +258,9 @@ fn sources(writer: &TopologyWriter, subtopologies: &[Subtopology]) -> Vec<Source
     nodes.iter().enumerate().filter_map(source).collect()
 }
 
-/// Gives sources of one lane the same label. Pairs that share a store are joined first, because results depend on their order.
+/// Gives the sources of one lane the same label. It starts with a lane per source, and joins two lanes of a
+/// sub-topology unless that creates a cycle. Sources that share a store are joined first, because results depend on
+/// their order.
 fn lane_labels(sources: &[Source], warnings: &mut Vec<String>) -> Vec<usize> {
     let all = || (0..sources.len()).flat_map(|b| (0..sources.len()).map(move |a| (a, b)));
     let feeds: Vec<_> = all()

@@ -1,4 +1,6 @@
 //! Finds the entries of offset metadata that are outdated when a removed operator is added back.
+//!
+//! The entries are the clocks of operators and their marks, which are named numbers; see `engine/marks.rs`.
 use std::collections::BTreeSet;
 
 use super::{Topology, backfill::targets, node::Role};
@@ -24,7 +26,7 @@ impl OutdatedEntries {
         };
         let tracked = tracks_backfills(entries);
         entries.retain(|(name, _)| !self.marks.contains(name));
-        // Without any mark, every operator would count as filled.
+        // Keep one back-fill mark. Without any, every operator would count as already back-filled.
         if tracked && !tracks_backfills(entries) {
             entries.push((Mark::BackfillProgress.name(""), DONE));
         }

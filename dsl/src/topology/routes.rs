@@ -1,4 +1,7 @@
 //! How records reach the stores of a sub-topology, and whether rows can follow them to other partitions.
+//!
+//! A *route* says how a repartition topic turns a key into the bytes that select its partition. It is needed only if
+//! equal keys can have several encodings, because a stored key may then differ from the bytes that were hashed.
 use std::{any::Any, sync::Arc};
 
 use millstream_state::Headers;

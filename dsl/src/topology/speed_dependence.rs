@@ -42,8 +42,8 @@ impl TopologyWriter {
         }
     }
 
-    /// Warns if a side of a table join reads a store that is written upstream of it. One update then changes both rows before
-    /// either side is notified.
+    /// Warns if a side of a table join reads a store that is written upstream of that side. One update of the store
+    /// then changes the rows of both sides before the join has received either change.
     pub(crate) fn warn_about_joined_views(&mut self, join: &str) {
         let (nodes, Some(&index)) = (&self.nodes, self.by_name.get(join)) else {
             return;

@@ -49,7 +49,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) lead_ms: Option<i64>,
     /// Whether the deletion of an expired row is forwarded.
     pub(crate) forwards_expiry: bool,
-    /// Whether the operator recovers from a changelog that is ahead of the output, so changes are logged immediately.
+    /// Whether the operator produces its output again if a crash leaves the changelog ahead of that output. Its changes
+    /// are then logged immediately, without waiting for the output to be acknowledged.
     pub(crate) repeats_output: bool,
     /// The serde of the record keys, if the rows are timers.
     pub(crate) timer_keys: Option<super::keys::AnySerde>,

@@ -1,4 +1,7 @@
 //! How time reaches each operator with a clock: from which sources, through how many topics, and how much later.
+//!
+//! An operator *holds* records if it emits them later with their old timestamps, as `suppress` does. The clocks
+//! downstream must lag by as long, or those records would be late.
 use std::collections::BTreeSet;
 
 use super::{
@@ -13,6 +16,7 @@ use crate::engine::{TaskContext, Timing, factory::Hooks, mutants::is_injected, s
 #[derive(Clone, Default)]
 pub(super) struct Flow {
     pub(super) lag_ms: i64,
+    /// The number of topics between the application's input and the edge.
     stage: u32,
     /// The nearest windowed aggregations, their span, and whether their windows include their end.
     pub(super) windows: BTreeSet<usize>,

@@ -1,6 +1,7 @@
 //! Advances the clocks of timers and TTLs with each record, and handles due rows before the record is processed.
 //!
-//! A gate is the extra node that does this. Only topologies with timers or a TTL have gates.
+//! A gate is the extra node that does this. Only topologies with timers or a TTL have gates. If too many rows are due,
+//! the gate defers the record. The time hook (`TaskGraph::advance_time`) then handles the rows between records.
 use std::{rc::Rc, sync::Arc};
 
 use super::{Expiry, Scope};
@@ -105,7 +106,7 @@ impl Gate {
     }
 }
 
-/// Gates an operator that is downstream of held records.
+/// The gate of an operator whose input is held back upstream, for example by `suppress` or an async operator.
 impl Around for Gate {
     fn around(
         &self,

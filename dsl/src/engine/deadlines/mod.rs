@@ -1,5 +1,8 @@
-//! Fires timers and expires rows. All stores of a task are merged by due time, so that the result does not depend on how far a
-//! record moves the clock.
+//! Fires timers and expires the rows of stores with a TTL. Both are *deadlines*. Those of all stores of a task are
+//! handled in the order of their due times, so that the result does not depend on how far one record moves the clock.
+//!
+//! Event-time deadlines are triggered by a record (`gate.rs`), by the time hook, which advances clocks between records
+//! (`engine/time.rs`), or in an ordered topology by the schedule (`engine/schedule.rs`).
 mod gate;
 
 use std::{
@@ -38,7 +41,8 @@ pub(crate) struct Expiry {
     pub(crate) fallback_sources: Vec<Arc<str>>,
     /// Whether an upstream operator holds records back, so that the time of the sources would overtake them.
     pub(crate) is_delayed: bool,
-    /// The last async operator that holds those records. Like a source, it can make a record wait for the time hook.
+    /// The last operator upstream that holds records back, if it is an async operator. Its results pass a gate as the
+    /// records of a source do, so they can also be made to wait for the time hook.
     pub(crate) released_by: Option<Arc<str>>,
     pub(crate) run: ExpiryState,
 }
@@ -116,7 +120,8 @@ impl Expiry {
             .earliest_row(self.is_wall_clock_timer(), &mut key)
             .map_err(failed)?
         {
-            // A wall-clock timestamp would close the windows downstream while event time lags.
+            // A row that is due by the wall clock gets the current event time, if there is one. Event time may lag far
+            // behind the wall clock, so a wall-clock timestamp could close the windows downstream too early.
             let time = if self.by_wall_clock && self.clock.now() >= 0 {
                 self.clock.now()
             } else {
@@ -196,7 +201,8 @@ pub(crate) struct Deadlines {
     /// Whether the caller of `process` retries a deferred record.
     may_defer: Cell<bool>,
     wall_clock_waits: Cell<bool>,
-    /// For each async operator checked so far, the end of the sequence numbers that wall-clock timers wait for.
+    /// Wall-clock timers stay suspended until the input so far has passed the async operators. This has, for each async
+    /// operator checked so far, the sequence number below which all its records must have left.
     awaited: RefCell<Vec<u64>>,
     fired: Cell<u64>,
     expired: Cell<u64>,
@@ -305,8 +311,9 @@ impl TaskContext {
             if let Some((due, _)) = first.filter(|_| scope != Scope::WallClock) {
                 self.deadlines.firing_at.set(Some(due));
             }
-            // Flush the caches when the store changes: a cached update may cancel the deadline, and, as with a change
-            // of source, updates must not remain in the caches on both sides of a join.
+            // Flush the caches before moving on to another store, and then look again. A cached update may cancel the
+            // deadline. Also, as in `flush_on_source_change`, the caches on both sides of a join must not hold updates
+            // at the same time.
             let store = first.map(|(_, store)| store);
             if let Some(flushed) = store.or(current).filter(|_| store != current && !is_nested) {
                 all[flushed].flush_caches()?;

@@ -151,8 +151,9 @@ fn changed_hold(old: &Manifest, new: &Manifest) -> Option<Change> {
     })
 }
 
-/// Returns the verdict for a changed hold, the time for which upstream operators delay results. Records in ordered
-/// topics have stamps that depend on the holds of the version that wrote them.
+/// Returns the verdict for a changed hold, which is the time for which upstream operators delay results. Each record in
+/// an ordered repartition topic carries its position in the time order, and that position depends on the holds of the
+/// version that wrote it.
 fn in_flight_verdict() -> Verdict {
     rejected(
         Risk::RecordsInFlight,
