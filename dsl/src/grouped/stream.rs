@@ -9,7 +9,7 @@ use std::{
 use crate::{
     engine::BoxError,
     operators::{
-        RepartitionParts, fold::Fold, late::connect_late, repartition, skip_repartition_names,
+        fold::Fold, implicit_repartition, late::connect_late, skip_repartition_names,
         stream_aggregate::stream_aggregate,
     },
     options::{Grouped, Materialized},
@@ -540,25 +540,15 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
                 skip_repartition_names(&mut self.stream.builder.borrow_mut(), name);
                 return shared.clone();
             }
-            let made = self.repartition(name.clone());
+            let made = self.repartition(name);
             *self.repartitioned.borrow_mut() = Some(made.clone());
             return made;
         }
-        self.repartition(store.clone())
+        self.repartition(store)
     }
     #[track_caller]
-    fn repartition(&self, name: Arc<str>) -> KStream<K, V> {
-        repartition(
-            &self.stream,
-            RepartitionParts {
-                name,
-                key: self.grouped.key.clone(),
-                value: self.grouped.value.clone(),
-                partitions: None,
-                partitioner: None,
-                shareable: true,
-            },
-        )
+    fn repartition(&self, name: &str) -> KStream<K, V> {
+        implicit_repartition(&self.stream, name, self.grouped.key.clone(), self.grouped.value.clone())
     }
 
     pub(super) fn builder(&self) -> &crate::topology::BuilderRef {

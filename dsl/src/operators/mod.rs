@@ -61,7 +61,7 @@ pub use keyed::{Keyed, KeyedContext, KeyedEvent};
 pub use number::{FeatureError, Numeric};
 pub use print::Printed;
 pub use process::Processing;
-pub(crate) use repartition::{RepartitionParts, repartition, repartition_topic, skip_repartition_names};
+pub(crate) use repartition::{implicit_repartition, repartition_topic, skip_repartition_names};
 pub use requests::Replies;
 #[doc(hidden)]
 pub use requests::headers as request_headers;

@@ -29,22 +29,6 @@ impl<K, V> Receiver<K, V> for KeyFilter<K, V> {
     }
 }
 
-/// The definition of a repartition topic.
-pub(crate) struct RepartitionParts<K, V> {
-    /// Name of the topic, without the application id and `-repartition`.
-    pub(crate) name: Arc<str>,
-    /// Serde of the key.
-    pub(crate) key: Option<SharedSerde<K>>,
-    /// Serde of the value.
-    pub(crate) value: Option<SharedSerde<V>>,
-    /// Enforced number of partitions.
-    pub(crate) partitions: Option<i32>,
-    /// Chooses partitions.
-    pub(crate) partitioner: Option<Arc<dyn Partitioner<K, V>>>,
-    /// Whether the topic was created implicitly for an operator and can be shared. False for an explicit `repartition`.
-    pub(crate) shareable: bool,
-}
-
 /// Names of the nodes around a repartition topic.
 struct Names {
     topic: Arc<str>,
@@ -56,23 +40,17 @@ impl Names {
     /// Consumes three indices, as Kafka Streams does: sink, filter and source.
     fn new(builder: &mut Builder, name: &str) -> Self {
         let topic = repartition_topic(name);
-        let (sink, filter, source) = (
-            builder.new_processor_name("KSTREAM-SINK-"),
-            builder.new_processor_name("KSTREAM-FILTER-"),
-            builder.new_processor_name("KSTREAM-SOURCE-"),
-        );
-        if is_generated(name) {
-            return Self {
-                topic,
-                sink,
-                filter,
-                source,
-            };
-        }
+        let mut node_name = |prefix: &str, suffix: &str| -> Arc<str> {
+            let generated = builder.new_processor_name(prefix);
+            match is_generated(name) {
+                true => generated,
+                false => format!("{topic}-{suffix}").into(),
+            }
+        };
         Self {
-            sink: format!("{topic}-sink").into(),
-            filter: format!("{topic}-filter").into(),
-            source: format!("{topic}-source").into(),
+            sink: node_name("KSTREAM-SINK-", "sink"),
+            filter: node_name("KSTREAM-FILTER-", "filter"),
+            source: node_name("KSTREAM-SOURCE-", "source"),
             topic,
         }
     }
@@ -197,30 +175,49 @@ fn write_topic<K: 'static, V: 'static>(
     }
 }
 
-/// Adds a sink, a topic and a source downstream of a stream.
+/// Adds the repartition topic that an operator needs after a key change. The optimizer may merge it with others.
 #[track_caller]
-pub(crate) fn repartition<K: 'static, V: 'static>(
+pub(crate) fn implicit_repartition<K: 'static, V: 'static>(
     stream: &KStream<K, V>,
-    parts: RepartitionParts<K, V>,
+    name: &str,
+    key: Option<SharedSerde<K>>,
+    value: Option<SharedSerde<V>>,
+) -> KStream<K, V> {
+    let options = Repartitioned {
+        key,
+        value,
+        ..Repartitioned::default()
+    };
+    repartition(stream, name, options, true)
+}
+
+/// Adds a sink, a topic and a source downstream of a stream. `name` is the topic's name without the application ID and
+/// `-repartition`. If the topic is `shareable`, the optimizer may merge it with others.
+#[track_caller]
+fn repartition<K: 'static, V: 'static>(
+    stream: &KStream<K, V>,
+    name: &str,
+    options: Repartitioned<K, V>,
+    shareable: bool,
 ) -> KStream<K, V> {
     let mut builder = stream.builder.borrow_mut();
-    let names = Names::new(&mut builder, &parts.name);
+    let names = Names::new(&mut builder, name);
     let source = names.source.clone();
-    let key = builder.resolve_serde(&source, parts.key.as_ref(), stream.key_serde.as_ref());
-    let value = builder.resolve_serde(&source, parts.value.as_ref(), stream.value_serde.as_ref());
-    let topic = InternalTopic::repartition(&names.topic, parts.partitions);
+    let key = builder.resolve_serde(&source, options.key.as_ref(), stream.key_serde.as_ref());
+    let value = builder.resolve_serde(&source, options.value.as_ref(), stream.value_serde.as_ref());
+    let topic = InternalTopic::repartition(&names.topic, options.partitions);
     let role = MergeableTopic {
         topic: names.topic.clone(),
-        shareable: parts.shareable,
-        key: parts.key.clone().or_else(|| stream.key_serde.clone()),
-        value: parts.value.or_else(|| stream.value_serde.clone()),
+        shareable,
+        key: options.key.clone().or_else(|| stream.key_serde.clone()),
+        value: options.value.or_else(|| stream.value_serde.clone()),
     };
     let plan = Plan {
         key: key.clone(),
         value: value.clone(),
-        reuse_key_bytes: parts.key.is_none() && stream.key_serde.is_some(),
+        reuse_key_bytes: options.key.is_none() && stream.key_serde.is_some(),
         forwards_key_bytes: true,
-        partitioner: parts.partitioner,
+        partitioner: options.partitioner,
     };
     let mut node = GraphNode::new(source.clone(), write_topic(names, topic, plan));
     node.role = Role::Repartition(Rc::new(role));
@@ -277,17 +274,14 @@ pub(crate) fn keyed_input<K: 'static, V: 'static>(
     if !stream.repartition_required {
         return stream.clone();
     }
-    let parts = RepartitionParts {
-        name: name.clone(),
+    let options = Repartitioned {
         key,
         value,
-        partitions: None,
-        partitioner: None,
-        shareable: false,
+        ..Repartitioned::default()
     };
     // The nodes are named after the operator, so later generated names need not change.
     let counter = stream.builder.borrow().counter;
-    let input = repartition(stream, parts);
+    let input = repartition(stream, name, options, false);
     stream.builder.borrow_mut().counter = counter;
     input
 }
@@ -340,16 +334,6 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .borrow_mut()
                 .invalid_argument(&name, "a topic must have at least one partition");
         }
-        repartition(
-            self,
-            RepartitionParts {
-                name,
-                key: repartitioned.key,
-                value: repartitioned.value,
-                partitions: repartitioned.partitions,
-                partitioner: repartitioned.partitioner,
-                shareable: false,
-            },
-        )
+        repartition(self, &name, repartitioned, false)
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     engine::{BoxError, port},
-    operators::{RepartitionParts, repartition, repartition_topic, skip_repartition_names},
+    operators::{implicit_repartition, repartition_topic, skip_repartition_names},
     options::Joined,
     serde::SharedSerde,
     stream::{KStream, factory},
@@ -322,15 +322,8 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 };
             }
         }
-        let parts = RepartitionParts {
-            name: name.unwrap_or(&self.name).clone(),
-            key,
-            value,
-            partitions: None,
-            partitioner: None,
-            shareable: true,
-        };
-        let made = repartition(self, parts);
+        let name = name.unwrap_or(&self.name);
+        let made = implicit_repartition(self, name, key, value);
         let topic = JoinTopic {
             node: made.node,
             source: made.name.clone(),

@@ -9,7 +9,7 @@ use crate::{
         Change, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, SourceFactory, TableChildren,
         TaskContext, Upcoming, backfill::TableRole, port,
     },
-    operators::{RepartitionParts, repartition},
+    operators::implicit_repartition,
     options::Materialized,
     serde::{OptionSerde, SharedSerde},
     stream::{Consumed, ExtractInput, KStream, StreamsBuilder, TimestampExtractor, factory, source_factory},
@@ -440,15 +440,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let name = self.next_name(&materialized.operator, TO_TABLE);
         let store = materialized.store_name(&mut self.builder.borrow_mut(), TO_TABLE);
         let parent = if self.repartition_required {
-            let parts = RepartitionParts {
-                name: name.clone(),
-                key: materialized.key.clone(),
-                value: sent_value,
-                partitions: None,
-                partitioner: None,
-                shareable: true,
-            };
-            repartition(self, parts)
+            implicit_repartition(self, &name, materialized.key.clone(), sent_value)
         } else {
             self.clone()
         };
