@@ -9,8 +9,7 @@ use millstream_state::{Headers, SessionStore, WindowList};
 
 use crate::{
     engine::{
-        BoxError, Change, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record,
-        TaskContext, port,
+        BoxError, Children, DropReason, NodeFactory, ProcessError, ProcessResult, Receiver, Record, TaskContext, port,
     },
     stream::factory,
     table::{
@@ -249,17 +248,8 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
             .key
             .deserialize(key)
             .map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
-        let (key, timestamp) = (&Windowed { key, window }, window.end);
-        let change = Change {
-            key,
-            new,
-            old,
-            is_latest: true,
-            timestamp,
-            headers,
-            key_bytes: None,
-        };
-        self.output.children.forward(cx, change)
+        let key = Windowed { key, window };
+        self.output.forward_result(cx, headers, &key, (new, old), window.end)
     }
 }
 

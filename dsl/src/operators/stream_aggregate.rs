@@ -59,7 +59,7 @@ impl<K, V, A: 'static> Receiver<K, V> for StreamAggregate<K, V, A> {
         }
         let mut scratch = self.scratch.take();
         let outcome = self.update(cx, &record, &mut scratch);
-        let result = forward(cx, &record, (&self.rows, &self.output), outcome, |new| new.as_ref());
+        let result = forward(cx, &record, (&self.rows, &self.output), outcome);
         self.scratch.replace(scratch);
         result
     }
@@ -76,12 +76,9 @@ impl<K, V, A: 'static> StreamAggregate<K, V, A> {
         cx: &TaskContext,
         record: &Record<'a, K, V>,
         scratch: &'a mut Scratch,
-    ) -> Result<AggregateUpdate<'a, A, FoldResult<'a, A>>, Box<ProcessError>> {
-        let Scratch {
-            key: key_buffer,
-            value: value_buffer,
-        } = scratch;
-        let key = self.rows.key_bytes(record.key, record.key_bytes, key_buffer)?;
+    ) -> Result<AggregateUpdate<'a, A>, Box<ProcessError>> {
+        let key = self.rows.key_bytes(record.key, record.key_bytes, &mut scratch.key)?;
+        let value_buffer = &mut scratch.value;
         let stored = self.rows.get(key, value_buffer)?;
         let decoded = self.output.decoded()?;
         let old = match decoded.and_then(|decoded| decoded.take([key, &[], &[]])) {

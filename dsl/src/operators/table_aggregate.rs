@@ -10,7 +10,10 @@ use crate::{
     table::output::{Forwarder, Rows, RowsPlan, Scratch, ScratchCell},
 };
 
-use super::updated::{AggregateUpdate, forward};
+use super::{
+    fold::FoldResult,
+    updated::{AggregateUpdate, forward},
+};
 
 /// Computes the new result from a key, a value and the current result, if any. Returning `None` deletes the row.
 pub(crate) type FoldFunction<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Result<Option<A>, BoxError> + Send + Sync>;
@@ -58,31 +61,15 @@ pub(crate) fn table_aggregate<K: 'static, V: 'static, A: 'static>(
     })
 }
 
-enum Outcome<'a, A> {
-    Owned(Option<A>),
-    First(&'a A),
-}
-impl<A> Outcome<'_, A> {
-    fn as_ref(&self) -> Option<&A> {
-        match self {
-            Self::Owned(value) => value.as_ref(),
-            Self::First(value) => Some(value),
-        }
-    }
-}
-
 impl<K, V, A> TableAggregate<K, V, A> {
     fn update<'a>(
         &self,
         cx: &TaskContext,
         record: &Record<'a, K, GroupedChange<V>>,
         scratch: &'a mut Scratch,
-    ) -> Result<AggregateUpdate<'a, A, Outcome<'a, A>>, Box<ProcessError>> {
-        let Scratch {
-            key: key_buffer,
-            value: value_buffer,
-        } = scratch;
-        let key = self.rows.key_bytes(record.key, record.key_bytes, key_buffer)?;
+    ) -> Result<AggregateUpdate<'a, A>, Box<ProcessError>> {
+        let key = self.rows.key_bytes(record.key, record.key_bytes, &mut scratch.key)?;
+        let value_buffer = &mut scratch.value;
         let stored = self.rows.get(key, value_buffer)?;
         let read = |bytes: &[u8]| stored.map(|_| self.rows.decode(bytes)).transpose();
         let mut result = read(value_buffer)?;
@@ -99,25 +86,19 @@ impl<K, V, A> TableAggregate<K, V, A> {
             result = cx.try_call(&self.node, || (self.fold.subtract)(record.key, old, result))?;
             timestamp = timestamp.max(stored.unwrap_or(timestamp));
         }
-        let mut outcome = Outcome::Owned(None);
-        match (new, self.fold.first) {
-            (Some(new), Some(first)) if result.is_none() => outcome = Outcome::First(first(new)),
+        let new = match (new, self.fold.first) {
+            (Some(new), Some(first)) if result.is_none() => FoldResult::Borrowed(first(new)),
             (Some(new), _) => {
-                result = cx.try_call(&self.node, || (self.fold.add)(record.key, new, result))?;
                 timestamp = timestamp.max(stored.unwrap_or(timestamp));
+                FoldResult::from(cx.try_call(&self.node, || (self.fold.add)(record.key, new, result))?)
             }
-            (None, _) => {}
-        }
-        if matches!(outcome, Outcome::Owned(_)) {
-            outcome = Outcome::Owned(result);
-        }
+            (None, _) => FoldResult::from(result),
+        };
         let origin = (record.timestamp, record.headers);
-        let put_outcome = self
-            .rows
-            .put(cx, key, outcome.as_ref(), timestamp, origin, value_buffer)?;
+        let put_outcome = self.rows.put(cx, key, new.as_ref(), timestamp, origin, value_buffer)?;
         Ok(AggregateUpdate {
             key,
-            new: outcome,
+            new,
             old: forwarded_old,
             timestamp,
             put_outcome,
@@ -129,7 +110,7 @@ impl<K, V, A: 'static> Receiver<K, GroupedChange<V>> for TableAggregate<K, V, A>
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, GroupedChange<V>>) -> ProcessResult {
         let mut scratch = self.scratch.take();
         let outcome = self.update(cx, &record, &mut scratch);
-        let result = forward(cx, &record, (&self.rows, &self.output), outcome, |new| new.as_ref());
+        let result = forward(cx, &record, (&self.rows, &self.output), outcome);
         self.scratch.replace(scratch);
         result
     }

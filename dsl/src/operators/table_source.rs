@@ -24,23 +24,10 @@ use crate::{
 /// Unwraps a nullable key or value.
 type UnwrapNullable<T, U> = Arc<dyn for<'a> Fn(&'a T) -> Option<&'a U> + Send + Sync>;
 
-/// How the records of a stream become rows.
-struct Input<KI, VI, K, V> {
-    key: UnwrapNullable<KI, K>,
-    value: UnwrapNullable<VI, V>,
-}
-impl<KI, VI, K, V> Clone for Input<KI, VI, K, V> {
-    fn clone(&self) -> Self {
-        Self {
-            key: self.key.clone(),
-            value: self.value.clone(),
-        }
-    }
-}
-
 struct TableSource<KI, VI, K, V> {
     node: Arc<str>,
-    input: Input<KI, VI, K, V>,
+    key: UnwrapNullable<KI, K>,
+    value: UnwrapNullable<VI, V>,
     stored: Option<OpenRows<K, V>>,
     children: TableChildren<K, V>,
     scratch: ScratchCell,
@@ -49,7 +36,8 @@ struct TableSource<KI, VI, K, V> {
 }
 
 fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
-    input: Input<KI, VI, K, V>,
+    key: UnwrapNullable<KI, K>,
+    value: UnwrapNullable<VI, V>,
     plan: Option<RowsPlan<K, V>>,
     send_old: bool,
 ) -> Arc<dyn NodeFactory> {
@@ -61,7 +49,8 @@ fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
         };
         Ok(port(TableSource {
             node: scope.name().clone(),
-            input: input.clone(),
+            key: key.clone(),
+            value: value.clone(),
             stored,
             children,
             scratch: ScratchCell::default(),
@@ -72,13 +61,13 @@ fn table_source<KI: 'static, VI: 'static, K: 'static, V: 'static>(
 
 impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K, V> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, KI, VI>) -> ProcessResult {
-        let Some(key) = (self.input.key)(record.key) else {
+        let Some(key) = (self.key)(record.key) else {
             cx.drop_record(&self.node, DropReason::Null);
             return Ok(());
         };
         let change = Change {
             key,
-            new: (self.input.value)(record.value),
+            new: (self.value)(record.value),
             old: None,
             is_latest: true,
             timestamp: record.timestamp,
@@ -91,23 +80,9 @@ impl<KI, VI, K: 'static, V: 'static> Receiver<KI, VI> for TableSource<KI, VI, K,
         let (mut scratch, mut old) = (self.scratch.take(), self.old.take());
         let result = match put(cx, rows, output, &change, &mut scratch, &mut old) {
             Err(error) => cx.operator_failed(error, record.timestamp, record.headers),
-            Ok(written) if rows.store.is_cached() || written.put_outcome == PutOutcome::Rejected => {
-                output.flush_cache_if_full(cx, &rows.store)
-            }
-            Ok(WrittenRow {
-                key_bytes,
-                old,
-                put_outcome,
-            }) => {
-                let change = change.with_values(change.new, old);
-                output.children.forward(
-                    cx,
-                    Change {
-                        key_bytes: rows.forwards_key_bytes.then_some(key_bytes),
-                        is_latest: put_outcome == PutOutcome::Newest,
-                        ..change
-                    },
-                )
+            Ok(written) => {
+                let change = change.with_values(change.new, written.old);
+                output.forward_stored(cx, rows, (written.key_bytes, written.put_outcome), change)
             }
         };
         self.scratch.replace(scratch);
@@ -141,11 +116,8 @@ fn put<'a, K: 'static, V: 'static>(
     scratch: &'a mut Scratch,
     last_old: &'a mut Option<V>,
 ) -> Result<WrittenRow<'a, V>, Box<ProcessError>> {
-    let Scratch {
-        key: key_buffer,
-        value: value_buffer,
-    } = scratch;
-    let key = rows.key_bytes(change.key, change.key_bytes, key_buffer)?;
+    let key = rows.key_bytes(change.key, change.key_bytes, &mut scratch.key)?;
+    let value_buffer = &mut scratch.value;
     let mut had_old = false;
     if output.send_old
         && !rows.store.is_cached()
@@ -162,14 +134,8 @@ fn put<'a, K: 'static, V: 'static>(
         rows.decode_into(value_buffer, last_old)?;
         had_old = true;
     }
-    let put_outcome = rows.put(
-        cx,
-        key,
-        change.new,
-        change.timestamp,
-        (change.timestamp, change.headers),
-        value_buffer,
-    )?;
+    let origin = (change.timestamp, change.headers);
+    let put_outcome = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;
     Ok(WrittenRow {
         key_bytes: key,
         old: last_old.as_ref().filter(|_| had_old),
@@ -179,11 +145,9 @@ fn put<'a, K: 'static, V: 'static>(
 
 /// Returns the operator that converts a topic's records to rows.
 pub(super) fn topic_rows<K: 'static, V: 'static>(plan: Option<RowsPlan<K, V>>, send_old: bool) -> Arc<dyn NodeFactory> {
-    let input: Input<Option<K>, Option<V>, K, V> = Input {
-        key: Arc::new(|key| key.as_ref()),
-        value: Arc::new(|value| value.as_ref()),
-    };
-    table_source(input, plan, send_old)
+    let key: UnwrapNullable<Option<K>, K> = Arc::new(|key| key.as_ref());
+    let value: UnwrapNullable<Option<V>, V> = Arc::new(|value| value.as_ref());
+    table_source(key, value, plan, send_old)
 }
 
 /// Returns the operator that converts optional results to rows.
@@ -191,11 +155,9 @@ pub(super) fn result_rows<K: 'static, V: 'static>(
     plan: Option<RowsPlan<K, V>>,
     send_old: bool,
 ) -> Arc<dyn NodeFactory> {
-    let input: Input<K, Option<V>, K, V> = Input {
-        key: Arc::new(|key| Some(key)),
-        value: Arc::new(|value| value.as_ref()),
-    };
-    table_source(input, plan, send_old)
+    let key: UnwrapNullable<K, K> = Arc::new(|key| Some(key));
+    let value: UnwrapNullable<Option<V>, V> = Arc::new(|value| value.as_ref());
+    table_source(key, value, plan, send_old)
 }
 
 /// The build-time parts of a source table or global table: names (in Kafka Streams order), serdes, store and source.
@@ -450,15 +412,13 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let (key_serde, value_serde) = (Some(planned.plan.key.clone()), Some(planned.plan.value.clone()));
         let key = planned.plan.key.clone();
         let key: UnwrapNullable<K, K> = Arc::new(move |k: &K| -> Option<&K> { (!key.is_null(k)).then_some(k) });
-        let input = Input {
-            key,
-            value: present(planned.plan.value.clone()),
-        };
+        let value = present(planned.plan.value.clone());
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let stored = state.materialized.get();
             let plan = stored.then(|| planned.plan.clone());
-            writer.add_processor(name, parents, table_source(input.clone(), plan, state.send_old.get()));
+            let rows = table_source(key.clone(), value.clone(), plan, state.send_old.get());
+            writer.add_processor(name, parents, rows);
             writer.set_role(name, Role::ToTable);
             if stored {
                 writer.add_store(planned.store.clone(), std::slice::from_ref(name));

@@ -8,7 +8,7 @@ use super::{
     fold::Fold,
 };
 use crate::{
-    engine::{Change, Children, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
+    engine::{Children, DropReason, NodeScope, ProcessError, ProcessResult, Record, TaskContext},
     table::{
         encode, faults,
         output::{Forwarder, Scratch, ScratchCell, WindowPlan},
@@ -246,7 +246,9 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         }
         let (key, window) = place;
         let windowed = self.last_windowed(key, window)?;
-        let result = self.forward(cx, record.headers, &windowed, values, timestamp);
+        let result = self
+            .output
+            .forward_result(cx, record.headers, &windowed, values, timestamp);
         self.last.set(Some(windowed));
         self.last_is_current.set(true);
         result
@@ -268,25 +270,6 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
         let key = self.plan.key.deserialize(key);
         let key = key.map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
         Ok(Windowed { key, window })
-    }
-    fn forward(
-        &self,
-        cx: &TaskContext,
-        headers: &Headers,
-        key: &Windowed<K>,
-        (new, old): (Option<&A>, Option<&A>),
-        timestamp: i64,
-    ) -> ProcessResult {
-        let change = Change {
-            key,
-            new,
-            old,
-            is_latest: true,
-            timestamp,
-            headers,
-            key_bytes: None,
-        };
-        self.output.children.forward(cx, change)
     }
 
     /// Returns bounds for the time of the newest record, which is in the store's newest window.
@@ -315,6 +298,7 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowResults<K, V, A> {
 
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
         let (value, windowed) = (self.read(&row.value)?, self.windowed(&row.key, row.window)?);
-        self.forward(cx, headers, &windowed, (Some(&value), None), row.timestamp)
+        self.output
+            .forward_result(cx, headers, &windowed, (Some(&value), None), row.timestamp)
     }
 }

@@ -75,6 +75,48 @@ impl<K, V: 'static> Forwarder<K, V> {
         self.flush(cx, store)
     }
 
+    /// Forwards an update that was just written to `rows` under the bytes `key`, unless the store has rejected it or
+    /// the record cache will forward it later.
+    #[inline]
+    pub(crate) fn forward_stored(
+        &self,
+        cx: &TaskContext,
+        rows: &Rows<K, V>,
+        (key, put_outcome): (&[u8], PutOutcome),
+        change: Change<'_, K, V>,
+    ) -> ProcessResult {
+        if rows.store.is_cached() || put_outcome == PutOutcome::Rejected {
+            return self.flush_cache_if_full(cx, &rows.store);
+        }
+        let change = Change {
+            key_bytes: rows.forwards_key_bytes.then_some(key),
+            is_latest: put_outcome == PutOutcome::Newest,
+            ..change
+        };
+        self.children.forward(cx, change)
+    }
+
+    /// Forwards the result of a windowed aggregation, without key bytes.
+    pub(crate) fn forward_result(
+        &self,
+        cx: &TaskContext,
+        headers: &millstream_state::Headers,
+        key: &K,
+        (new, old): (Option<&V>, Option<&V>),
+        timestamp: i64,
+    ) -> ProcessResult {
+        let change = Change {
+            key,
+            new,
+            old,
+            is_latest: true,
+            timestamp,
+            headers,
+            key_bytes: None,
+        };
+        self.children.forward(cx, change)
+    }
+
     /// Keeps the values in the record cache of this store decoded, if that is safe.
     pub(crate) fn keep_decoded(&self, scope: &NodeScope<'_>, store: StoreIndex) {
         if let Some(decoded) = DecodedAggregates::open(scope, store, &self.value) {
@@ -211,7 +253,7 @@ pub(crate) struct Rows<K, V> {
     /// Whether the `key_bytes` of records were serialized by `key`.
     pub(crate) reuse_key_bytes: bool,
     /// Whether operators downstream may reuse the bytes of stored keys.
-    pub(crate) forwards_key_bytes: bool,
+    forwards_key_bytes: bool,
     ttl: Option<Rc<Expiry>>,
 }
 
@@ -444,11 +486,8 @@ impl<K: 'static, V: 'static> Output<K, V> {
             return self.children.forward(cx, change.with_values(change.new, old_value));
         };
         let mut scratch = self.scratch.take();
-        let Scratch {
-            key: key_buffer,
-            value: value_buffer,
-        } = &mut *scratch;
-        let key = rows.key_bytes(change.key, change.key_bytes, key_buffer)?;
+        let key = rows.key_bytes(change.key, change.key_bytes, &mut scratch.key)?;
+        let value_buffer = &mut scratch.value;
         // The value that the update replaces upstream may have expired here, and must not be retracted twice.
         let old = if old == OldValue::Given && rows.ttl.is_some() {
             OldValue::Stored
@@ -464,21 +503,12 @@ impl<K: 'static, V: 'static> Output<K, V> {
         }
         let origin = (change.timestamp, change.headers);
         let put_outcome = rows.put(cx, key, change.new, change.timestamp, origin, value_buffer)?;
-        if rows.store.is_cached() || put_outcome == PutOutcome::Rejected {
-            self.scratch.replace(scratch);
-            return forwarder.flush_cache_if_full(cx, &rows.store);
-        }
         let old_value = match old {
             _ if !self.send_old => None,
             OldValue::Given => change.old,
             OldValue::Stored | OldValue::StoredUnlessBothAbsent => stored.as_ref(),
         };
-        let forwarded = Change {
-            key_bytes: rows.forwards_key_bytes.then_some(key),
-            is_latest: put_outcome == PutOutcome::Newest,
-            ..change.with_values(change.new, old_value)
-        };
-        let result = forwarder.children.forward(cx, forwarded);
+        let result = forwarder.forward_stored(cx, rows, (key, put_outcome), change.with_values(change.new, old_value));
         self.scratch.replace(scratch);
         result
     }
