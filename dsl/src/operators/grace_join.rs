@@ -179,36 +179,26 @@ impl<K, V, VT, VR> GraceJoin<K, V, VT, VR> {
         Ok(())
     }
     fn buffer_record(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<bool, Box<ProcessError>> {
-        let GraceBuffer {
-            key: key_serde,
-            value: value_serde,
-            reuse_key_bytes,
-            ..
-        } = &*self.grace_buffer;
+        let (node, plan) = (&self.join.node, &*self.grace_buffer);
         let mut buffers = self.buffers.borrow_mut();
         let (key_buffer, value_buffer) = &mut *buffers;
-        let reusable = record.key_bytes.filter(|_| reuse_key_bytes.applies(cx));
-        let key = encode::key(&self.join.node, key_serde, record.key, reusable, key_buffer)?;
-        write(&**value_serde, record.value, value_buffer).map_err(|e| faults::write("value", &self.join.node, e))?;
+        let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
+        let key = encode::key(node, &plan.key, record.key, reusable, key_buffer)?;
+        write(&*plan.value, record.value, value_buffer).map_err(|e| faults::write("value", node, e))?;
         let context = cx.update_context(record.timestamp, record.headers);
         // The clock has already decided that the record must wait. It can be advanced and rewound, unlike the buffer's
         // time.
         self.buffer
             .put(key, value_buffer, &context, i64::MAX)
-            .map_err(|e| faults::store(&self.join.node, e))
+            .map_err(|e| faults::store(node, e))
     }
     fn emit(&self, cx: &TaskContext, row: &Waited<'_>) -> ProcessResult {
-        let read = |error| faults::row::<V>(&self.join.node, self.buffer.name(), error);
-        let key = self.grace_buffer.key.deserialize(row.key);
-        let key = key.map_err(|e| faults::row::<K>(&self.join.node, self.buffer.name(), e))?;
-        let value = self.grace_buffer.value.deserialize(row.value).map_err(read)?;
+        let (node, plan) = (&self.join.node, &*self.grace_buffer);
+        let key = encode::decode(node, self.buffer.name(), &plan.key, row.key)?;
+        let value = encode::decode(node, self.buffer.name(), &plan.value, row.value)?;
         let record = Record {
-            key: &key,
-            value: &value,
-            timestamp: row.context.timestamp,
-            headers: &row.context.headers,
-            key_bytes: cx.passes_key_bytes(&self.grace_buffer.key).then_some(row.key),
-            is_copy: true,
+            key_bytes: cx.passes_key_bytes(&plan.key).then_some(row.key),
+            ..Record::new(&key, &value, row.context.timestamp, &row.context.headers)
         };
         cx.with_buffered(row.context, row.key, || self.join.join_record(cx, &record))
     }

@@ -218,10 +218,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
     }
 
     fn read(&self, bytes: &[u8]) -> Result<A, Box<ProcessError>> {
-        self.plan
-            .value
-            .deserialize(bytes)
-            .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
+        encode::decode(&self.node, self.store.name(), &self.plan.value, bytes)
     }
 
     /// Forwards an update immediately, unless it is cached or deferred until the session closes.
@@ -243,11 +240,7 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
         old: Option<&A>,
         headers: &Headers,
     ) -> ProcessResult {
-        let key = self
-            .plan
-            .key
-            .deserialize(key)
-            .map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
+        let key = encode::decode(&self.node, self.store.name(), &self.plan.key, key)?;
         let key = Windowed { key, window };
         self.output.forward_result(cx, headers, &key, (new, old), window.end)
     }

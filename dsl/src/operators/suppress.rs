@@ -162,11 +162,9 @@ impl<K: 'static, V: 'static> Suppress<K, V> {
             // This window was never emitted, so it needs no tombstone.
             return Ok(());
         }
-        let read = |error| faults::row::<V>(&self.node, self.buffer.name(), error);
-        let key = self.serdes.key.deserialize(row.key);
-        let key = key.map_err(|e| faults::row::<K>(&self.node, self.buffer.name(), e))?;
-        let value = |bytes: Option<&[u8]>| bytes.map(|bytes| self.serdes.value.deserialize(bytes)).transpose();
-        let (new, old) = (value(row.new).map_err(read)?, value(row.old).map_err(read)?);
+        let key = encode::decode(&self.node, self.buffer.name(), &self.serdes.key, row.key)?;
+        let read = |bytes: &[u8]| encode::decode(&self.node, self.buffer.name(), &self.serdes.value, bytes);
+        let (new, old) = (row.new.map(read).transpose()?, row.old.map(read).transpose()?);
         let change = Change {
             key: &key,
             new: new.as_ref(),

@@ -129,10 +129,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     }
 
     fn read(&self, bytes: &[u8]) -> Result<A, Box<ProcessError>> {
-        self.plan
-            .value
-            .deserialize(bytes)
-            .map_err(|e| faults::row::<A>(&self.node, self.store.name(), e))
+        encode::decode(&self.node, self.store.name(), &self.plan.value, bytes)
     }
     /// Returns whether results are forwarded with the record that updates them.
     fn forwards_immediately(&self) -> bool {
@@ -267,8 +264,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
     }
     /// Builds a windowed key. It must own its key, so the key is deserialized from its bytes.
     fn windowed(&self, key: &[u8], window: Window) -> Result<Windowed<K>, Box<ProcessError>> {
-        let key = self.plan.key.deserialize(key);
-        let key = key.map_err(|e| faults::row::<K>(&self.node, self.store.name(), e))?;
+        let key = encode::decode(&self.node, self.store.name(), &self.plan.key, key)?;
         Ok(Windowed { key, window })
     }
 

@@ -1,4 +1,4 @@
-//! Serializes the keys and values that operators store.
+//! Serializes the keys and values that operators store, and deserializes them again.
 use std::sync::Arc;
 
 use super::faults;
@@ -34,4 +34,15 @@ pub(crate) fn value<'a, V>(
     let Some(value) = value else { return Ok(None) };
     let has_bytes = write(&**serde, value, buffer).map_err(|e| faults::write("value", node, e))?;
     Ok(has_bytes.then_some(buffer.as_slice()))
+}
+
+/// Deserializes a key or value that was read from `store`.
+#[inline]
+pub(crate) fn decode<T>(
+    node: &Arc<str>,
+    store: &str,
+    serde: &SharedSerde<T>,
+    bytes: &[u8],
+) -> Result<T, Box<ProcessError>> {
+    serde.deserialize(bytes).map_err(|e| faults::row::<T>(node, store, e))
 }

@@ -9,7 +9,7 @@ use crate::{
     window::{Window, Windowed},
 };
 
-use super::{encode, faults, store::TableStore};
+use super::{encode, faults, output::Scratch, store::TableStore};
 
 /// A row of a table, with its timestamp.
 pub(crate) type RowOf<V> = Option<(V, i64)>;
@@ -132,12 +132,6 @@ fn find_task_store<S>(
     })
 }
 
-#[derive(Default)]
-struct Buffers {
-    key: Vec<u8>,
-    value: Vec<u8>,
-}
-
 /// Reads a store whose keys are serialized from `K`.
 struct Getter<S, K, V> {
     node: Arc<str>,
@@ -146,7 +140,7 @@ struct Getter<S, K, V> {
     key: SharedSerde<K>,
     value: SharedSerde<V>,
     reuse_key_bytes: bool,
-    buffers: RefCell<Buffers>,
+    buffers: RefCell<Scratch>,
 }
 impl<S, K, V> Getter<S, K, V> {
     fn find(

@@ -145,9 +145,8 @@ impl<K, V: 'static> Forwarder<K, V> {
         let (key, key_bytes) =
             (self.decode_key)(update.key).map_err(|e| faults::row::<K>(&self.node, &self.store, e))?;
         let decode = |row: Option<(&[u8], i64)>| {
-            row.map(|(bytes, _)| self.value.deserialize(bytes))
+            row.map(|(bytes, _)| encode::decode(&self.node, &self.store, &self.value, bytes))
                 .transpose()
-                .map_err(|e| faults::row::<V>(&self.node, &self.store, e))
         };
         let new = if decoded.is_some() {
             decoded
@@ -353,9 +352,7 @@ impl<K, V> Rows<K, V> {
     }
     #[inline]
     pub(crate) fn decode(&self, bytes: &[u8]) -> Result<V, Box<ProcessError>> {
-        self.value
-            .deserialize(bytes)
-            .map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))
+        encode::decode(&self.node, self.store.name(), &self.value, bytes)
     }
     /// Like [`decode`](Self::decode), but reuses the allocation of an old value.
     #[inline]

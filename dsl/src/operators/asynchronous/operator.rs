@@ -32,7 +32,7 @@ use crate::{
         warnings::Throttle,
     },
     serde::{SerdeError, SharedSerde, read, write, write_key},
-    table::{faults, getter},
+    table::{encode, faults, getter},
 };
 
 /// A record above this size is stored on arrival, so that the production handler can still skip it if the changelog
@@ -190,11 +190,8 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
                 .map_err(|e| faults::store(&self.name, e))?
                 .map(|_| buffer.as_slice()),
         };
-        let state = bytes.map(|bytes| serde.deserialize(bytes)).transpose();
-        Ok((
-            state.map_err(|e| faults::row::<S>(&self.name, store.name(), e))?,
-            bytes.map_or(0, <[u8]>::len),
-        ))
+        let state = bytes.map(|bytes| encode::decode(&self.name, store.name(), serde, bytes));
+        Ok((state.transpose()?, bytes.map_or(0, <[u8]>::len)))
     }
 
     fn input(&self, queue: &Queue<W>, held: &HeldRecord, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {

@@ -9,7 +9,7 @@ use crate::{
     processor::{ForwardError, Processor, ProcessorContext, Timer},
     serde::{write, write_key},
     store::{Handle, StoreAccess, StoreSerdes},
-    table::faults,
+    table::{encode, faults},
 };
 
 pub(super) type Function<K, V, S, O> =
@@ -70,11 +70,7 @@ impl<K, S: Default> States<K, S> {
         if self.old_timestamp.is_none() {
             return Ok(Some(S::default()));
         }
-        self.serdes
-            .value
-            .deserialize(&self.old)
-            .map(Some)
-            .map_err(|e| faults::row::<S>(name, name, e))
+        encode::decode(name, name, &self.serdes.value, &self.old).map(Some)
     }
 
     fn save(&mut self, cx: &TaskContext, state: &S, is_record: bool) -> ProcessResult {

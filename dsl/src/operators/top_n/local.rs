@@ -22,7 +22,7 @@ use crate::{
     },
     operators::{FeatureError, number::sealed::Number},
     serde::{SharedSerde, write_key},
-    table::{faults, getter},
+    table::{encode, faults, getter},
 };
 
 /// The number of lists rebuilt between two commit opportunities after N has changed.
@@ -187,8 +187,7 @@ impl<K: 'static, V: 'static, G: 'static> Local<K, V, G> {
 
     fn publish(&self, cx: &TaskContext, group: &[u8], list: &[u8], context: &dyn UpdateContext) -> ProcessResult {
         self.stored(self.index.put(TOP, group, list, context))?;
-        let group = self.ranking.group.deserialize(group);
-        let group = group.map_err(|error| faults::row::<G>(&self.node, &self.node, error))?;
+        let group = encode::decode(&self.node, &self.node, &self.ranking.group, group)?;
         let message = [&cx.task_partition().to_be_bytes()[..], list].concat();
         self.children.forward(
             cx,

@@ -25,7 +25,7 @@ use crate::{
     },
     store::composite::{malformed, prefix_of},
     table::{
-        faults, getter,
+        encode, faults, getter,
         output::{OldValue, Output, RowsPlan},
     },
 };
@@ -131,8 +131,7 @@ impl<G: 'static, L: 'static> Merge<G, L> {
             let result = self.stored(self.merge(&row.key))?;
             // A result whose key has been migrated to another encoding has no lists under it.
             if *result != *row.value && !result.is_empty() {
-                let key = self.plan.key.deserialize(&row.key);
-                let key = key.map_err(|e| faults::row::<G>(&self.plan.store, self.results.name(), e))?;
+                let key = encode::decode(&self.plan.store, self.results.name(), &self.plan.key, &row.key)?;
                 let origin = (row.timestamp, cx.no_headers());
                 cx.in_deferred_result(&row.key, || {
                     let emitted = self.emit(cx, (&key, &row.key), &result, origin);
@@ -193,9 +192,8 @@ impl<G: 'static, L: 'static> Merge<G, L> {
         (timestamp, headers): (i64, &Headers),
     ) -> ProcessResult {
         let new = (!result.is_empty())
-            .then(|| self.plan.value.deserialize(result))
-            .transpose();
-        let new = new.map_err(|e| faults::row::<L>(&self.plan.store, self.lists.name(), e))?;
+            .then(|| encode::decode(&self.plan.store, self.lists.name(), &self.plan.value, result))
+            .transpose()?;
         let change = Change {
             key,
             new: new.as_ref(),
