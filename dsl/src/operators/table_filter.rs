@@ -25,8 +25,6 @@ struct TableFilter<K, V> {
     node: Arc<str>,
     predicate: Predicate<K, V>,
     output: Output<K, V>,
-    /// Whether the old value comes with the update, rather than from this operator's store.
-    old_from_update: bool,
     old: OldValue,
 }
 impl<K: 'static, V: 'static> TableFilter<K, V> {
@@ -36,37 +34,21 @@ impl<K: 'static, V: 'static> TableFilter<K, V> {
         key: &K,
         value: Option<&'a V>,
     ) -> Result<Option<&'a V>, Box<ProcessError>> {
-        match value {
-            None => Ok(None),
-            Some(value) => Ok(cx
-                .try_call(&self.node, || (self.predicate)(key, value))?
-                .then_some(value)),
-        }
+        let Some(value) = value else { return Ok(None) };
+        Ok(cx
+            .try_call(&self.node, || (self.predicate)(key, value))?
+            .then_some(value))
     }
-    fn values<'a>(
-        &self,
-        cx: &TaskContext,
-        change: &Change<'a, K, V>,
-    ) -> Result<(Option<&'a V>, Option<&'a V>), Box<ProcessError>> {
+    fn update(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         let new = self.passing_value(cx, change.key, change.new)?;
-        let old = if self.output.send_old && self.old_from_update {
-            self.passing_value(cx, change.key, change.old)?
-        } else {
-            None
-        };
-        Ok((new, old))
+        let old = self.passing_value(cx, change.key, change.old.filter(|_| self.output.needs_old_value()))?;
+        self.output.emit(cx, change.with_values(new, old), self.old)
     }
 }
 impl<K: 'static, V: 'static> TableReceiver<K, V> for TableFilter<K, V> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let (timestamp, headers) = (change.timestamp, change.headers);
-        match self.values(cx, &change) {
-            Err(error) => cx.operator_failed(error, timestamp, headers),
-            Ok((new, old)) => self
-                .output
-                .emit(cx, change.with_values(new, old), self.old)
-                .or_else(|error| cx.operator_failed(error, timestamp, headers)),
-        }
+        self.update(cx, change)
+            .or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
     }
     fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
         self.output.omit(cx, tombstone)
@@ -108,11 +90,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[must_use]
     #[track_caller]
     pub fn filter(&self, predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> Self {
-        self.add_filter(
-            Arc::new(move |k: &K, v: &V| Ok(predicate(k, v))),
-            &Materialized::new(),
-            false,
-        )
+        self.try_filter_with(move |k, v| Ok::<_, BoxError>(predicate(k, v)), None)
     }
     /// Like [`filter`](Self::filter), with options; the result is materialized only if named.
     ///
@@ -135,11 +113,8 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         predicate: impl Fn(&K, &V) -> bool + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V>>,
     ) -> Self {
-        self.add_filter(
-            Arc::new(move |k: &K, v: &V| Ok(predicate(k, v))),
-            &materialized.into(),
-            true,
-        )
+        let materialized = Some(materialized.into());
+        self.try_filter_with(move |k, v| Ok::<_, BoxError>(predicate(k, v)), materialized)
     }
     /// Keeps the rows for which `predicate` is false.
     ///
@@ -205,14 +180,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         predicate: impl Fn(&K, &V) -> Result<bool, E> + Send + Sync + 'static,
         materialized: Option<Materialized<K, V>>,
     ) -> Self {
-        let given = materialized.is_some();
-        let predicate: Predicate<K, V> = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::into));
-        self.add_filter(predicate, &materialized.unwrap_or_default(), given)
-    }
-
-    #[track_caller]
-    fn add_filter(&self, predicate: Predicate<K, V>, materialized: &Materialized<K, V>, with_options: bool) -> Self {
         const PREFIX: &str = "KTABLE-FILTER-";
+        let (with_options, materialized) = (materialized.is_some(), materialized.unwrap_or_default());
+        let predicate: Predicate<K, V> = Arc::new(move |k: &K, v: &V| predicate(k, v).map_err(Into::into));
         let mut builder = self.builder.borrow_mut();
         if with_options && materialized.stored && materialized.name.is_none() {
             builder.new_store_name(PREFIX);
@@ -237,16 +207,13 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
-            let (old_from_update, predicate) = (plan.is_none(), predicate.clone());
+            let predicate = predicate.clone();
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
-                let output = Output::open(scope, plan.as_ref(), send_old)?;
-                let (node, predicate) = (scope.name().clone(), predicate.clone());
                 Ok(table_port(TableFilter {
-                    node,
-                    predicate,
-                    output,
-                    old_from_update,
+                    node: scope.name().clone(),
+                    predicate: predicate.clone(),
+                    output: Output::open(scope, plan.as_ref(), send_old)?,
                     old,
                 }))
             });

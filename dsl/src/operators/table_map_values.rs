@@ -67,35 +67,24 @@ impl<K, V, V2> MapRow<K, V, V2> for FunctionMapper<K, V, V2> {
 struct TableMapValues<K, V, V2> {
     mapping: Rc<dyn MapRow<K, V, V2>>,
     output: Output<K, V2>,
-    /// Whether the old value comes with the update, rather than from this operator's store.
-    old_from_update: bool,
 }
 impl<K: 'static, V: 'static, V2: 'static> TableMapValues<K, V, V2> {
-    fn values(
-        &self,
-        cx: &TaskContext,
-        change: &Change<'_, K, V>,
-    ) -> Result<(Option<V2>, Option<V2>), Box<ProcessError>> {
+    fn update(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         let origin = (change.timestamp, change.headers);
         let new = self.mapping.map(cx, change.key, change.new, origin)?;
-        let old = if self.output.send_old && self.old_from_update {
+        let old = if self.output.needs_old_value() {
             self.mapping.map(cx, change.key, change.old, origin)?
         } else {
             None
         };
-        Ok((new, old))
+        let change = change.with_values(new.as_ref(), old.as_ref());
+        self.output.emit(cx, change, OldValue::Stored)
     }
 }
 impl<K: 'static, V: 'static, V2: 'static> TableReceiver<K, V> for TableMapValues<K, V, V2> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
-        let (timestamp, headers) = (change.timestamp, change.headers);
-        match self.values(cx, &change) {
-            Err(error) => cx.operator_failed(error, timestamp, headers),
-            Ok((new, old)) => self
-                .output
-                .emit(cx, change.with_values(new.as_ref(), old.as_ref()), OldValue::Stored)
-                .or_else(|error| cx.operator_failed(error, timestamp, headers)),
-        }
+        self.update(cx, change)
+            .or_else(|error| cx.operator_failed(error, change.timestamp, change.headers))
     }
     fn receive_omitted(&self, cx: &TaskContext, tombstone: Change<'_, K, V>) -> ProcessResult {
         self.output.omit(cx, tombstone)
@@ -140,11 +129,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[must_use]
     #[track_caller]
     pub fn map_values<V2: 'static>(&self, f: impl Fn(&V) -> V2 + Send + Sync + 'static) -> KTable<K, V2> {
-        self.add_map_values(
-            Arc::new(move |_: &K, v: &V| Ok(Some(f(v)))),
-            &Materialized::new(),
-            false,
-        )
+        self.map_values_opt(move |_, v| Some(f(v)))
     }
     /// Like [`map_values`](Self::map_values), where the function also receives the key.
     ///
@@ -161,11 +146,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     #[must_use]
     #[track_caller]
     pub fn map_values_with_key<V2: 'static>(&self, f: impl Fn(&K, &V) -> V2 + Send + Sync + 'static) -> KTable<K, V2> {
-        self.add_map_values(
-            Arc::new(move |k: &K, v: &V| Ok(Some(f(k, v)))),
-            &Materialized::new(),
-            false,
-        )
+        self.map_values_opt(move |k, v| Some(f(k, v)))
     }
     /// Like [`map_values`](Self::map_values), where `None` deletes the row.
     ///
@@ -186,7 +167,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         &self,
         f: impl Fn(&K, &V) -> Option<V2> + Send + Sync + 'static,
     ) -> KTable<K, V2> {
-        self.add_map_values(Arc::new(move |k: &K, v: &V| Ok(f(k, v))), &Materialized::new(), false)
+        self.try_map_values_with(move |k, v| Ok::<_, BoxError>(f(k, v)), None)
     }
     /// Like [`map_values_opt`](Self::map_values_opt), with options; the result is materialized only if named.
     ///
@@ -209,7 +190,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         f: impl Fn(&K, &V) -> Option<V2> + Send + Sync + 'static,
         materialized: impl Into<Materialized<K, V2>>,
     ) -> KTable<K, V2> {
-        self.add_map_values(Arc::new(move |k: &K, v: &V| Ok(f(k, v))), &materialized.into(), true)
+        self.try_map_values_with(move |k, v| Ok::<_, BoxError>(f(k, v)), Some(materialized.into()))
     }
     /// Like [`map_values_opt`](Self::map_values_opt), with a fallible function; errors go to the processing handler.
     ///
@@ -231,19 +212,9 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         f: impl Fn(&K, &V) -> Result<Option<V2>, E> + Send + Sync + 'static,
         materialized: Option<Materialized<K, V2>>,
     ) -> KTable<K, V2> {
-        let given = materialized.is_some();
-        let mapper: Mapper<K, V, V2> = Arc::new(move |k: &K, v: &V| f(k, v).map_err(Into::into));
-        self.add_map_values(mapper, &materialized.unwrap_or_default(), given)
-    }
-
-    #[track_caller]
-    fn add_map_values<V2: 'static>(
-        &self,
-        mapper: Mapper<K, V, V2>,
-        materialized: &Materialized<K, V2>,
-        with_options: bool,
-    ) -> KTable<K, V2> {
         const PREFIX: &str = "KTABLE-MAPVALUES-";
+        let (with_options, materialized) = (materialized.is_some(), materialized.unwrap_or_default());
+        let mapper: Mapper<K, V, V2> = Arc::new(move |k: &K, v: &V| f(k, v).map_err(Into::into));
         if with_options && materialized.stored && materialized.name.is_none() {
             self.builder.borrow_mut().new_store_name(PREFIX);
         }
@@ -253,7 +224,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
                 f: mapper.clone(),
             }))
         });
-        self.add_mapping(PREFIX, make, materialized, Processing::new())
+        self.add_mapping(PREFIX, make, &materialized, Processing::new())
     }
 
     /// Adds an operator that maps rows. `processing` lists the stores that the mapping itself uses.
@@ -280,18 +251,14 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let state = view.clone();
         let write = move |name: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let (plan, send_old) = (planned.as_ref().map(|p| p.plan.clone()), state.sends_old());
-            let (old_from_update, make) = (plan.is_none(), make.clone());
+            let make = make.clone();
             let factory = factory(move |scope| {
                 scope.set_table_role(TableRole::Derived);
                 // Open the output first, because a transformer flushes all connected stores, including this one,
                 // without forwarding.
                 let output = Output::open(scope, plan.as_ref(), send_old)?;
                 let mapping = make(scope)?;
-                Ok(table_port(TableMapValues {
-                    mapping,
-                    output,
-                    old_from_update,
-                }))
+                Ok(table_port(TableMapValues { mapping, output }))
             });
             writer.add_processor(name, parents, factory);
             for store in &added {

@@ -427,7 +427,7 @@ pub(crate) struct Output<K, V> {
     rows: Option<Rows<K, V>>,
     forwarder: Option<Rc<Forwarder<K, V>>>,
     children: TableChildren<K, V>,
-    pub(crate) send_old: bool,
+    send_old: bool,
     scratch: ScratchCell,
 }
 
@@ -462,6 +462,11 @@ impl<K: 'static, V: 'static> Output<K, V> {
             send_old,
             scratch: ScratchCell::default(),
         })
+    }
+
+    /// Whether the operator must compute the old value from its input, because there is no store to read it from.
+    pub(crate) fn needs_old_value(&self) -> bool {
+        self.send_old && self.rows.is_none()
     }
 
     /// Notifies downstream operators that a tombstone was omitted.
