@@ -96,7 +96,12 @@ struct Parts<K, V, KO, VO, VR> {
 }
 
 impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, KO, VO, VR> {
-    fn write(&self, writer: &mut TopologyWriter, primary_sources: &BTreeSet<Arc<str>>, foreign: &BTreeSet<Arc<str>>) {
+    fn write(
+        self: &Arc<Self>,
+        writer: &mut TopologyWriter,
+        primary_sources: &BTreeSet<Arc<str>>,
+        foreign: &BTreeSet<Arc<str>>,
+    ) {
         let names = &self.names;
         let with = |sources: &BTreeSet<Arc<str>>, source: &Arc<str>| -> Vec<Arc<str>> {
             sources.iter().chain([source]).cloned().collect()
@@ -115,15 +120,11 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         self.write_resolve(writer);
     }
 
-    fn write_subscribe(&self, writer: &mut TopologyWriter) {
-        let names = &self.names;
-        let (left, versioned, extractor) = (self.left, self.versioned, self.extractor.clone());
-        let (key, value, foreign_key) = (self.key.clone(), self.value.clone(), self.foreign_key.clone());
-        let reuse_key_bytes = KeyReuse::of(&key, self.reuse_key_bytes);
-        let id = names.store.clone();
+    fn write_subscribe(self: &Arc<Self>, writer: &mut TopologyWriter) {
+        let (names, parts) = (&self.names, self.clone());
         let subscribe = factory(move |scope| {
             scope.set_table_role(TableRole::Consumer {
-                id: id.clone(),
+                id: parts.names.store.clone(),
                 is_new: false,
             });
             let sink = scope.children()?;
@@ -133,14 +134,14 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
                 .get_or_init(|| sink);
             Ok(table_port(Subscribe {
                 node: scope.name().clone(),
-                left,
-                versioned,
-                extractor: extractor.clone(),
-                key: key.clone(),
-                reuse_key_bytes: reuse_key_bytes.applies(scope.context()),
-                latest: (!value.has_unique_encoding()).then(|| scope.context().shared(scope.name())),
-                value: value.clone(),
-                foreign_key: foreign_key.clone(),
+                left: parts.left,
+                versioned: parts.versioned,
+                extractor: parts.extractor.clone(),
+                key: parts.key.clone(),
+                reuse_key_bytes: KeyReuse::of(&parts.key, parts.reuse_key_bytes).applies(scope.context()),
+                latest: (!parts.value.has_unique_encoding()).then(|| scope.context().shared(scope.name())),
+                value: parts.value.clone(),
+                foreign_key: parts.foreign_key.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
             })
@@ -177,17 +178,16 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         writer.add_source(&names.registration_source, SourceTopics::Internal(topic), None, source);
     }
 
-    fn write_responders(&self, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
-        let names = &self.names;
-        let (store, foreign_key) = (names.store.clone(), self.foreign_key.clone());
+    fn write_responders(self: &Arc<Self>, writer: &mut TopologyWriter, route: Option<keys::AnySerde>) {
+        let (names, parts) = (&self.names, self.clone());
         let primary: Arc<dyn keys::KeyCodec> = Arc::new(self.key.clone());
         let primary_key = (!self.key.has_unique_encoding()).then(|| primary.clone());
         let receive = factory(move |scope| {
             Ok(port(StoreSubscription {
                 node: scope.name().clone(),
-                store: key_value(scope, &store)?,
+                store: key_value(scope, &parts.names.store)?,
                 primary_key: primary_key.clone().filter(|_| !scope.context().keeps_input_keys),
-                foreign_key: foreign_key.clone(),
+                foreign_key: parts.foreign_key.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
             }))
@@ -197,43 +197,36 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
             std::slice::from_ref(&names.registration_source),
             receive,
         );
-        let (getter, value) = (self.foreign.factory.clone(), self.foreign_value.clone());
         let includes_foreign_key = !self.value.has_unique_encoding();
-        let foreign_key_serde = includes_foreign_key.then(|| self.foreign_key.clone());
         let route = route.map(|route| (route, primary.clone()));
-        let first_route = route.clone();
+        let (parts, first_route) = (self.clone(), route.clone());
         let respond_now = factory(move |scope| {
             Ok(port(RespondToSubscription {
                 node: scope.name().clone(),
-                foreign: getter(scope)?,
-                value: value.clone(),
+                foreign: (parts.foreign.factory)(scope)?,
+                value: parts.foreign_value.clone(),
                 children: scope.children()?,
-                foreign_key_serde: foreign_key_serde.clone(),
+                foreign_key_serde: includes_foreign_key.then(|| parts.foreign_key.clone()),
                 router: Router::open(scope, first_route.as_ref()),
                 response: RefCell::default(),
             }))
         });
         writer.add_processor(&names.respond_now, std::slice::from_ref(&names.receive), respond_now);
-        let (store, key, value) = (
-            names.store.clone(),
-            self.foreign_key.clone(),
-            self.foreign_value.clone(),
-        );
-        let versioned = self.foreign_versioned;
+        let parts = self.clone();
         let respond_all = factory(move |scope| {
             // A new join has no subscriptions to respond to, but the foreign table must still contain all its rows.
             scope.set_table_role(TableRole::Consumer {
-                id: format!("{store}/foreign").into(),
+                id: format!("{}/foreign", parts.names.store).into(),
                 is_new: false,
             });
             Ok(table_port(RespondToForeignUpdate {
                 node: scope.name().clone(),
-                versioned,
+                versioned: parts.foreign_versioned,
                 includes_foreign_key,
                 router: Router::open(scope, route.as_ref()),
-                store: key_value(scope, &store)?,
-                key: key.clone(),
-                value: value.clone(),
+                store: key_value(scope, &parts.names.store)?,
+                key: parts.foreign_key.clone(),
+                value: parts.foreign_value.clone(),
                 children: scope.children()?,
                 scratch: RefCell::default(),
             })
@@ -306,30 +299,22 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> Parts<K, V, 
         )
     }
 
-    fn write_resolve(&self, writer: &mut TopologyWriter) {
-        let names = &self.names;
-        let (key, subscribe) = (self.key.clone(), names.subscribe.clone());
-        let (left, joiner) = (self.left, self.joiner.clone());
-        let (getter, value, foreign) = (
-            self.primary.factory.clone(),
-            self.value.clone(),
-            self.foreign_value.clone(),
-        );
-        let (extractor, foreign_key) = (self.extractor.clone(), self.foreign_key.clone());
+    fn write_resolve(self: &Arc<Self>, writer: &mut TopologyWriter) {
+        let (names, parts) = (&self.names, self.clone());
         let resolve = factory(move |scope| {
             Ok(port(Resolve {
                 node: scope.name().clone(),
-                left,
-                primary: getter(scope)?,
-                value: value.clone(),
-                foreign: foreign.clone(),
-                key: key.clone(),
-                latest: scope.context().shared(&subscribe),
-                extractor: extractor.clone(),
-                foreign_key: foreign_key.clone(),
-                joiner: joiner.clone(),
+                left: parts.left,
+                primary: (parts.primary.factory)(scope)?,
+                value: parts.value.clone(),
+                foreign: parts.foreign_value.clone(),
+                key: parts.key.clone(),
+                latest: scope.context().shared(&parts.names.subscribe),
+                extractor: parts.extractor.clone(),
+                foreign_key: parts.foreign_key.clone(),
+                joiner: parts.joiner.clone(),
                 children: scope.children::<K, Option<VR>>()?,
-                sink: scope.context().shared(&subscribe),
+                sink: scope.context().shared(&parts.names.subscribe),
                 buffer: RefCell::default(),
             }))
         });
@@ -385,7 +370,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
         let view = materialized.source_view(store, planned.as_ref().map(|p| &p.plan));
         let parts = self.parts(&mut builder, other, (names, extractor, joiner, joined, left));
         let (primary_sources, foreign_sources) = (self.sources.clone(), other.sources.clone());
-        let state = view.clone();
+        let (parts, state) = (parts.map(Arc::new), view.clone());
         let write = move |name: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(parts) = &parts else { return };
             parts.write(writer, &primary_sources, &foreign_sources);

@@ -22,9 +22,7 @@ pub(super) fn hash128(bytes: &[u8]) -> Hash {
     }
     if !rest.is_empty() {
         let mut block = [0; 16];
-        for (to, from) in block.iter_mut().zip(rest) {
-            *to = *from;
-        }
+        block[..rest.len()].copy_from_slice(rest);
         // Missing bytes are zero, and zero mixes to zero.
         let [k1, k2] = words(&block);
         h1 ^= mix_first(k1);

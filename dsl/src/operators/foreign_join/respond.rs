@@ -184,7 +184,7 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         let Some((value, timestamp)) = self.foreign.get(cx, key, key_bytes)? else {
             return Ok(None);
         };
-        put_value(&*self.value, &value, out).map_err(|e| faults::write("value", &self.node, e))?;
+        write(&*self.value, &value, out).map_err(|e| faults::write("value", &self.node, e))?;
         Ok(Some(timestamp))
     }
 }
@@ -193,10 +193,6 @@ fn with_foreign_key(headers: &Headers, key: Option<&[u8]>) -> Headers {
     let headers = headers.clone();
     headers.add(FOREIGN_KEY_HEADER, key);
     headers
-}
-
-fn put_value<V>(serde: &dyn Serde<V>, value: &V, out: &mut Vec<u8>) -> Result<(), crate::serde::SerdeError> {
-    write(serde, value, out).map(|_| ())
 }
 
 impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondToSubscription<KO, VO> {
@@ -208,13 +204,10 @@ impl<KO: 'static, VO: 'static> Receiver<Option<KO>, Subscription> for RespondToS
             Ok((None, _)) => Ok(()),
             Ok((Some(timestamp), headers)) => {
                 let key = &record.value.primary_key;
+                let headers = headers.as_ref().unwrap_or(record.headers);
                 let record = Record {
-                    key,
-                    value: &response,
-                    timestamp,
-                    headers: headers.as_ref().unwrap_or(record.headers),
                     key_bytes: Some(key),
-                    is_copy: true,
+                    ..Record::new(key, &response, timestamp, headers)
                 };
                 self.children.forward(cx, record)
             }
@@ -257,7 +250,7 @@ impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
         put_prefix(&scratch.key, &mut scratch.prefix).map_err(write_error)?;
         scratch.response.foreign.clear();
         if let Some(value) = change.new {
-            put_value(&*self.value, value, &mut scratch.response.foreign)
+            write(&*self.value, value, &mut scratch.response.foreign)
                 .map_err(|e| faults::write("value", &self.node, e))?;
         }
         Ok(())
@@ -293,13 +286,10 @@ impl<KO: 'static, VO: 'static> RespondToForeignUpdate<KO, VO> {
             response.partition = subscription.partition;
             let key = &subscription.primary_key;
             response.key_hash = self.router.hash(&self.node, key)?;
+            let headers = headers.as_ref().unwrap_or(change.headers);
             let record = Record {
-                key,
-                value: &*response,
-                timestamp: change.timestamp,
-                headers: headers.as_ref().unwrap_or(change.headers),
                 key_bytes: Some(key),
-                is_copy: true,
+                ..Record::new(key, &*response, change.timestamp, headers)
             };
             self.children.forward(cx, record)?;
         }

@@ -44,11 +44,8 @@ pub(super) struct Scratch {
     foreign_keys: KeyPair,
 }
 
-/// The subscriptions that one update cancels and creates.
-struct Plan<KO> {
-    first: Option<(Option<KO>, Instruction)>,
-    second: Option<(Option<KO>, Instruction)>,
-}
+/// The subscriptions that one update sends: first one for the row's old foreign key, then one for its new foreign key.
+type Plan<KO> = [Option<(Option<KO>, Instruction)>; 2];
 
 impl<K, V, KO> Subscribe<K, V, KO> {
     fn extract(&self, cx: &TaskContext, key: &K, value: Option<&V>) -> Result<Option<KO>, Box<ProcessError>> {
@@ -117,18 +114,14 @@ fn left_plan<K, V, KO>(
     foreign_key_changed: bool,
 ) -> Plan<KO> {
     if change.old.is_none() && change.new.is_none() {
-        return Plan {
-            first: None,
-            second: None,
-        };
+        return [None, None];
     }
-    Plan {
-        first: old
-            .filter(|_| foreign_key_changed)
-            .map(|old| (Some(old), Instruction::Forget)),
+    let cancelled = old.filter(|_| foreign_key_changed);
+    [
+        cancelled.map(|old| (Some(old), Instruction::Forget)),
         // A row without a foreign key still needs a result or a tombstone.
-        second: Some((new, Instruction::KeepAndRespond)),
-    }
+        Some((new, Instruction::KeepAndRespond)),
+    ]
 }
 
 fn inner_plan<K, V, KO>(
@@ -145,22 +138,12 @@ fn inner_plan<K, V, KO>(
     }
     match (old, new) {
         // The result for the old foreign key may have to be deleted, so always request a response.
-        (Some(old), Some(new)) if foreign_key_changed => Plan {
-            first: Some((Some(old), Instruction::Forget)),
-            second: Some((Some(new), Instruction::KeepAndRespond)),
-        },
-        (Some(_), Some(new)) => Plan {
-            first: None,
-            second: Some((Some(new), Instruction::KeepAndRespondIfFound)),
-        },
-        (Some(old), None) => Plan {
-            first: Some((Some(old), Instruction::ForgetAndRespond)),
-            second: None,
-        },
-        (None, new) => Plan {
-            first: None,
-            second: new.map(|new| (Some(new), Instruction::KeepAndRespondIfFound)),
-        },
+        (Some(old), Some(new)) if foreign_key_changed => [
+            Some((Some(old), Instruction::Forget)),
+            Some((Some(new), Instruction::KeepAndRespond)),
+        ],
+        (Some(old), None) => [Some((Some(old), Instruction::ForgetAndRespond)), None],
+        (_, new) => [None, new.map(|new| (Some(new), Instruction::KeepAndRespondIfFound))],
     }
 }
 
@@ -177,16 +160,12 @@ impl<K: 'static, V: 'static, KO: 'static> TableReceiver<K, V> for Subscribe<K, V
             .and_then(|plan| self.prepare(cx, &change, &mut scratch).map(|()| plan));
         let result = match planned {
             Err(error) => cx.operator_failed(error, change.timestamp, change.headers),
-            Ok(Plan { first, second }) => {
-                let Scratch {
-                    subscription,
-                    foreign_keys,
-                    ..
-                } = &mut scratch;
+            Ok(plan) => {
+                let subscription = &mut scratch.subscription;
                 if let Some(latest) = &self.latest {
                     latest.record(subscription);
                 }
-                let mut subscriptions = [first, second].into_iter().zip(foreign_keys.bytes());
+                let mut subscriptions = plan.into_iter().zip(scratch.foreign_keys.bytes());
                 subscriptions.try_for_each(|(planned, key_bytes)| {
                     let Some((key, instruction)) = planned else {
                         return Ok(());

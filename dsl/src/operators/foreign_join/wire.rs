@@ -18,28 +18,20 @@ const NO_HASH: u8 = 0x80;
 const SUBSCRIPTION_VERSION: u8 = 1;
 const RESPONSE_VERSION: u8 = 0;
 
-/// How the foreign side handles a subscription.
+/// How the foreign side handles a subscription. The values are part of the wire format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Instruction {
     /// Delete it without responding. The row has a new foreign key, whose response is in flight.
     #[default]
-    Forget,
+    Forget = 0,
     /// Delete it and respond that there is no row.
-    ForgetAndRespond,
+    ForgetAndRespond = 1,
     /// Store it and respond, even if there is no foreign row.
-    KeepAndRespond,
+    KeepAndRespond = 2,
     /// Store it and respond only if there is a foreign row.
-    KeepAndRespondIfFound,
+    KeepAndRespondIfFound = 3,
 }
 impl Instruction {
-    fn byte(self) -> u8 {
-        match self {
-            Self::Forget => 0,
-            Self::ForgetAndRespond => 1,
-            Self::KeepAndRespond => 2,
-            Self::KeepAndRespondIfFound => 3,
-        }
-    }
     fn of(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::Forget,
@@ -66,7 +58,7 @@ impl Serde<Subscription> for SubscriptionSerde {
     fn serialize(&self, subscription: &Subscription, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let version = u8::from(subscription.partition.is_some());
         put_version(version, subscription.hash.is_some(), out);
-        out.push(subscription.instruction.byte());
+        out.push(subscription.instruction as u8);
         put_hash(subscription.hash.as_ref(), out);
         out.extend_from_slice(&subscription.primary_key);
         if let Some(partition) = subscription.partition {
